@@ -17,8 +17,8 @@ use cairn_benches::figures::percentile_us;
 use cairn_client::{Client, ClusterStatus, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    fixture::Fixture,
     sandbox,
-    scene::Fixture,
 };
 use probe::Probe;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ mod machine;
 mod memory;
 mod partitions;
 mod produce;
-mod start;
+mod startup;
 
 use machine::Machine;
 
@@ -22,9 +22,9 @@ const ROWS: &[Row] = &[
     ("latency", latency::run),
     ("consume", consume::run),
     ("partitions", partitions::run),
-    ("start", start::run),
-    ("recovery", start::run_recovery),
-    ("many-partitions", start::run_many_partitions),
+    ("start", startup::run),
+    ("recovery", startup::run_recovery),
+    ("many-partitions", startup::run_many_partitions),
     ("memory", memory::run),
     ("idle-connections", idle_connections::run),
 ];

@@ -2,12 +2,11 @@
 //! handle is dropped.
 
 use crate::{
-    Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder,
-    answer::Answer,
-    clock,
+    Addresses, Admin, ConnectError, ConsumerBuilder, ProducerBuilder, clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, call, check_address, cluster_client},
     hedge::{HEDGE_DELAY, first_success},
+    response::Answer,
     retry::Backoff,
     routing::{self, RouteError, Routing, TopicRoute},
 };

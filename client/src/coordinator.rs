@@ -3,10 +3,10 @@
 
 use crate::{
     GroupError,
-    answer::Answer,
     client::Core,
     clock,
     connection::{CallError, Traffic, call, groups_client},
+    response::Answer,
     retry::{Backoff, code_name, is_retryable},
 };
 use cairn_proto::v1::{

@@ -34,7 +34,6 @@
 #![forbid(unsafe_code)]
 
 mod admin;
-mod answer;
 mod batcher;
 mod client;
 mod clock;
@@ -48,6 +47,7 @@ mod partitioner;
 mod producer;
 mod reconnect_log;
 mod record;
+mod response;
 mod retry;
 mod routing;
 mod socket;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// A record to send, built with chained calls.
 ///
 /// ```
-/// use cairn_client::Record;
+/// use crate::Record;
 ///
 /// let record = Record::to("orders").key("customer 7").value("two boxes").header("source", "shop");
 /// assert_eq!(record.topic(), "orders");

@@ -6,10 +6,10 @@
 use anyhow::{Context, Result, bail};
 use cairn_sim::simulator::{Scenario, simulate_all};
 use cairn_tests::{
+    fixture::Fixture,
     ledger::{self, Entry},
     nemesis::{self, FAULTS, Fault},
     sandbox,
-    scene::Fixture,
 };
 use rand::SeedableRng as _;
 use std::{path::Path, process::ExitCode, time::Instant};

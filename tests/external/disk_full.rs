@@ -12,8 +12,8 @@ use cairn_proto::{
     v1::{ErrorCode, FetchRequest, ProduceResponse, Subscribe, log_client::LogClient},
 };
 use cairn_tests::{
+    fixture::{Fixture, SHUTDOWN_TIMEOUT},
     process::{BrokerCommand, BrokerProcess},
-    scene::{Fixture, SHUTDOWN_TIMEOUT},
     wire,
 };
 use rustix::process::Signal;

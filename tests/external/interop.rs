@@ -11,7 +11,7 @@ mod report;
 mod scenario;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::scene::{Fixture, stop_cleanly};
+use cairn_tests::fixture::{Fixture, stop_cleanly};
 use observer::Observer;
 use report::Report;
 use scenario::{SHARED, SHARED_NULL_HEADERS, Scenario, Written};

@@ -15,18 +15,18 @@
 //! `CAIRN_KAFKA` names a program that runs Apache Kafka: `$CAIRN_KAFKA start --port P --set KEY=VALUE` prints the address
 //! that it listens on, and keeps everything under the directory that `KAFKA_PEER_DIR` names.
 
+mod allowlist;
+mod apache_kafka;
 mod cases;
 mod comparison;
-mod peer;
-mod reply;
+mod normalize;
 mod side;
-mod wanted;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::scene::{Fixture, stop_cleanly};
+use apache_kafka::ApacheKafka;
+use cairn_tests::fixture::{Fixture, stop_cleanly};
 use cases::STOPPED;
 use comparison::{differences, summary, untested_versions};
-use peer::ApacheKafka;
 use side::Side;
 
 /// Matches the Apache Kafka configuration: no initial rebalance delay, and a small offsets topic.
@@ -57,7 +57,7 @@ async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<
         reference.iter().chain(&cairn).filter(|entry| entry.label.ends_with(STOPPED)).collect();
     println!("{} replies of each side", reference.len());
     let found = differences(&reference, &cairn);
-    let result = wanted::check(&found, &wanted::load()?);
+    let result = allowlist::check(&found, &allowlist::load()?);
     ensure!(
         result.unexpected.is_empty() && result.stale.is_empty() && stopped.is_empty(),
         "scenes that could not go on: {stopped:#?}\n{} differences are not wanted:\n{}\nwanted differences that do not occur: {:#?}",

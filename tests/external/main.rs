@@ -12,8 +12,8 @@ mod nemesis;
 mod sync_trace;
 
 /// A temporary directory, and the programs to run in it.
-fn scene() -> anyhow::Result<cairn_tests::scene::Fixture> {
-    cairn_tests::scene::Fixture::new(
+fn scene() -> anyhow::Result<cairn_tests::fixture::Fixture> {
+    cairn_tests::fixture::Fixture::new(
         env!("CARGO_BIN_EXE_test-cairn-broker"),
         env!("CARGO_BIN_EXE_test-cairn"),
     )

@@ -5,9 +5,9 @@
 use anyhow::Result;
 use cairn_sim::seed;
 use cairn_tests::{
+    fixture::Fixture,
     nemesis::{self, Fault},
     sandbox,
-    scene::Fixture,
 };
 use parking_lot::Mutex;
 

@@ -9,8 +9,8 @@ use cairn_proto::{
     v1::{ErrorCode, ProduceRequest, log_client::LogClient},
 };
 use cairn_tests::{
+    fixture::{Fixture, SHUTDOWN_TIMEOUT},
     process::BrokerCommand,
-    scene::{Fixture, SHUTDOWN_TIMEOUT},
     system_calls::{FIRST_MARKED_REQUEST, Finding, check_acknowledgements, marker, parse, strace},
     wire,
 };

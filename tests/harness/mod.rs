@@ -1,21 +1,21 @@
 //! The integration test harness: broker processes, clusters, the CLI, and a simulated faulty disk. The client history
 //! recorder and its checker belong to the CLI crate, because `cairn verify cluster` also uses them.
 
+pub mod canary;
 pub mod cluster;
 pub mod command_line;
+pub mod fixture;
 pub mod kafka;
 pub mod kafka_load;
 pub mod ledger;
-mod log;
 pub mod nemesis;
 pub mod process;
+mod process_output;
 pub mod process_status;
 pub mod reading;
 pub mod relay;
 pub mod sandbox;
-pub mod scene;
 pub mod system_calls;
 pub mod tree;
 pub mod waiting;
 pub mod wire;
-pub mod witness;

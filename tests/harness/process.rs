@@ -1,7 +1,7 @@
 //! Real broker processes. Each starts on its own ports, reports its addresses, and is killed by process id. Dropping a
 //! [`BrokerProcess`] always terminates the process.
 
-use super::log::ProcessOutput;
+use crate::process_output::ProcessOutput;
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{

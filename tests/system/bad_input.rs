@@ -15,10 +15,10 @@ use anyhow::Result;
 use bytes::Bytes;
 use cairn_client::{Client, NewTopic};
 use cairn_tests::{
+    canary::Canary,
+    fixture::{Fixture, stop_cleanly},
     process::BrokerProcess,
-    scene::{Fixture, stop_cleanly},
     wire,
-    witness::Canary,
 };
 use tonic::transport::Channel;
 

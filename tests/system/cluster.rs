@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use cairn_client::NewTopic;
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
-    scene::Fixture,
+    fixture::Fixture,
 };
 
 fn fixture() -> Result<Fixture> {

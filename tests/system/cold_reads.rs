@@ -16,7 +16,7 @@ use cairn_broker::{
 use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_proto::record::{Batch, BatchOptions, DecompressLimit};
 use cairn_tests::{
-    scene::{Fixture, stop_cleanly},
+    fixture::{Fixture, stop_cleanly},
     tree, wire,
 };
 use rand::RngCore as _;

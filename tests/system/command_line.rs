@@ -4,8 +4,8 @@
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::{CommandLine, CommandOutput, finish},
+    fixture::{Fixture, stop_cleanly},
     process::BrokerProcess,
-    scene::{Fixture, stop_cleanly},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

@@ -7,8 +7,8 @@ use cairn_broker::storage::VerifyReport;
 use cairn_client::{Client, ConsumeError, NewTopic, Record, StartAt};
 use cairn_sim::seed;
 use cairn_tests::{
+    fixture::{Fixture, SHUTDOWN_TIMEOUT, stop_cleanly},
     process::BrokerProcess,
-    scene::{Fixture, SHUTDOWN_TIMEOUT, stop_cleanly},
     tree,
 };
 use rand::Rng as _;

@@ -16,8 +16,8 @@ mod release;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::CommandLine,
+    fixture::{Fixture, stop_cleanly},
     process::BrokerCommand,
-    scene::{Fixture, stop_cleanly},
     tree,
 };
 use std::{

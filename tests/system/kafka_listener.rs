@@ -7,9 +7,9 @@ mod consuming;
 mod discovery;
 mod groups;
 mod idle;
+mod invalid_requests;
 mod limits;
 mod partitions;
-mod poison;
 mod producing;
 mod sequences;
 mod topics;
@@ -19,9 +19,9 @@ use anyhow::Result;
 use bytes::Bytes;
 use cairn_proto::record::{BatchOptions, Compression};
 use cairn_tests::{
+    fixture::{Fixture, stop_cleanly},
     kafka::KafkaConnection,
     process::BrokerProcess,
-    scene::{Fixture, stop_cleanly},
     wire,
 };
 

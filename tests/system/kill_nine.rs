@@ -8,7 +8,7 @@ use cairn_cli::{
 };
 use cairn_client::Client;
 use cairn_sim::seed;
-use cairn_tests::scene::{Fixture, check_history, stop_cleanly};
+use cairn_tests::fixture::{Fixture, check_history, stop_cleanly};
 use rand::Rng as _;
 use std::{thread::sleep, time::Duration};
 

@@ -1,13 +1,13 @@
 //! Tests consumer groups of the Rust client and the command line with real processes. Members join, leave and are killed,
 //! and so is the broker. Every record must be read at least once, and each partition in order.
 
-mod administered;
-mod sharing;
+mod administration;
+mod assignment;
 mod with_kafka;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumer, GroupConsumerBuilder, GroupEvent, NewTopic, Record};
-use cairn_tests::{process::BrokerProcess, scene::Fixture};
+use cairn_tests::{fixture::Fixture, process::BrokerProcess};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

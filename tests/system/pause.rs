@@ -7,7 +7,7 @@ use cairn_cli::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::Client;
-use cairn_tests::scene::{Fixture, check_history, stop_cleanly};
+use cairn_tests::fixture::{Fixture, check_history, stop_cleanly};
 use rustix::process::Signal;
 use std::time::Duration;
 

@@ -5,8 +5,8 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_sim::seed;
 use cairn_tests::{
     command_line::finish,
+    fixture::{Fixture, stop_cleanly},
     process::BrokerCommand,
-    scene::{Fixture, stop_cleanly},
 };
 use rand::Rng as _;
 use std::{

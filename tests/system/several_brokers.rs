@@ -3,14 +3,14 @@
 
 mod administration;
 mod failover;
-mod healing;
 mod health;
 mod kafka;
 mod kafka_group;
 mod probes;
 mod recovery;
+mod repair;
 mod slow_quorum;
-mod stuck;
+mod stalled_partition;
 mod tombstones;
 mod truncation;
 
@@ -19,7 +19,7 @@ use cairn_client::{Client, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
-    scene::Fixture,
+    fixture::Fixture,
     waiting::eventually,
 };
 use std::time::Duration;

@@ -8,9 +8,9 @@ use cairn_cli::{
 };
 use cairn_client::Client;
 use cairn_tests::{
+    fixture::{Fixture, SHUTDOWN_TIMEOUT, check_history, stop_cleanly},
     process::BrokerCommand,
     process_status::{cpu_ticks, voluntary_switches, written_bytes},
-    scene::{Fixture, SHUTDOWN_TIMEOUT, check_history, stop_cleanly},
 };
 use rustix::process::Signal;
 use std::{fs, net::TcpListener, path::Path, time::Duration};

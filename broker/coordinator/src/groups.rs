@@ -7,11 +7,11 @@
 //!   any order, duplicates, and records that compaction removed.
 
 mod administration;
-mod of_natives;
+mod native_groups;
 mod replay;
 
 pub use administration::DeleteGroupError;
-pub use of_natives::{CheckedCommit, NativeCommit};
+pub use native_groups::{CheckedCommit, NativeCommit};
 
 use crate::{
     group::{

@@ -1,6 +1,8 @@
 //! The coordinator's API for the rest of the broker. Each call finds the group's shard, runs the state machine under
 //! the shard's lock, and waits for the response after releasing the lock.
 
+mod native_groups;
+
 use crate::{
     error::CoordinatorError,
     group::{Description, Effect, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
@@ -46,8 +48,6 @@ impl std::fmt::Debug for Coordinator {
         f.debug_struct("Coordinator").finish_non_exhaustive()
     }
 }
-
-mod of_natives;
 
 /// Committed offsets by topic and partition.
 pub type CommittedOffsets = BTreeMap<PartitionKey, CommittedOffset>;

@@ -9,8 +9,8 @@ pub(crate) use small_files::small_files_round_trip;
 pub use small_files::{CleanShutdown, DirectoryMeta};
 
 use crate::{
-    DirectoryLock, Disk, DiskResult, LOCK_FILE, SharedDisk, replace_file, replace_files,
-    sealed_text::ChecksummedText,
+    DirectoryLock, Disk, DiskResult, LOCK_FILE, SharedDisk, checksummed_text::ChecksummedText, replace_file,
+    replace_files,
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},

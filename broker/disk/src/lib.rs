@@ -23,6 +23,7 @@
 //!
 //! No call here runs on an async worker. Maps are never exposed: readers get [`Bytes`] that keep their map alive.
 
+mod checksummed_text;
 mod copy_on_write;
 pub mod dir;
 mod error;
@@ -33,7 +34,6 @@ mod os;
 mod os_file;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
-mod sealed_text;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 

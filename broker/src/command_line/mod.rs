@@ -2,9 +2,9 @@
 //! exit code. All stdout output of the broker comes from this module.
 
 mod arguments;
+mod banner;
 mod descriptors;
 mod exit_code;
-mod greeting;
 mod signals;
 
 pub use exit_code::Exit;
@@ -35,12 +35,12 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let resolved = match resolve(parsed.config_file.as_deref(), parsed.flags) {
         Ok(resolved) => resolved,
         Err(error) => {
-            greeting::print_error(&error.to_string());
+            banner::print_error(&error.to_string());
             return Exit::Usage.into();
         }
     };
     if parsed.print_config {
-        greeting::print(&resolved.to_toml());
+        banner::print(&resolved.to_toml());
         return Exit::Clean.into();
     }
     serve(&resolved).into()
@@ -70,7 +70,7 @@ fn read_text(path: &str) -> Result<String, ConfigError> {
 fn serve(resolved: &Resolved) -> Exit {
     let config = &resolved.config;
     if let Err(problem) = init_tracing(config) {
-        greeting::print_error(&problem);
+        banner::print_error(&problem);
         return Exit::Usage;
     }
     descriptors::raise_limit();
@@ -83,7 +83,7 @@ fn serve(resolved: &Resolved) -> Exit {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            greeting::print_error(&format!("cannot start the threads that serve connections: {error}"));
+            banner::print_error(&format!("cannot start the threads that serve connections: {error}"));
             return Exit::Runtime;
         }
     };
@@ -120,7 +120,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
         // Startup may be waiting for other brokers.
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };
-    greeting::print(&greeting::ready(&node));
+    banner::print(&banner::ready(&node));
     tokio::select! {
         name = signals.next() => tracing::info!("{name}: shutting down"),
         failure = node.failed() => match failure {

@@ -7,11 +7,11 @@
 //! reverse order and writes the clean-shutdown file last.
 
 mod broker_settings;
-mod company;
+mod cluster_tasks;
+mod components;
 mod descriptors;
 mod error;
 mod linger;
-mod parts;
 mod registration;
 mod sockets;
 mod stores;
@@ -30,7 +30,7 @@ use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk};
 use cairn_metadata::MetadataFailure;
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
-use company::{ClusterTasks, Member};
+use cluster_tasks::{ClusterTasks, Member};
 use descriptors::FileBudget;
 use registration::{Registered, RegistrationSetup};
 use sockets::Sockets;
@@ -94,7 +94,7 @@ impl Node {
     pub async fn start_on(disk: SharedDisk, config: Config) -> Result<Self, StartError> {
         let config = Arc::new(config);
         let budget = FileBudget::for_process(&config)?;
-        let options = parts::listener_options(&config, budget);
+        let options = components::listener_options(&config, budget);
         let sockets = Sockets::from_config(&config).await?;
         let (directory, last_shutdown) =
             stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
@@ -130,7 +130,7 @@ impl Node {
         let (mut tasks, stop_tasks) = (JoinSet::new(), CancellationToken::new());
         cluster_tasks.spawn_controller(&mut tasks, &opened.metadata, &clock, &stop_tasks);
         let rack = Some(config.rack.clone()).filter(|rack| !rack.is_empty());
-        let waiting = parts::waiting_broker(&opened, &directory, (&disk, &clock));
+        let waiting = components::waiting_broker(&opened, &directory, (&disk, &clock));
         let session_timeout = Duration::from_millis(config.session_timeout_ms);
         let setup = RegistrationSetup {
             directory,
@@ -152,7 +152,7 @@ impl Node {
         let member =
             Member { metadata: &metadata, replicas: &replicas, epoch, images: &images, stop: &stop_tasks };
         let heartbeats = cluster_tasks.start(&mut tasks, member).await;
-        let (broker, maintenance, groups) = parts::broker(parts::BrokerSetup {
+        let (broker, maintenance, groups) = components::broker(components::BrokerSetup {
             config: &config,
             clock,
             disk: Arc::clone(&disk),

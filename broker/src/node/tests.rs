@@ -1,12 +1,12 @@
 //! Tests a complete in-process broker over real sockets, with the generated client.
 
+mod blocked_disk;
 mod client;
-mod held_up;
 mod lifecycle;
 mod produce_fetch;
-mod refusals;
-mod replacing;
-mod slow_line;
+mod rejections;
+mod replacement;
+mod slow_link;
 
 use super::{Node, StartError};
 use crate::config::{Config, Listen};

@@ -6,19 +6,19 @@
 //! its callers a timeout and affects nothing else.
 
 mod appenders;
-mod bell;
 mod channels;
 mod convert;
-mod following;
 mod messages;
 mod ranges;
+mod replication_streams;
 mod transport;
+mod waker;
 
-pub(crate) use bell::NotifyWaker;
 pub(crate) use convert::{decode_report, encode_push};
-pub(crate) use following::REPLICATE_PATH;
-pub use following::ReplicationStreams;
 pub(crate) use messages::Messages;
 pub use ranges::GrpcRangeSource;
 pub(crate) use ranges::decode_range_request;
+pub(crate) use replication_streams::REPLICATE_PATH;
+pub use replication_streams::ReplicationStreams;
 pub use transport::GrpcTransport;
+pub(crate) use waker::NotifyWaker;

@@ -1,8 +1,8 @@
 //! Defines the commands and the global options.
 
 use crate::{
-    bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, exit, group::GroupCommand,
-    output::OutputFormat, produce::ProduceArgs, span::DurationArg, topic::TopicCommand, verify::VerifyArgs,
+    bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, duration_arg::DurationArg, exit,
+    group::GroupCommand, output::OutputFormat, produce::ProduceArgs, topic::TopicCommand, verify::VerifyArgs,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;

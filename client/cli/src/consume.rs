@@ -2,8 +2,8 @@
 //! are ready and flushed as soon as none is.
 
 mod grouped;
+mod limit;
 mod render;
-mod until;
 
 use crate::{
     closed_pipe,
@@ -15,9 +15,9 @@ use crate::{
 };
 use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
 use clap::Args;
+use limit::ReadLimit;
 use render::Renderer;
 use std::{future::poll_fn, pin::pin, task::Poll};
-use until::ReadLimit;
 
 /// The buffer is flushed at this size, or earlier if no record is ready.
 const BUFFER_BYTES: usize = 64 * 1024;

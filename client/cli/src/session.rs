@@ -1,8 +1,8 @@
 //! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
 use crate::{
-    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, output::Output,
-    span::DurationArg, suggest,
+    command_line::GlobalArgs, duration_arg::DurationArg, exit::Exit, failure::Failure, interrupt::Interrupt,
+    output::Output, suggest,
 };
 use cairn_client::{Client, TopicDescription};
 use serde_json::Value;

@@ -3,11 +3,10 @@
 
 use super::{Admin, cluster::no_grpc_message};
 use crate::{
-    GroupError,
-    answer::Answer,
-    clock,
+    GroupError, clock,
     connection::groups_client,
     coordinator::{AttemptError, Coordinator, classify},
+    response::Answer,
     retry::{Backoff, code_name},
 };
 use cairn_proto::v1::{

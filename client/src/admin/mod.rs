@@ -7,14 +7,14 @@ mod feature_level;
 mod groups;
 mod lag;
 mod leaders;
-mod moves;
 mod offsets;
+mod reassignments;
 mod types;
 
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
-pub use moves::{
+pub use reassignments::{
     DrainProgress, LossyElection, OngoingReassignment, PartitionOutcome, Placement, PlacementLimits,
     Reassignment,
 };
@@ -26,9 +26,9 @@ pub use types::{
 
 use crate::{
     AdminError,
-    answer::Answer,
     client::Handle,
     connection::{CallError, admin_client},
+    response::Answer,
     retry::{code_name, code_of, is_retryable},
     routing::RouteError,
 };

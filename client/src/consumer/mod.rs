@@ -7,16 +7,16 @@
 //! ```
 
 mod builder;
-mod cut;
 pub(crate) mod group;
-mod pauses;
 mod peek;
 mod position;
-mod pushes;
 mod received;
+mod responses;
 mod run;
 mod session;
 mod state;
+mod truncation;
+mod yielding;
 
 pub use builder::ConsumerBuilder;
 pub(crate) use builder::offsets_error;
@@ -30,7 +30,6 @@ use crate::{
 use cairn_proto::record::Batch;
 use futures_core::Stream;
 use parking_lot::Mutex;
-use pauses::poll_cooperatively;
 use position::{Position, Progress};
 use state::{AssignedPartition, Event, State};
 use std::{
@@ -44,6 +43,7 @@ use std::{
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+use yielding::poll_cooperatively;
 
 /// A stream of records from the assigned partitions. It ends only when the client is closed.
 ///

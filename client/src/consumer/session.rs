@@ -2,10 +2,11 @@
 //! batches. After a disconnect, that task reconnects and resumes at exactly the same offsets.
 
 use super::{
-    Shared, cut,
-    pushes::FetchResponses,
+    Shared,
     received::{Received, parse},
+    responses::FetchResponses,
     state::FetchAction,
+    truncation,
 };
 use crate::{
     clock,
@@ -115,7 +116,7 @@ impl Shared {
             FetchAction::ReadFromLeader => self.installed.notify_one(),
             FetchAction::FindDivergence(truncation) => {
                 let policy = self.state.lock().policy();
-                self.core.spawn(cut::recover(Arc::clone(self), truncation, policy));
+                self.core.spawn(truncation::recover(Arc::clone(self), truncation, policy));
             }
         }
     }

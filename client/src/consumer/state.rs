@@ -7,12 +7,12 @@
 //! * Batches for an abandoned position (after a seek, a pause or a new subscription) are dropped.
 //! * Buffered bytes plus outstanding credit exceed the buffer size by at most one batch per partition.
 
-mod arrived;
 mod assigned;
 mod control;
+mod responses;
 
-pub(super) use arrived::FetchAction;
 pub(super) use assigned::AssignedPartition;
+pub(super) use responses::FetchAction;
 
 use super::ReadOptions;
 use crate::{ConsumeError, OutOfRange, routing::RoutingTable};

@@ -1,6 +1,6 @@
 //! Compares two transcripts field by field.
 
-use super::{reply::Fields, side::Entry};
+use super::{normalize::Fields, side::Entry};
 use cairn_proto::kafka::ApiKey;
 use std::{
     collections::{BTreeMap, BTreeSet},

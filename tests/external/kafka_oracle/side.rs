@@ -1,6 +1,6 @@
 //! One of the two brokers under comparison, and the transcript of its responses.
 
-use super::reply::{Fields, Placeholders, fields};
+use super::normalize::{Fields, Placeholders, fields};
 use anyhow::{Context as _, Result, bail};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use cairn_proto::{

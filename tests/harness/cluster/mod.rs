@@ -10,10 +10,10 @@ pub use bad_links::BadLinks;
 pub use network::Host;
 
 use crate::{
+    fixture::{Fixture, SHUTDOWN_TIMEOUT, SMALL_JOURNAL_FLAGS},
     process::{BrokerCommand, BrokerProcess},
     relay::Relay,
     sandbox::run_tool,
-    scene::{Fixture, SHUTDOWN_TIMEOUT, SMALL_JOURNAL_FLAGS},
 };
 use anyhow::{Context as _, ensure};
 use cairn_client::Client;

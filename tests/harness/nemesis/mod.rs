@@ -7,8 +7,8 @@ pub use fault::{FAULTS, Fault};
 
 use crate::{
     cluster::{Cluster, ClusterOptions},
+    fixture::{Fixture, check_history},
     kafka_load::KafkaLoad,
-    scene::{Fixture, check_history},
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_cli::{

@@ -4,9 +4,9 @@ use anyhow::{Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
 use cairn_proto::kafka::api_versions::ApiVersionsRequest;
 use cairn_tests::{
+    fixture::{Fixture, stop_cleanly},
     kafka::KafkaConnection,
     process::BrokerCommand,
-    scene::{Fixture, stop_cleanly},
 };
 use std::time::Duration;
 

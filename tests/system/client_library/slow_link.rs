@@ -6,10 +6,10 @@ use cairn_client::{Client, GroupEvent, NewTopic, Record};
 use cairn_proto::record::BatchOptions;
 use cairn_tests::{
     command_line::CommandLine,
+    fixture::{Fixture, stop_cleanly},
     kafka::KafkaConnection,
     process::BrokerProcess,
     relay::Relay,
-    scene::{Fixture, stop_cleanly},
     wire,
 };
 use std::{

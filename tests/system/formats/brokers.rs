@@ -5,8 +5,8 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, LevelHold};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    fixture::Fixture,
     process::BrokerCommand,
-    scene::Fixture,
 };
 use std::{
     fs,

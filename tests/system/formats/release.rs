@@ -12,7 +12,7 @@ use cairn_cli::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::{Client, LevelHold};
-use cairn_tests::{command_line::CommandLine, kafka_load::KafkaLoad, scene::check_history};
+use cairn_tests::{command_line::CommandLine, fixture::check_history, kafka_load::KafkaLoad};
 use std::{path::Path, time::Duration};
 use tokio::task::block_in_place;
 

@@ -7,9 +7,9 @@ use bytes::Buf as _;
 use cairn_proto::kafka::{ApiKey, ErrorCode, RequestBody, metadata::MetadataRequest};
 use cairn_sim::seed;
 use cairn_tests::{
+    canary::Canary,
     kafka::{KafkaConnection, expect_code, produce_request},
     process_status::anonymous_bytes,
-    witness::Canary,
 };
 use rand::{Rng as _, RngCore as _};
 use std::time::{Duration, Instant};
@@ -185,7 +185,7 @@ async fn stalled_connections_time_out() -> Result<()> {
     drop(server.kafka);
     let (fixture, broker) = (server.fixture, server.broker);
     tokio::task::block_in_place(|| {
-        cairn_tests::scene::stop_cleanly(broker)?;
+        cairn_tests::fixture::stop_cleanly(broker)?;
         fixture.verify_clean()
     })
 }

@@ -186,7 +186,7 @@ async fn the_cluster_is_described() -> Result<()> {
 /// Trap 18.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
-    let fixture = cairn_tests::scene::Fixture::new(
+    let fixture = cairn_tests::fixture::Fixture::new(
         env!("CARGO_BIN_EXE_test-cairn-broker"),
         env!("CARGO_BIN_EXE_test-cairn"),
     )?;
@@ -208,5 +208,5 @@ async fn trap_18_localhost_binds_all_of_its_addresses() -> Result<()> {
         reached += 1;
     }
     ensure!(reached > 0, "none of {addresses:?} is this machine's");
-    tokio::task::block_in_place(|| cairn_tests::scene::stop_cleanly(broker))
+    tokio::task::block_in_place(|| cairn_tests::fixture::stop_cleanly(broker))
 }

@@ -23,9 +23,9 @@ use cairn_proto::kafka::{
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
 use cairn_tests::{
+    fixture::{Fixture, stop_cleanly},
     kafka::{KafkaConnection, expect_code, metadata_request},
     process::BrokerProcess,
-    scene::{Fixture, stop_cleanly},
 };
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;

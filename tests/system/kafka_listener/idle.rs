@@ -3,7 +3,7 @@
 use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{api_versions::ApiVersionsRequest, metadata::MetadataRequest};
-use cairn_tests::{kafka::KafkaConnection, process_status::anonymous_bytes, witness::Canary};
+use cairn_tests::{canary::Canary, kafka::KafkaConnection, process_status::anonymous_bytes};
 use tokio::task::JoinSet;
 
 /// Each connection takes one file descriptor in this process and one in the broker.

@@ -24,8 +24,8 @@ use cairn_proto::{
 };
 use cairn_sim::seed;
 use cairn_tests::{
+    fixture::stop_cleanly,
     kafka::{Fetch, KafkaConnection, expect_code, metadata_request, produce_request},
-    scene::stop_cleanly,
 };
 use rand::RngCore as _;
 use std::time::Duration;

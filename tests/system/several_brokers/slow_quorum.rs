@@ -15,8 +15,8 @@ use cairn_broker::{
 use cairn_client::{Client, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    fixture::Fixture,
     relay::Relay,
-    scene::Fixture,
 };
 use serde_json::json;
 use std::{

@@ -22,7 +22,7 @@ mod member;
 mod sync;
 #[cfg(test)]
 mod tests;
-mod time;
+mod timeouts;
 
 pub use describe::{DescribedMember, Description, GroupKind};
 pub use join::{JoinRequest, Joined, JoinedMember};

@@ -1,6 +1,6 @@
 //! Tests of `Groups`: offset commits, writes, replay, deletion and expiry.
 
-mod natives;
+mod native_groups;
 
 use super::*;
 use crate::group::Assignor;

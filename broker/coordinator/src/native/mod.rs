@@ -20,10 +20,10 @@ mod assign;
 mod commit;
 mod describe;
 mod member;
-mod settle;
+mod reconcile;
 #[cfg(test)]
 mod tests;
-mod time;
+mod timeouts;
 
 pub use commit::CommitCheck;
 pub use describe::{StoredGroup, StoredMember};

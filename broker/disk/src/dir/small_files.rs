@@ -3,8 +3,9 @@
 
 use super::{BROKER_EPOCH_FILE, CLEAN_SHUTDOWN_FILE, DirectoryError, FORMAT, META_FILE};
 use crate::{
-    Disk, DiskErrorKind, read_file,
-    sealed_text::{self, ChecksummedText, Damage},
+    Disk, DiskErrorKind,
+    checksummed_text::{self, ChecksummedText, Damage},
+    read_file,
 };
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId},
@@ -55,7 +56,7 @@ pub(super) fn read_small_file(
         }
         Err(error) => return Err(error.into()),
     };
-    match sealed_text::decode(name, &bytes) {
+    match checksummed_text::decode(name, &bytes) {
         Ok(text) if text.format > FORMAT => Err(DirectoryError::NewerFormat { file, found: text.format }),
         Ok(text) => Ok(Some(text)),
         Err(Damage { byte, detail }) => Err(DirectoryError::Corrupt { file, byte, detail }),
@@ -66,7 +67,7 @@ pub(super) fn read_small_file(
 pub(super) fn encode_meta(meta: DirectoryMeta) -> Vec<u8> {
     let mut lines = vec![("directory", meta.directory.to_string()), ("broker", meta.broker.to_string())];
     lines.extend(meta.cluster.map(|cluster| ("cluster", cluster.to_string())));
-    sealed_text::encode(META_FILE, meta.level.get(), &lines)
+    checksummed_text::encode(META_FILE, meta.level.get(), &lines)
 }
 
 /// Parses `cairn.meta`.
@@ -87,7 +88,7 @@ pub(super) fn parse_meta(file: &Path, text: ChecksummedText) -> Result<Directory
 pub(super) fn encode_clean_shutdown(clean: &CleanShutdown) -> Vec<u8> {
     let mut lines = vec![("broker-epoch", clean.broker_epoch.to_string())];
     lines.extend(clean.boot_id.clone().map(|boot_id| ("boot", boot_id)));
-    sealed_text::encode(CLEAN_SHUTDOWN_FILE, EPOCH_FILES_FORMAT, &lines)
+    checksummed_text::encode(CLEAN_SHUTDOWN_FILE, EPOCH_FILES_FORMAT, &lines)
 }
 
 /// Parses `clean-shutdown`.
@@ -106,7 +107,7 @@ pub(super) fn parse_clean_shutdown(
 
 /// The bytes of `broker-epoch`.
 pub(super) fn encode_broker_epoch(epoch: BrokerEpoch) -> Vec<u8> {
-    sealed_text::encode(BROKER_EPOCH_FILE, EPOCH_FILES_FORMAT, &[("broker-epoch", epoch.to_string())])
+    checksummed_text::encode(BROKER_EPOCH_FILE, EPOCH_FILES_FORMAT, &[("broker-epoch", epoch.to_string())])
 }
 
 /// Parses `broker-epoch`.
@@ -126,16 +127,17 @@ pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
         parse: fn(&Path, ChecksummedText) -> Result<T, DirectoryError>,
         encode: impl Fn(&T) -> Vec<u8>,
     ) -> bool {
-        let Ok(text) = sealed_text::decode(name, bytes) else { return false };
+        let Ok(text) = checksummed_text::decode(name, bytes) else { return false };
         let lines: Vec<_> = text.lines.iter().map(|line| (line.name.as_str(), line.value.clone())).collect();
         assert_eq!(
-            sealed_text::encode(name, text.format, &lines),
+            checksummed_text::encode(name, text.format, &lines),
             bytes,
             "lines are written as they were read"
         );
         let file = Path::new(name);
         let Ok(value) = parse(file, text) else { return false };
-        let decoded = sealed_text::decode(name, &encode(&value)).ok().and_then(|text| parse(file, text).ok());
+        let decoded =
+            checksummed_text::decode(name, &encode(&value)).ok().and_then(|text| parse(file, text).ok());
         assert_eq!(decoded, Some(value), "a small file is unchanged after a round trip");
         true
     }
@@ -147,7 +149,7 @@ pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
 /// Consumes the lines of a file in order.
 struct Lines<'a> {
     file: &'a Path,
-    rest: std::iter::Peekable<std::vec::IntoIter<sealed_text::Line>>,
+    rest: std::iter::Peekable<std::vec::IntoIter<checksummed_text::Line>>,
 }
 
 impl<'a> Lines<'a> {

@@ -5,7 +5,7 @@
 
 use super::codec::{
     messages::{self, BATCH_BYTES, Identity, Request, SnapshotPart},
-    point::LogPosition,
+    position::LogPosition,
     types::{NodeId, Snapshot, Types, Vote},
     wire::Malformed,
 };

@@ -1,17 +1,17 @@
 //! The partitions of several brokers, with one metadata state and one clock. The test moves the link messages itself,
 //! so it controls what each broker receives and when.
 
-mod copying;
+mod data_loss;
 mod deleting;
+mod disk_stall;
 mod failover;
 mod full_disk;
-mod healing;
 mod in_sync;
-mod losing;
-mod moving;
-mod replacing;
+mod reassignment;
+mod repair;
+mod replaced_process;
+mod replicating;
 mod sequences;
-mod stalling;
 
 use super::*;
 use crate::{

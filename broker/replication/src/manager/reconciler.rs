@@ -9,8 +9,8 @@
 //! metadata record requires it: the topic was deleted, the partition is assigned to other brokers, or it lost records
 //! (`parted`). A log that is not in the image is kept and reported.
 
-mod news;
-mod parted;
+mod diverged;
+mod reports;
 
 use super::table::ReplicaTable;
 use crate::{
@@ -265,7 +265,7 @@ impl Reconciler {
         }
         let is_unreported = partition.unfit.contains(self.broker) != replica.is_damaged();
         for (waiting, is_waiting) in [
-            (&mut self.switched, news::is_switched(partition, self.broker)),
+            (&mut self.switched, reports::is_switched(partition, self.broker)),
             (&mut self.leaderless, partition.leader.is_none()),
             (&mut self.fitness_unreported, is_unreported),
         ] {

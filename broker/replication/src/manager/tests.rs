@@ -1,10 +1,10 @@
 //! Tests partitions on a real store in a real directory. The test steps the journal, so it controls what is synced and
 //! when.
 
-mod accepting;
 mod compacted;
-mod retaining;
-mod scene;
+mod fixture;
+mod retention;
+mod validation;
 
 use super::*;
 use crate::{Acks, CommitDriver, Produced, ReplicasOptions};
@@ -16,7 +16,7 @@ use cairn_base::{
 use cairn_disk::OsDisk;
 use cairn_metadata::{Endpoints, Registration};
 use cairn_record::{Batch, BatchBuilder, BatchHeader, BatchOptions, Compression};
-use scene::{BROKER, Node, base_offset, batch, batch_of, error};
+use fixture::{BROKER, Node, base_offset, batch, batch_of, error};
 use std::{collections::BTreeMap, path::Path};
 use uuid::Uuid;
 

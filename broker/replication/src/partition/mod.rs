@@ -3,14 +3,14 @@
 //! briefly, so that the journal thread can always take it.
 
 mod append;
-mod followed;
-mod leading;
+mod follower_role;
+mod leader_role;
+mod maintenance;
 mod ranges;
 pub(crate) mod read;
 mod resume;
 mod settings;
 mod streams;
-mod upkeep;
 pub(crate) mod waiters;
 
 pub(crate) use settings::Settings;
@@ -22,8 +22,8 @@ use crate::{
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
 use cairn_storage::{Log, LogOptions};
-use followed::FollowerRole;
-use leading::LeaderRole;
+use follower_role::FollowerRole;
+use leader_role::LeaderRole;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{
     Arc,

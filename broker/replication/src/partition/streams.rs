@@ -2,7 +2,7 @@
 //! feed at a time. Its push is built when it gets a send slot, so that it includes the records appended in the
 //! meantime.
 
-use super::{Effects, Partition, Role, leading::LeaderRole};
+use super::{Effects, Partition, Role, leader_role::LeaderRole};
 use crate::{
     protocol::scheduler::Priority,
     stream::{

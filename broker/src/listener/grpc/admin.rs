@@ -1,8 +1,8 @@
 //! The `Admin` service: topics and their configuration. Submodules handle reassignments, elections and voters.
 
 mod elections;
-mod moves;
 mod quorum;
+mod reassignments;
 
 use super::{
     Services,

@@ -4,8 +4,8 @@ use super::{
     Services,
     call::{rejection_status, shutting_down},
     convert,
-    elsewhere::with_leader_hint,
     error_code::ToErrorCode,
+    leader_hint::with_leader_hint,
 };
 use crate::{
     peers::Messages,

@@ -1,7 +1,7 @@
 //! The `Groups` service: membership for gRPC consumers, and administration of all groups.
 
-mod told;
-mod understood;
+mod requests;
+mod responses;
 
 use super::{
     Services,
@@ -16,8 +16,8 @@ use cairn_coordinator::{
     native::{AssignmentUpdate, NativeError},
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
+use requests::Origin;
 use tonic::{Request, Response, Status};
-use understood::Origin;
 
 /// Why a call fails.
 enum Failure {
@@ -82,7 +82,7 @@ impl Groups for Services {
             Origin { client_id: context.client_id.to_string(), client_host: client_host.unwrap_or_default() };
         let result = self.handle_heartbeat(&context, request.into_inner(), origin).await;
         Ok(Response::new(match outcome(result) {
-            (_, Some(directive)) => told::directive(directive),
+            (_, Some(directive)) => responses::directive(directive),
             ((error, message), None) => {
                 v1::GroupHeartbeatResponse { error, message, ..v1::GroupHeartbeatResponse::default() }
             }
@@ -118,7 +118,7 @@ impl Groups for Services {
         let context = self.call_context(request.metadata());
         let found = self.fetch(&context, request.into_inner()).await;
         let ((error, message), found) = outcome(found);
-        let offsets = told::offsets(found.unwrap_or_default());
+        let offsets = responses::offsets(found.unwrap_or_default());
         Ok(Response::new(v1::FetchOffsetsResponse { error, message, offsets }))
     }
 
@@ -129,7 +129,7 @@ impl Groups for Services {
         let context = self.call_context(request.metadata());
         let kept = self.remove_offsets(&context, request.into_inner()).await;
         let ((error, message), kept) = outcome(kept);
-        let kept = told::places(kept.unwrap_or_default());
+        let kept = responses::places(kept.unwrap_or_default());
         Ok(Response::new(v1::DeleteOffsetsResponse { error, message, kept }))
     }
 
@@ -140,7 +140,7 @@ impl Groups for Services {
         let context = self.call_context(request.metadata());
         let ((error, message), groups) = outcome(self.broker.list_groups(&context).map_err(Failure::from));
         let groups = groups.into_iter().flatten();
-        let groups = groups.map(|(group, description)| told::summary(group, &description)).collect();
+        let groups = groups.map(|(group, description)| responses::summary(group, &description)).collect();
         Ok(Response::new(v1::ListGroupsResponse { error, message, groups }))
     }
 
@@ -159,9 +159,9 @@ impl Groups for Services {
         Ok(Response::new(v1::DescribeGroupResponse {
             error,
             message,
-            summary: Some(told::summary(group, &description)),
-            members: told::members(description),
-            offsets: told::offsets(offsets),
+            summary: Some(responses::summary(group, &description)),
+            members: responses::members(description),
+            offsets: responses::offsets(offsets),
             coordinator: self.broker.id().get(),
         }))
     }
@@ -193,7 +193,7 @@ impl Services {
         origin: Origin,
     ) -> Result<AssignmentUpdate, Failure> {
         let group = request.group.clone();
-        let heartbeat = understood::heartbeat(request, origin)?;
+        let heartbeat = requests::heartbeat(request, origin)?;
         Ok(self.broker.native_heartbeat(context, &group, heartbeat).await?)
     }
 
@@ -206,7 +206,7 @@ impl Services {
         self.broker.check_item_count(offsets.len())?;
         let image = self.broker.cluster(context)?;
         let now_ms = self.broker.clock().wall_ms();
-        let (offsets, unknown) = understood::offsets(offsets, &image, now_ms)?;
+        let (offsets, unknown) = requests::offsets(offsets, &image, now_ms)?;
         let no_partition = |key: PartitionKey| {
             let message = format!("{} has no partition {}, or the topic was recreated", key.0, key.1);
             rejected_offset(key, ErrorCode::UnknownTopicOrPartition, message)
@@ -234,7 +234,7 @@ impl Services {
         request: v1::FetchOffsetsRequest,
     ) -> Result<CommittedOffsets, Failure> {
         self.broker.check_subscription_count(partition_count(&request.topics))?;
-        let partitions = understood::partition_keys(request.topics)?;
+        let partitions = requests::partition_keys(request.topics)?;
         let partitions = Some(partitions.as_slice()).filter(|partitions| !partitions.is_empty());
         self.broker.wait_for_group(context, &request.group).await?;
         Ok(self.broker.committed_offsets(context, &request.group, partitions)?)
@@ -246,7 +246,7 @@ impl Services {
         request: v1::DeleteOffsetsRequest,
     ) -> Result<Vec<PartitionKey>, Failure> {
         self.broker.check_item_count(partition_count(&request.topics))?;
-        let partitions = understood::partition_keys(request.topics)?;
+        let partitions = requests::partition_keys(request.topics)?;
         Ok(self.broker.delete_offsets(context, &request.group, partitions).await?.in_use)
     }
 

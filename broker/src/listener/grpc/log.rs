@@ -2,8 +2,8 @@
 
 use super::{
     Services, convert,
-    elsewhere::{HintedError, with_leader_hint},
     error_code::ToErrorCode,
+    leader_hint::{HintedError, with_leader_hint},
 };
 use crate::service::OffsetRequest;
 use cairn_base::ids::LeaderEpoch;

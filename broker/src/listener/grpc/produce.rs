@@ -5,8 +5,8 @@ use super::{
     Services,
     call::{keepalive_interval, rejection_status, shutting_down},
     convert::{self, InvalidField},
-    elsewhere::{HintedError, with_leader_hint},
     error_code::ToErrorCode,
+    leader_hint::{HintedError, with_leader_hint},
 };
 use crate::{
     peers::Messages,

@@ -1,7 +1,7 @@
 //! Routes calls of the `Log` service. Its two streams carry batches, so this module decodes and encodes them without
 //! the copies that generated code makes. All other calls go through the generated code.
 
-use super::{SMALL_REQUEST_BYTES_MAX, Services, fetch, produce, pushes::PushBody};
+use super::{SMALL_REQUEST_BYTES_MAX, Services, fetch, produce, push_body::PushBody};
 use crate::peers::Messages;
 use cairn_proto::v1::log_server::LogServer;
 use std::{

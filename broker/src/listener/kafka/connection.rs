@@ -3,7 +3,7 @@
 
 use super::{
     Shared,
-    answering::{Call, DispatchError, Reply},
+    dispatch::{Call, DispatchError, Reply},
     frame_reader::{FrameError, FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
 };

@@ -9,14 +9,14 @@
 //! Invariants: responses are sent in request order. No memory is allocated for a declared length until it passes the
 //! size limit and admission. Malformed input closes its own connection and affects no other.
 
-mod answering;
 mod config_resource;
 mod connection;
-mod elsewhere;
+mod dispatch;
 mod error_code;
 mod fetch_sessions;
 mod frame_reader;
 mod handlers;
+mod leader_hint;
 mod names;
 
 use super::{Acceptor, ConnectionLimits};

@@ -9,7 +9,7 @@
 //! An entry may include frames that are not synced yet. That is safe because the data it depends on is durable, and
 //! recovery never reuses those sequence numbers.
 
-mod refused;
+mod rollback;
 
 use super::{Engine, LogCore};
 use crate::{

@@ -2,10 +2,10 @@
 //! journal's files.
 
 mod damage;
+mod deferred_sync;
 mod failure;
 mod formats;
 mod groups;
-mod patience;
 mod recovery;
 mod ring;
 

@@ -6,7 +6,7 @@ use crate::{
     AppendError, Appended, StoreFailure,
     engine::Engine,
     journal::{BatchLocation, frame::FrameBody},
-    segment::{Segment, files::OpenSegment, tail::BufferLease},
+    segment::{Segment, files::OpenSegment, write_buffer::BufferLease},
     state::{LogState, producers::SequenceCheck},
 };
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};

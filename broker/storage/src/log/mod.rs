@@ -5,11 +5,11 @@ mod append;
 mod cleaning;
 mod damage;
 mod follow;
-mod healing;
 mod read;
+mod repair;
 pub(crate) mod rewrite;
 mod start;
-mod times;
+mod timestamps;
 mod truncate;
 
 use crate::{
@@ -23,8 +23,8 @@ use cairn_record::Batch;
 use std::sync::Arc;
 
 pub use follow::Urgency;
-pub use healing::{MissingRange, Repair};
 pub(crate) use read::ReadPlan;
+pub use repair::{MissingRange, Repair};
 pub(crate) use truncate::{rebuild_producers, truncate_index, truncation_point};
 
 /// Whether a read may touch pages that are not in memory.

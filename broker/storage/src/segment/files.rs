@@ -5,7 +5,7 @@
 use super::{
     index::Index,
     layout::{LogFile, SegmentId, log_directory},
-    tail::{BufferLease, DirectWriteFile, WriteBuffers},
+    write_buffer::{BufferLease, DirectWriteFile, WriteBuffers},
 };
 use crate::StoreOptions;
 #[cfg(feature = "planted-bugs")]

@@ -8,7 +8,7 @@ pub(crate) mod index;
 pub(crate) mod layout;
 pub(crate) mod resync;
 pub(crate) mod scan;
-pub(crate) mod tail;
+pub(crate) mod write_buffer;
 
 use crate::{
     decode::{Cursor, DecodeError, encode_count},

@@ -11,7 +11,7 @@ pub(crate) mod retention;
 use crate::{
     DamagedRange, LogOptions,
     journal::frame::FrameBody,
-    segment::{Segment, hole::Hole, layout::SegmentId, tail::LogActivity},
+    segment::{Segment, hole::Hole, layout::SegmentId, write_buffer::LogActivity},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::BatchHeader;

@@ -244,7 +244,7 @@ fn corruption_below_the_log_start_loses_nothing() {
     }
     for byte in [9, 24, 26, 70] {
         let copy = directory.path().join(format!("copy {byte}"));
-        super::healing::copy(&path, &copy);
+        super::journal_salvage::copy(&path, &copy);
         flip(&segments(&copy)[0], 9 * batch_bytes + byte);
         for _ in 0..2 {
             let (store, _) = open(&copy);

@@ -3,22 +3,22 @@
 
 #![expect(clippy::disallowed_methods, reason = "these tests look at the files behind the store's back")]
 
-mod beginning;
 mod compacting;
 mod damage;
 mod deleting;
 mod following;
-mod from_replica;
-mod healing;
 mod in_place;
-mod lives;
+mod journal_salvage;
+mod lifecycle;
+mod maintenance;
 mod removing;
-mod rounds;
+mod repair;
+mod reset;
 mod scrubbing;
 mod stalling;
-mod tails;
 mod truncating;
 mod verifying;
+mod write_buffers;
 
 use super::*;
 use cairn_base::{

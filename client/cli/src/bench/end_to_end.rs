@@ -10,8 +10,8 @@ use super::{
 use crate::{
     failure::Failure,
     in_flight::InFlight,
+    producer_args::{AcksOption, BatchingArgs, CompressionOption, SendingArgs},
     progress::Progress,
-    sending::{AcksOption, BatchingArgs, CompressionOption, SendingArgs},
     session::Session,
     stopwatch::Stopwatch,
 };

@@ -9,8 +9,8 @@ use super::{
 use crate::{
     failure::Failure,
     in_flight::InFlight,
+    producer_args::{BatchingArgs, SendingArgs},
     progress::Progress,
-    sending::{BatchingArgs, SendingArgs},
     session::Session,
     stopwatch::Stopwatch,
 };

@@ -4,8 +4,8 @@
 use crate::{
     exit::Exit,
     failure::Failure,
-    moving::{rejection_failure, with_retries},
     progress::Progress,
+    reassignment::{rejection_failure, with_retries},
     session::Session,
     table,
 };

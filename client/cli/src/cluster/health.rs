@@ -3,12 +3,12 @@
 use super::{causes, partition_names};
 use crate::{
     command_line::GlobalArgs,
+    duration_arg::DurationArg,
     exit::Exit,
     failure::Failure,
     output::Output,
     progress::Progress,
     session,
-    span::DurationArg,
     stopwatch::Stopwatch,
     table::{self, printable},
 };

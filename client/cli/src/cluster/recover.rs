@@ -2,8 +2,8 @@
 
 use crate::{
     failure::Failure,
-    moving::list,
     output::Output,
+    reassignment::list,
     table::{Align, Table},
     verify::require_data_directory,
 };

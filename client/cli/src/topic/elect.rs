@@ -2,7 +2,7 @@
 
 use crate::{
     failure::Failure,
-    moving::{self, list},
+    reassignment::{self, list},
     session::Session,
     table,
 };
@@ -43,7 +43,7 @@ pub(super) async fn run(args: &ElectArgs, session: &Session) -> Result<(), Failu
         }
         (None, _) => admin.elect_preferred_leaders(&[]).await?,
     };
-    let rejection = moving::rejection_failure(&outcomes);
+    let rejection = reassignment::rejection_failure(&outcomes);
     print(session, &outcomes)?;
     rejection.map_or(Ok(()), Err)
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     failure::Failure,
-    moving::{self, wait_until_reassigned},
+    reassignment::{self, wait_until_reassigned},
     session::Session,
     table,
 };
@@ -61,13 +61,13 @@ pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Fa
     let limits = PlacementLimits { brokers: args.among.clone(), replication_factor: args.replication_factor };
     let mut outcomes =
         if requests.is_empty() { Vec::new() } else { admin.reassign(&requests, &limits).await? };
-    let rejection = moving::rejection_failure(&outcomes);
+    let rejection = reassignment::rejection_failure(&outcomes);
     let is_done = args.no_wait || args.cancel;
     let mut not_moved = None;
     if !is_done {
         let misplaced = wait_until_reassigned(session, &args.name, &outcomes).await?;
         outcomes.retain(|outcome| !misplaced.iter().any(|(partition, _)| *partition == outcome.partition));
-        not_moved = moving::misplaced_failure(&args.name, &misplaced);
+        not_moved = reassignment::misplaced_failure(&args.name, &misplaced);
     }
     print(args, session, &outcomes)?;
     rejection.or(not_moved).map_or(Ok(()), Err)
@@ -91,7 +91,7 @@ fn print(args: &ReassignArgs, session: &Session, outcomes: &[PartitionOutcome]) 
             text.push_str(&format!(
                 "partition {}: {state}, on brokers {}\n",
                 outcome.partition,
-                moving::list(&outcome.brokers)
+                reassignment::list(&outcome.brokers)
             ));
         }
         if accepted.is_empty() && outcomes.is_empty() && args.cancel {

@@ -1,21 +1,21 @@
 //! `cairn verify cluster`: runs an application-like workload against a cluster, records every response, and checks the
 //! history for anomalies. It is meant to run while you stop brokers, cut the network or fill disks.
 
-mod verdict;
+mod outcome;
 
 use crate::{
+    duration_arg::DurationArg,
     failure::Failure,
     history::{Recorder, check},
     progress::Progress,
     session::Session,
-    span::DurationArg,
     stopwatch::Stopwatch,
     table,
     workload::{self, Workload, WorkloadError, WorkloadOptions},
 };
 use clap::{Args, value_parser};
+use outcome::RunOutcome;
 use std::time::Duration;
-use verdict::RunOutcome;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout for deleting the test group, and again for deleting the test topic.

@@ -8,7 +8,7 @@
 //! received.
 
 mod consume;
-mod ends;
+mod end_offsets;
 mod group;
 mod produce;
 mod report;
@@ -153,7 +153,7 @@ impl Workload {
         for number in 0..shared.options.members {
             readers.spawn(group::member(shared.clone(), number));
         }
-        readers.spawn(ends::poll(shared.clone()));
+        readers.spawn(end_offsets::poll(shared.clone()));
         let mut producers = JoinSet::new();
         let first = shared.options.first_producer;
         for number in first..first.saturating_add(shared.options.producers) {
@@ -178,7 +178,7 @@ impl Workload {
             ended?;
         }
         self.shared.tally.stop_sending();
-        let ends = ends::final_offsets(&self.shared).await;
+        let ends = end_offsets::final_offsets(&self.shared).await;
         // Restart the group's stall timer, so that it has time to catch up.
         self.shared.tally.group_advanced();
         self.phase.send_replace(Phase::Reading(Arc::clone(&ends)));

@@ -2,7 +2,7 @@
 
 use super::{
     GroupConsumer,
-    commits::{Commit, Offsets},
+    commit_task::{Commit, Offsets},
     membership::{AssignmentId, PartitionKey},
 };
 use crate::{GroupError, consumer::position::Position};

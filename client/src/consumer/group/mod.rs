@@ -14,20 +14,20 @@
 //! * Automatic commits cover only processed records.
 //! * A position from before another member owned the partition is never committed.
 
-mod begin;
 mod builder;
-mod commits;
+mod commit_task;
 mod committing;
 mod membership;
 mod session;
 mod shared;
+mod start_offsets;
 
 pub use builder::GroupConsumerBuilder;
-pub use commits::Commit;
+pub use commit_task::Commit;
 
-use super::{ConsumedRecord, Consumer, builder::resolve_start, pauses::YieldTimer, position::Position};
+use super::{ConsumedRecord, Consumer, builder::resolve_start, position::Position, yielding::YieldTimer};
 use crate::{ConsumeError, GroupError, StartAt, clock};
-use commits::{CommitRequest, Offsets};
+use commit_task::{CommitRequest, Offsets};
 use futures_core::Stream;
 use membership::{AssignmentId, PartitionKey};
 use shared::{Inbound, Options, ResolvedPartition, Shared};

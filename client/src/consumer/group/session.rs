@@ -2,8 +2,9 @@
 //! applies a change at the application's next poll, and the following heartbeat confirms it.
 
 use super::{
-    GroupConsumer, Inbound, Options, Shared, begin, commits,
+    GroupConsumer, Inbound, Options, Shared, commit_task,
     membership::{AssignmentId, PartitionKey},
+    start_offsets,
 };
 use crate::{
     ConsumeError, GroupError,
@@ -55,7 +56,7 @@ pub(super) async fn join(
     });
     let response: GroupHeartbeatResponse = response.await?;
     apply_heartbeat(&shared, sent, response);
-    let committer = core.spawn(commits::run(Arc::clone(&shared), requests));
+    let committer = core.spawn(commit_task::run(Arc::clone(&shared), requests));
     core.spawn(run(Arc::clone(&shared), commit_queue.downgrade(), committer));
     Ok(GroupConsumer::new(consumer, shared, commit_queue))
 }
@@ -63,7 +64,7 @@ pub(super) async fn join(
 /// Sends heartbeats until the consumer stops, then leaves the group.
 async fn run(
     shared: Arc<Shared>,
-    commit_queue: mpsc::WeakUnboundedSender<commits::CommitRequest>,
+    commit_queue: mpsc::WeakUnboundedSender<commit_task::CommitRequest>,
     committer: JoinHandle<()>,
 ) {
     let failed = tokio::select! {
@@ -111,7 +112,7 @@ async fn leave(shared: &Shared) {
 /// Runs the heartbeat loop. Returns only on a fatal error.
 async fn heartbeat_loop(
     shared: &Arc<Shared>,
-    commit_queue: &mpsc::WeakUnboundedSender<commits::CommitRequest>,
+    commit_queue: &mpsc::WeakUnboundedSender<commit_task::CommitRequest>,
 ) -> GroupError {
     let mut backoff = Backoff::retrying();
     let mut final_commit: Option<(FinalCommit, AssignmentId)> = None;
@@ -200,7 +201,7 @@ fn apply_heartbeat(shared: &Arc<Shared>, sent: Instant, response: GroupHeartbeat
         shared.push(Inbound::Revoked(change.revoked, epoch));
     }
     if !change.added.is_empty() {
-        shared.core().spawn(begin::run(Arc::clone(shared), change.added));
+        shared.core().spawn(start_offsets::run(Arc::clone(shared), change.added));
     }
     // The consumer holds back records while the session may have expired, so wake it.
     shared.wake();
@@ -219,12 +220,12 @@ fn partition_keys(assigned: Vec<AssignedTopic>) -> Vec<PartitionKey> {
 
 /// Commits the positions of revoked partitions. If that fails, the next owner receives the records again.
 fn commit_revoked(
-    commit_queue: &mpsc::WeakUnboundedSender<commits::CommitRequest>,
-    offsets: commits::Offsets,
+    commit_queue: &mpsc::WeakUnboundedSender<commit_task::CommitRequest>,
+    offsets: commit_task::Offsets,
 ) -> FinalCommit {
     let has_offsets = !offsets.is_empty();
     // Queue the commit even if it is empty: commits complete in order, so this waits for the application's own.
-    let commit = commit_queue.upgrade().map(|commit_queue| commits::Commit::new(&commit_queue, offsets));
+    let commit = commit_queue.upgrade().map(|commit_queue| commit_task::Commit::new(&commit_queue, offsets));
     Box::pin(async move {
         if let Some(commit) = commit
             && let Err(error) = commit.await

@@ -2,7 +2,7 @@
 //! application.
 
 use super::{
-    commits::Offsets,
+    commit_task::Offsets,
     membership::{AssignmentId, Membership, PartitionKey},
 };
 use crate::{

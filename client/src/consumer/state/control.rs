@@ -3,8 +3,8 @@
 use super::{AssignedPartition, Event, State};
 use crate::{
     consumer::{
-        cut::Truncation,
         position::{EpochHistory, Position},
+        truncation::Truncation,
     },
     routing::TopicRoute,
 };

@@ -6,7 +6,7 @@ mod damage;
 mod golden;
 mod oracle;
 mod portable;
-mod refusals;
+mod rejections;
 mod retain;
 mod samples;
 mod varints;

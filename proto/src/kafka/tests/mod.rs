@@ -6,7 +6,7 @@ mod frames;
 mod golden;
 mod headers;
 mod oracle;
-mod refusals;
+mod rejections;
 
 use super::ApiKey;
 use bytes::{Buf, Bytes};

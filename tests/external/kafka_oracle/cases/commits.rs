@@ -1,6 +1,6 @@
 //! Offsets committed and asked for.
 
-use super::member::{commit, heartbeat, join_as_leader, offset_fetch};
+use super::group_requests::{commit, heartbeat, join_as_leader, offset_fetch};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{

@@ -1,6 +1,6 @@
 //! Groups as administrators see them.
 
-use super::member::{commit, join_as_leader, join_without_sync, leave, offset_fetch};
+use super::group_requests::{commit, join_as_leader, join_without_sync, leave, offset_fetch};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{

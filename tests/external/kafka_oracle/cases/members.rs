@@ -2,7 +2,7 @@
 
 use super::{
     clamp_version,
-    member::{
+    group_requests::{
         assignments, commit, heartbeat, join, join_as_leader, join_twice, join_without_sync, leave,
         protocols, sync,
     },

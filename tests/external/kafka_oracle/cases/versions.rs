@@ -1,6 +1,6 @@
 //! Which APIs there are, and what happens to a client that asks for others, or says nothing that can be understood.
 
-use crate::kafka_oracle::{reply::Placeholders, side::Side};
+use crate::kafka_oracle::{normalize::Placeholders, side::Side};
 use anyhow::Result;
 use cairn_proto::kafka::{
     ApiKey, Message as _, Reader, ResponseHeader,
@@ -30,7 +30,7 @@ pub(crate) async fn advertised_versions(side: &mut Side) -> Result<()> {
         let response = ApiVersionsResponse::decode_body(&mut reader, 0)?;
         side.record(
             "the answer to an unknown version",
-            crate::kafka_oracle::reply::fields(&response, &mut Placeholders::default()),
+            crate::kafka_oracle::normalize::fields(&response, &mut Placeholders::default()),
         );
     }
     Ok(())

@@ -3,8 +3,8 @@
 
 use super::{
     FaultyDisk, State,
+    directory::{Directory, Node},
     inode::Inode,
-    names::{Directory, Node},
 };
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -1,8 +1,8 @@
 //! Directory operations of the faulty disk: entries, locks and free space.
 
 use super::{
-    Call, FaultyDisk, Operation, PAGE_BYTES, Shared, State, error, failed, file::FaultyFile, inode::Inode,
-    names::Node,
+    Call, FaultyDisk, Operation, PAGE_BYTES, Shared, State, directory::Node, error, failed, file::FaultyFile,
+    inode::Inode,
 };
 use cairn_disk::{
     Caching, DirectoryEntry, DirectoryLock, Disk, DiskErrorKind, DiskFile, DiskResult, OpenMode,

@@ -8,18 +8,18 @@
 //! * Every call is numbered, so a test can fail any call or inspect the disk after each one.
 
 mod crash;
+mod directory;
 mod disk;
 mod faults;
 mod file;
 mod inode;
-mod names;
 
 pub use crash::CrashPolicy;
 pub use faults::{Call, Fault, FaultKind, Observer, Operation};
 
 use cairn_disk::{Disk, DiskError, DiskErrorKind, DiskResult, SharedDisk};
+use directory::Directory;
 use inode::Inode;
-use names::Directory;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -147,8 +147,8 @@ impl FaultyDisk {
         while let Some((path, directory)) = todo.pop() {
             for (name, node) in state.entries(directory) {
                 match node {
-                    names::Node::Directory(inner) => todo.push((path.join(name), *inner)),
-                    names::Node::File(id) => {
+                    directory::Node::Directory(inner) => todo.push((path.join(name), *inner)),
+                    directory::Node::File(id) => {
                         let length = state.inodes.get(id).map_or(0, Inode::length);
                         found.push((path.join(name), length));
                     }
@@ -216,7 +216,7 @@ impl State {
 
     /// Frees the inode unless a directory entry, a possible crash image or a handle refers to it.
     fn free_if_unused(&mut self, id: u64) {
-        let named = self.directories.iter().any(|directory| directory.references(names::Node::File(id)));
+        let named = self.directories.iter().any(|directory| directory.references(directory::Node::File(id)));
         if !named && self.inodes.get(&id).is_some_and(|inode| inode.handles() == 0) {
             self.inodes.remove(&id);
         }

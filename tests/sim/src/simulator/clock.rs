@@ -1,7 +1,7 @@
 //! A broker's clock. It follows the simulation's time at its own rate, and its wall clock can jump. Monotonic time
 //! never goes backwards.
 
-use super::agenda::VirtualTime;
+use super::event_queue::VirtualTime;
 use crate::faulty_disk::FaultyDisk;
 use cairn_base::clock::{Clock, Monotonic};
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! Checks the result of compaction. Batches may be missing or emptied, but never replaced or moved. The last committed
 //! batch of each key keeps a record, unless it is a tombstone. In a topic without compaction, all batches remain.
 
-use super::truth::{BatchId, PartitionOracle};
+use super::oracle::{BatchId, PartitionOracle};
 use anyhow::{Result, ensure};
 use cairn_base::ids::Offset;
 use cairn_record::BatchHeader;

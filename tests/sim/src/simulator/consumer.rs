@@ -2,9 +2,9 @@
 //! log.
 
 use super::{
+    env::Env,
     event::{Request, Response},
     session::Session,
-    stage::Env,
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;

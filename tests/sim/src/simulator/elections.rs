@@ -2,15 +2,14 @@
 //! does not is replaced by one that does. A command may commit even though its response is lost.
 
 use super::{
+    env::Env,
     event::{Datagram, Endpoint, Event, Incarnation},
     machine::Machine,
     proposals::ProposalResult,
-    stage::Env,
     trace::summarize,
 };
 use cairn_base::ids::BrokerId;
-use cairn_metadata::Command;
-use cairn_metadata::ProposeError;
+use cairn_metadata::{Command, ProposeError};
 use rand::seq::IndexedRandom;
 use std::{collections::BTreeMap, time::Duration};
 

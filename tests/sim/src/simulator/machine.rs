@@ -3,10 +3,10 @@
 
 use super::{
     clock::MachineClock,
+    env::Env,
     event::{Endpoint, Event, Incarnation, Work},
+    oracle::LogSnapshot,
     process::Process,
-    stage::Env,
-    truth::LogSnapshot,
     view::headers_of,
 };
 use crate::faulty_disk::{Call, CrashPolicy, Fault, FaultKind, FaultyDisk, Observer};

@@ -3,11 +3,11 @@
 
 use super::{
     FaultProfile,
+    bit_rot::BitRot,
+    env::Env,
     event::{Datagram, Endpoint, Event},
     machine::Crash,
     network::Conditions,
-    rot::BitRot,
-    stage::Env,
     world::World,
 };
 use crate::faulty_disk::CrashPolicy;

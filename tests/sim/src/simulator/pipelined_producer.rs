@@ -3,11 +3,11 @@
 //! id, so that logs keep meeting producers that they do not know.
 
 use super::{
+    env::Env,
     event::{Produce, Request, Response},
+    oracle::batch_id,
     producer::{IN_FLIGHT_MAX, TIMEOUT, make_batch},
     session::Session,
-    stage::Env,
-    truth::batch_id,
 };
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;

@@ -6,14 +6,14 @@ mod membership;
 use super::{
     clock::MachineClock,
     controller::Controller,
+    env::Env,
     event::{Datagram, Endpoint, Event, Incarnation, Message, Request, Response, Work},
-    links::Streams,
     machine::Machine,
     network::ConnectionId,
+    oracle::{BatchId, batch_id},
     proposals::{Proposals, Purpose},
-    stage::Env,
+    streams::Streams,
     trace::summarize,
-    truth::{BatchId, batch_id},
 };
 use anyhow::{Context, Result};
 use cairn_base::{
@@ -22,9 +22,9 @@ use cairn_base::{
 };
 use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
 use cairn_metadata::{ClusterState, Command, Endpoints, Registration};
-use cairn_replication::record_level;
 use cairn_replication::{
     Acks, AppendWorkers, CommitDriver, Produced, RecoveryReport, Replicas, ReplicasSetup, Residency,
+    record_level,
 };
 use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};

@@ -2,10 +2,10 @@
 //! until it gets a response. The checkers require the cluster to honour every acknowledgement.
 
 use super::{
+    env::Env,
     event::{Produce, Request, Response},
+    oracle::batch_id,
     session::Session,
-    stage::Env,
-    truth::batch_id,
 };
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;

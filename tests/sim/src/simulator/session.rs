@@ -2,9 +2,9 @@
 //! numbers its requests. Responses on older connections are ignored.
 
 use super::{
+    env::Env,
     event::{Endpoint, Message, Request},
     network::ConnectionId,
-    stage::Env,
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use cairn_metadata::ClusterState;

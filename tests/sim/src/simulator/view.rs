@@ -1,9 +1,9 @@
 //! A checker's view of one partition: the quorum's record, the expected state, and the replica on every running broker.
 
 use super::{
+    env::Env,
     machine::Machine,
-    stage::Env,
-    truth::{LogSnapshot, PartitionOracle},
+    oracle::{LogSnapshot, PartitionOracle},
 };
 use anyhow::{Context, Result};
 use cairn_base::ids::{BrokerId, Offset, TopicPartition};

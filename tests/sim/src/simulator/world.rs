@@ -3,21 +3,21 @@
 
 use super::{
     Scenario,
-    agenda::EventQueue,
     consumer::Consumer,
     elections,
+    env::Env,
     event::{Datagram, Endpoint, Event, Message},
+    event_queue::EventQueue,
     invariants,
     machine::Machine,
     nemesis::Nemesis,
     network::{ConnectionId, Network},
+    oracle::Oracle,
     pipelined_producer::PipelinedProducer,
     producer::Producer,
     quorum::Quorum,
     settings::Settings,
-    stage::Env,
     trace::Trace,
-    truth::Oracle,
     view::View,
 };
 use anyhow::{Result, bail};

@@ -3,8 +3,8 @@
 //! offset never decreases) or I17 (leader epochs).
 
 use super::{
+    compaction::Coverage,
     model::{LogModel, Model},
-    reduction::Coverage,
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::{Bytes, BytesMut};

@@ -4,12 +4,12 @@
 mod batches;
 mod check;
 mod clock;
+mod compaction;
 mod crashes;
 mod faults;
-mod healing;
 mod model;
 pub mod planted;
-mod reduction;
+mod repair;
 mod run;
 mod settings;
 mod workload;

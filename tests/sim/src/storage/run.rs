@@ -5,8 +5,8 @@ use super::{
     Settings, SharedModel,
     check::match_states,
     clock::ManualClock,
-    healing::repair,
     model::{LogModel, ModelBatch},
+    repair::repair,
     settings::log_options,
 };
 use crate::faulty_disk::FaultyDisk;

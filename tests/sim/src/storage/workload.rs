@@ -4,7 +4,7 @@ use super::{
     Run, Tolerance,
     batches::{Sequence, batch},
     check::read_all,
-    reduction::Coverage,
+    compaction::Coverage,
 };
 use anyhow::{Context, Result, bail, ensure};
 use cairn_base::{

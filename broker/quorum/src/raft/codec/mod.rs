@@ -3,7 +3,7 @@
 pub(super) mod entry;
 pub(super) mod messages;
 pub(super) mod observer_frames;
-pub(super) mod point;
+pub(super) mod position;
 pub(super) mod types;
 pub(super) mod value;
 pub(super) mod wire;

@@ -3,7 +3,7 @@
 
 use crate::raft::{
     codec::{
-        point::LogPosition,
+        position::LogPosition,
         types::{CommandBatch, Entry, LogId, ProposalId, StoredMembership},
     },
     proposals::Proposals,

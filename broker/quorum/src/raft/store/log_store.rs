@@ -4,7 +4,7 @@
 
 #![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
 
-mod cutting;
+mod purge;
 
 use super::{flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord};
 use crate::raft::codec::{

@@ -16,7 +16,7 @@ use crate::{
     MetadataError, MetadataSetup, Voter,
     raft::{
         codec::{
-            point::LogPosition,
+            position::LogPosition,
             types::{Membership, NodeId, StoredMembership, Vote, log_id},
         },
         fencing,

@@ -1,9 +1,9 @@
 //! Brokers in one process on an in-memory network. Covers cluster formation, proposals through every broker, leader
 //! failures, and voters that return with all, some or none of their data.
 
+mod foreign_brokers;
 mod full_disk;
 mod recovered;
-mod strangers;
 mod voters;
 
 use super::network::{MemoryTransport, Network};

@@ -3,7 +3,7 @@
 //!
 //! Invariant: this listener serves no clients, and the client listeners serve no brokers.
 
-mod feeding;
+mod replica_service;
 
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADER_BYTES_MAX, STREAM_WINDOW_BYTES,
@@ -21,7 +21,7 @@ use cairn_proto::internal_v1::{
 };
 use cairn_quorum::{BoxStream, Handle};
 use cairn_replication::Replicas;
-use feeding::ReplicaService;
+use replica_service::ReplicaService;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,

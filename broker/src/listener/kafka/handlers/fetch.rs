@@ -5,7 +5,7 @@ use super::Call;
 use crate::{
     ids::{BrokerId, Offset, TopicPartition},
     listener::kafka::{
-        elsewhere::LeaderHints,
+        leader_hint::LeaderHints,
         error_code::ToErrorCode as _,
         fetch_sessions::Entry,
         names::{TopicKey, broker_number, known_epoch, partition},

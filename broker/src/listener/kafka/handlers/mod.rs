@@ -3,7 +3,7 @@
 
 pub(super) mod produce;
 
-use super::answering::Call;
+use super::dispatch::Call;
 use crate::service::AdmissionError;
 use cairn_proto::kafka::{ApiKey, RequestBody, ResponseBody};
 

@@ -3,9 +3,9 @@
 
 use crate::{
     listener::kafka::{
-        answering::{DispatchError, ReplyHeader},
-        elsewhere::LeaderHints,
+        dispatch::{DispatchError, ReplyHeader},
         error_code::ToErrorCode,
+        leader_hint::LeaderHints,
         names::{TopicKey, partition},
     },
     service::{Broker, Context, PendingBatches},

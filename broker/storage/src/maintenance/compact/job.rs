@@ -3,13 +3,13 @@
 //! point: the segments swapped in so far remain valid.
 
 mod bounds;
-mod reading;
+mod reader;
 mod survey;
 
 use super::{
     Tombstones,
     choose::can_merge,
-    fate::{DECOMPRESS_LIMIT, Round},
+    filter::{DECOMPRESS_LIMIT, Round},
     offset_map::InsertResult,
     recent::RecentBatches,
 };
@@ -21,7 +21,7 @@ use crate::{
 use cairn_base::ids::Offset;
 use cairn_disk::{DiskError, DiskErrorKind};
 use cairn_record::{Batch, Retained};
-use reading::SourceReader;
+use reader::SourceReader;
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::Ordering},

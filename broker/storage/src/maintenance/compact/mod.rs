@@ -23,12 +23,12 @@
 //! * Without free space nothing is read. A round that ran out of space is not repeated until there is more, or an hour
 //!   has passed.
 
+mod backoff;
 mod choose;
-mod fate;
+mod filter;
 mod job;
 mod offset_map;
 mod recent;
-mod refusal;
 mod tombstones;
 
 pub(crate) use tombstones::Tombstones;
@@ -38,11 +38,11 @@ use crate::{
     CompactionStatus, CompactorOptions, StoreFailure,
     engine::{Engine, LogCore},
 };
+use backoff::Backoff;
 use cairn_base::{clock::Monotonic, ids::LogId};
 use choose::{Candidate, Decision, decide, floor_wanted};
 use job::{Job, Progress};
 use parking_lot::Mutex;
-use refusal::Backoff;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{

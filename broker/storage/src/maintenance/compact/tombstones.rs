@@ -1,7 +1,7 @@
 //! A summary of the tombstones in a log's compacted part, so that the compactor knows without reading when one can be
 //! dropped. Does no I/O.
 
-use super::fate::DECOMPRESS_LIMIT;
+use super::filter::DECOMPRESS_LIMIT;
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchError};
 

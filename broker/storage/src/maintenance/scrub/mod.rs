@@ -8,9 +8,9 @@
 //! * Pages that were not in memory are released again, so a pass does not evict what clients read.
 //! * A pass may stop at any point. After a restart, a new pass begins.
 
-mod passing;
-mod reading;
-mod second_look;
+mod reader;
+mod recheck;
+mod uncached;
 
 use super::rate_limiter::RateLimiter;
 use crate::{
@@ -22,8 +22,8 @@ use cairn_base::{
     ids::{LogId, Offset},
 };
 use parking_lot::Mutex;
-use reading::ScrubReader;
-use second_look::Recheck;
+use reader::ScrubReader;
+use recheck::Recheck;
 use std::{
     ops::Bound::{Excluded, Unbounded},
     sync::{
@@ -145,7 +145,7 @@ impl Engine {
         *next_pass_at = Monotonic(now.0.saturating_add(interval));
         scrubber.passes.fetch_add(1, Ordering::Relaxed);
         // Return in time to recheck any corruption that the pass found.
-        Some(interval.min(second_look::RECHECK_INTERVAL))
+        Some(interval.min(recheck::RECHECK_INTERVAL))
     }
 }
 

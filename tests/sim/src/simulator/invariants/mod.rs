@@ -9,9 +9,9 @@ mod high_watermark_gate;
 mod leader_completeness;
 mod log_matching;
 mod log_start;
-mod losses_on_record;
 mod one_leader_per_epoch;
 mod quorum_superset;
+mod recorded_losses;
 mod recovered_prefix;
 
 pub(super) use deleted_keys::check_now as check_deleted_keys;
@@ -28,7 +28,7 @@ const CHECKS: &[Check] = &[
     ("I11 one leader per epoch", one_leader_per_epoch::check),
     ("I13 high watermark gate", high_watermark_gate::check),
     ("I3 quorum superset", quorum_superset::check),
-    ("I9 losses are on record", losses_on_record::check),
+    ("I9 losses are on record", recorded_losses::check),
     ("I7 committed by leaders", committed_by_leaders::check),
     ("I21 durable acknowledgement", durable_acknowledgement::check),
     ("I4 log matching", log_matching::check),

@@ -4,9 +4,9 @@
 use super::Process;
 use crate::simulator::{
     controller::Controller,
+    env::Env,
     event::{Endpoint, Message},
     proposals::{ProposalResult, Purpose},
-    stage::Env,
 };
 use anyhow::Result;
 use cairn_base::{
@@ -14,8 +14,7 @@ use cairn_base::{
     ids::{BrokerEpoch, BrokerId},
 };
 use cairn_disk::CleanShutdown;
-use cairn_metadata::ProposeError;
-use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, Rejection};
+use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection};
 
 impl Process {
     /// Shuts down cleanly: syncs everything, then writes the broker epoch to the clean-shutdown file.

@@ -1,6 +1,6 @@
 //! A recovered voter beside a majority of old voters that still has a quorum of its own.
 
-use super::{Cluster, allocate, strangers::registration, voter, with_timeout};
+use super::{Cluster, allocate, foreign_brokers::registration, voter, with_timeout};
 use crate::{JoinError, join, raft};
 use cairn_base::ids::{BrokerEpoch, ClusterId, MetadataIndex};
 use cairn_metadata::{Generation, Registration};

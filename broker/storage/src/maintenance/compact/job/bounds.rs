@@ -7,7 +7,7 @@ use crate::{
     maintenance::compact::{
         Tombstones,
         choose::{Candidate, drop_limit},
-        fate::Round,
+        filter::Round,
         offset_map::OffsetMap,
         recent::RecentBatches,
     },

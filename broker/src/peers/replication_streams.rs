@@ -9,9 +9,9 @@
 use super::{
     Messages,
     appenders::Appenders,
-    bell::NotifyWaker,
     channels::{Channels, Purpose},
     convert,
+    waker::NotifyWaker,
 };
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};

@@ -2,9 +2,9 @@
 //! The follower reopens a broken stream.
 
 use super::{
+    env::Env,
     event::{Endpoint, Message},
     network::ConnectionId,
-    stage::Env,
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, Offset, TopicPartition};
 use cairn_metadata::ClusterState;

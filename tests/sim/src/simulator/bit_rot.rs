@@ -3,10 +3,10 @@
 //! them (I37).
 
 use super::{
+    env::Env,
     event::{Endpoint, Event, Incarnation},
     machine::Machine,
     process::Process,
-    stage::Env,
     view::View,
     world::World,
 };

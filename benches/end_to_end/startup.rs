@@ -1,6 +1,6 @@
 //! Measures broker startup time: with an empty directory, with a long log after `kill -9`, and with many partitions.
 
-use super::machine::{Machine, cairn, create_topic, number};
+use crate::machine::{Machine, cairn, create_topic, number};
 use cairn_benches::{figures::median, process_usage::ProcessUsage};
 use std::{path::Path, time::Instant};
 

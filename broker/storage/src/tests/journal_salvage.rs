@@ -249,7 +249,7 @@ fn offsets_in_neither_journal_nor_segment_fail_at_every_startup() {
             lost_total += usize::from(!is_last);
             if start == 2 && !is_last {
                 let log = store.log(log).expect("there");
-                from_replica::repair_from(&log, &replica.log(log.id()).expect("there"));
+                repair::repair_from(&log, &replica.log(log.id()).expect("there"));
             }
         }
         let (store, report) = open(&path);

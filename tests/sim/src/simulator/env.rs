@@ -2,13 +2,13 @@
 //! that only checkers read.
 
 use super::{
-    agenda::EventQueue,
     event::{Datagram, Endpoint, Event, Message},
+    event_queue::EventQueue,
     network::{ConnectionId, Network, SendOutcome},
+    oracle::Oracle,
     quorum::Quorum,
     settings::Settings,
     trace::Trace,
-    truth::Oracle,
 };
 use cairn_base::ids::BrokerId;
 use rand::Rng;

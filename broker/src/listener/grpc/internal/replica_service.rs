@@ -3,7 +3,7 @@
 
 use super::InternalServices;
 use crate::{
-    listener::grpc::pushes::{PushBody, WithBatches},
+    listener::grpc::push_body::{PushBody, WithBatches},
     peers::{self, Messages, NotifyWaker},
 };
 use bytes::Bytes;

@@ -7,11 +7,11 @@
 //!   journal holds whatever part was acknowledged.
 //! * Few files have a tail, and none keeps it for long without appends.
 
+mod activity;
 mod buffer;
-mod demand;
 mod file;
 
-pub(crate) use demand::LogActivity;
+pub(crate) use activity::LogActivity;
 pub(crate) use file::DirectWriteFile;
 
 use crate::options::WriteBufferOptions;

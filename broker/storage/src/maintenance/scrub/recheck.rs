@@ -6,7 +6,7 @@
 //!   read.
 //! * Each maintenance round reads at most one range, because a failing disk may be slow to return an error.
 
-use super::reading::ScrubReader;
+use super::reader::ScrubReader;
 use crate::engine::{Engine, load};
 use cairn_base::{
     clock::Monotonic,

@@ -4,9 +4,9 @@ use super::{Event, State, signed};
 use crate::{
     ConsumeError, OutOfRange,
     consumer::{
-        cut::Truncation,
         position::EpochHistory,
         received::{Received, check_run},
+        truncation::Truncation,
     },
     retry::code_of,
 };

@@ -1,6 +1,6 @@
 //! Partition maintenance and status: retention, the cleaning floor and the report for operators.
 
-use super::{Effects, Partition, Role, leading::LeaderRole};
+use super::{Effects, Partition, Role, leader_role::LeaderRole};
 use crate::PartitionStatus;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::BrokerSet;

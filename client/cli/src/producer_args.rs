@@ -1,6 +1,6 @@
 //! Producer options shared by `produce` and `bench produce`, and the code that builds a producer from them.
 
-use crate::{failure::Failure, span::DurationArg};
+use crate::{duration_arg::DurationArg, failure::Failure};
 use cairn_client::{Acks, Client, Compression, Producer};
 use clap::{Args, ValueEnum};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Rereads one segment, or one corrupt range of it, as it was when the read began. Published bytes never change, and a
 //! segment that is replaced or truncated concurrently is ignored.
 
-use super::passing::UncachedFile;
+use super::uncached::UncachedFile;
 use crate::{
     DamagedRange,
     engine::{Engine, LogCore},

@@ -6,7 +6,7 @@ use super::{
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{GroupError, GroupEvent};
-use cairn_tests::scene::stop_cleanly;
+use cairn_tests::fixture::stop_cleanly;
 use std::{
     collections::BTreeSet,
     io::{BufRead as _, BufReader},

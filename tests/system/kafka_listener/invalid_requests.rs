@@ -1,7 +1,7 @@
 //! Invalid requests for every version of every served API. Each must get a valid response or a closed connection,
 //! within the memory limits, and must not affect a well-behaved client. The random seed is printed.
 
-mod texts;
+mod string_requests;
 
 use super::{TestServer, bad_input::expect_closed};
 use anyhow::{Context as _, Result, ensure};
@@ -12,7 +12,7 @@ use cairn_proto::kafka::{
     metadata::MetadataRequest,
 };
 use cairn_sim::seed;
-use cairn_tests::{kafka::KafkaConnection, witness::Canary};
+use cairn_tests::{canary::Canary, kafka::KafkaConnection};
 use rand::{Rng as _, RngCore as _};
 use std::time::Duration;
 use tokio::{
@@ -400,16 +400,18 @@ async fn long_strings_get_a_response_and_invalid_utf8_closes_the_connection() ->
     for target in &tester.apis {
         let (api, version) = *target;
         // Fetch identifies topics by id from version 13.
-        let Some(body) = texts::request_with(api, version, &huge) else {
+        let Some(body) = string_requests::request_with(api, version, &huge) else {
             ensure!(api == ApiKey::Fetch, "{api} has no string field");
             continue;
         };
         cases.push(case(*target, "32 KiB of text", encode(&body, version)?, Expected::Response));
         for odd in ["", "..", "/", "\0", "a\nb", "水", "../../etc/passwd", "%s%n", "'; --"] {
-            let body = texts::request_with(api, version, odd).context("the request has a string field")?;
+            let body =
+                string_requests::request_with(api, version, odd).context("the request has a string field")?;
             cases.push(case(*target, format!("{odd:?}"), encode(&body, version)?, Expected::Response));
         }
-        let body = texts::request_with(api, version, MARK).context("the request has a string field")?;
+        let body =
+            string_requests::request_with(api, version, MARK).context("the request has a string field")?;
         let frame = encode(&body, version)?;
         let at = frame.windows(MARK.len()).position(|window| window == MARK.as_bytes());
         if let Some(at) = at {
@@ -554,7 +556,7 @@ async fn fragmented_requests_succeed_and_slow_requests_time_out() -> Result<()> 
 /// Returns a request that takes a minute to send at one byte per 100 ms.
 fn long_request(api: ApiKey, version: i16) -> Result<RequestBody> {
     let long = "x".repeat(600);
-    match texts::request_with(api, version, &long) {
+    match string_requests::request_with(api, version, &long) {
         Some(body) => Ok(body),
         None => RequestBody::sample(api, version, &[1; 600]).context("served"),
     }

@@ -12,10 +12,10 @@
 //!   commit point, as for compaction (decision 007): recovery finds either the corrupt file or the repaired one.
 //! * The range counts as corrupt until a checkpoint lists the new files.
 
-mod copying;
-mod given;
+mod copier;
 mod outputs;
 mod swap;
+mod validate;
 
 use super::Log;
 #[cfg(feature = "planted-bugs")]
@@ -30,9 +30,9 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
-use copying::SegmentCopier;
-use given::{Rules, validate_batches};
+use copier::SegmentCopier;
 use outputs::{Outputs, Replaced};
+use validate::{Rules, validate_batches};
 
 /// A range of offsets that is missing on this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
