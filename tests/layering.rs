@@ -9,26 +9,56 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The broker's layers from left to right. Each may import itself and later layers.
-const LAYERS: &[&[&str]] = &[
-    &["main"],
-    &["command_line"],
-    &["node"],
-    &["listener", "http"],
-    &["peers"],
-    &["service"],
-    &["coordinator"],
-    &["replication"],
-    &["metadata"],
-    &["storage"],
-    &["disk"],
+/// The top-level modules of one crate, from the top layer to the bottom. A module may import only itself and modules of
+/// lower layers. Modules of the bottom layer may also import each other. Cargo orders the crates themselves.
+struct Layers {
+    source_directory: &'static str,
+    layers: &'static [&'static [&'static str]],
+}
+
+const CRATES: &[Layers] = &[
+    Layers {
+        source_directory: "broker/src/",
+        layers: &[
+            &["main"],
+            &["command_line"],
+            &["node"],
+            &["config", "listener", "http"],
+            &["peers"],
+            &["service"],
+            &["telemetry"],
+        ],
+    },
+    Layers {
+        source_directory: "broker/replication/src/",
+        layers: &[
+            &["manager"],
+            &["partition"],
+            &["stream"],
+            &["protocol"],
+            &["error", "request", "setup", "status"],
+        ],
+    },
+    Layers {
+        source_directory: "broker/metadata/src/",
+        layers: &[&["controller", "snapshot", "testing"], &["apply"], &["model"]],
+    },
+    Layers {
+        source_directory: "broker/storage/src/",
+        layers: &[
+            &["verify", "fuzz"],
+            &["store"],
+            &["recovery"],
+            &["maintenance"],
+            &["log"],
+            &["engine"],
+            &["state"],
+            &["journal"],
+            &["segment"],
+            &["decode", "error", "options", "status"],
+        ],
+    },
 ];
-
-/// Modules that every layer may use. They import no Cairn module except each other.
-const FOR_ALL: &[&str] = &["ids", "levels", "clock", "telemetry"];
-
-/// Modules that the node and the command line use. They import no layer.
-const FOR_NODE: &[&str] = &["config"];
 
 /// A token that may appear only in files whose path starts with one of the allowed prefixes.
 struct Home {
@@ -38,36 +68,41 @@ struct Home {
 }
 
 const HOMES: &[Home] = &[
-    Home { word: "unsafe", homes: &["broker/src/disk/map.rs"], why: "maps are the only unsafe code" },
-    Home { word: "memmap2", homes: &["broker/src/disk/map.rs"], why: "no map leaves disk/map.rs" },
+    Home { word: "unsafe", homes: &["broker/disk/src/map.rs"], why: "maps are the only unsafe code" },
+    Home { word: "memmap2", homes: &["broker/disk/src/map.rs"], why: "no memory map leaves the disk crate" },
     Home {
         word: "openraft",
-        homes: &["broker/src/metadata/"],
+        homes: &["broker/quorum/src/raft/"],
         why: "the quorum's library must be replaceable",
+    },
+    Home {
+        word: "cairn_quorum",
+        homes: &["broker/src/", "tests/sim/tests/"],
+        why: "replication, the coordinator and the simulator build without Raft",
     },
     Home {
         word: "tonic::transport::Server",
         homes: &["broker/src/listener/", "client/tests/"],
-        why: "servers stand in listeners",
+        why: "servers belong in listeners",
     },
     Home {
         word: "transport::Server",
         homes: &["broker/src/listener/", "client/tests/"],
-        why: "servers stand in listeners",
+        why: "servers belong in listeners",
     },
     Home {
         word: "transport::Channel",
         homes: &["broker/src/peers/", "client/", "tests/", "benches/", "broker/src/node/tests/"],
-        why: "the broker's connections to others stand in peers",
+        why: "the broker's connections to other brokers belong in peers",
     },
     Home {
         word: "Instant::now",
-        homes: &["broker/src/clock.rs", "client/", "tests/", "benches/", "proto/examples/"],
+        homes: &["broker/base/src/clock.rs", "client/", "tests/", "benches/", "proto/examples/"],
         why: "the broker takes its clock",
     },
     Home {
         word: "SystemTime::now",
-        homes: &["broker/src/clock.rs", "client/", "tests/", "benches/"],
+        homes: &["broker/base/src/clock.rs", "client/", "tests/", "benches/"],
         why: "the broker takes its clock",
     },
     Home {
@@ -134,17 +169,7 @@ fn contains_word(code: &str, word: &str) -> bool {
     })
 }
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
-}
-
-/// The broker module that a path belongs to: its first component below `broker/src`.
-fn module_of(path: &str) -> Option<&str> {
-    let below = path.strip_prefix("broker/src/")?;
-    Some(below.split('/').next().unwrap_or(below).trim_end_matches(".rs"))
-}
-
-/// The modules of the broker that a line of code names through `crate::` or `crate::{a, b::c}`.
+/// The modules that a line of code names through `crate::` or `crate::{a, b::c}`.
 fn imported(code: &str) -> Vec<String> {
     let mut modules = Vec::new();
     for (at, _) in code.match_indices("crate::") {
@@ -217,28 +242,38 @@ fn flatten(tree: &str) -> String {
     flat
 }
 
-fn layering_violations(source: &Source) -> Vec<String> {
-    let Some(module) = module_of(&source.path) else { return Vec::new() };
-    if module == "lib" {
+/// The module that defines an item which the crate's root re-exports.
+fn module_behind(root: &str, item: &str) -> Option<String> {
+    let exports = root.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
+    exports.filter(|export| contains_word(export, item)).map(first_segment).next()
+}
+
+/// `root` returns the text of a crate's `lib.rs`. Tests may import any layer.
+fn layering_violations(source: &Source, root: &dyn Fn(&str) -> String) -> Vec<String> {
+    let Some(Layers { source_directory, layers }) =
+        CRATES.iter().find(|layers| source.path.starts_with(layers.source_directory))
+    else {
+        return Vec::new();
+    };
+    let path = source.path[source_directory.len()..].trim_end_matches(".rs").trim_end_matches("/mod");
+    let module = path.split('/').next().unwrap_or(path);
+    if module == "lib" || path.split('/').any(|part| part.ends_with("tests")) {
         return Vec::new();
     }
+    let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+    let Some(from) = layer_of(module) else {
+        return vec![format!("{}: give the module {module} a layer in tests/layering.rs", source.path)];
+    };
+    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let product = product.replace(&"super::".repeat(path.split('/').count()), "crate::");
+    let root = root(source_directory);
     let mut violations = Vec::new();
-    for (number, code) in use_trees(&source.text) {
-        for target in imported(&code) {
-            let allowed = if target == module || FOR_ALL.contains(&target.as_str()) {
-                true
-            } else if FOR_ALL.contains(&module) || FOR_NODE.contains(&module) {
-                false
-            } else if FOR_NODE.contains(&target.as_str()) {
-                layer_of(module).is_some_and(|layer| layer <= 2)
-            } else {
-                match (layer_of(module), layer_of(&target)) {
-                    (Some(from), Some(to)) => from < to,
-                    (Some(_), None) => true, // an item re-exported by lib.rs, not a module
-                    (None, _) => false,
-                }
-            };
-            if !allowed {
+    for (number, code) in use_trees(&product) {
+        for name in imported(&code) {
+            let target =
+                if layer_of(&name).is_some() { name } else { module_behind(&root, &name).unwrap_or(name) };
+            let is_allowed = |to| from < to || to == layers.len() - 1;
+            if target != module && !layer_of(&target).is_none_or(is_allowed) {
                 violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
             }
         }
@@ -285,8 +320,18 @@ fn name_violations(source: &Source) -> Vec<String> {
 }
 
 fn all_violations(sources: &[Source]) -> Vec<String> {
-    let rules = [layering_violations, home_violations, header_violations, name_violations];
-    sources.iter().flat_map(|source| rules.iter().flat_map(move |rule| rule(source))).collect()
+    let root = |directory: &str| {
+        fs::read_to_string(project_root().join(directory).join("lib.rs")).expect("every crate has a root")
+    };
+    let violations = |source| {
+        [
+            layering_violations(source, &root),
+            home_violations(source),
+            header_violations(source),
+            name_violations(source),
+        ]
+    };
+    sources.iter().flat_map(violations).flatten().collect()
 }
 
 #[test]
@@ -307,30 +352,33 @@ fn planted(path: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn import_from_a_higher_layer_is_found() {
-    let upward = "//! A planted file.\nuse crate::{ids::Offset, replication::{Replicas, leader}};\n";
-    assert_eq!(planted("broker/src/storage/log.rs", upward).len(), 1);
-    let split = "//! A planted file.\nuse crate::{\n    ids::Offset,\n    service::Broker,\n};\n";
-    assert_eq!(planted("broker/src/storage/log.rs", split).len(), 1);
-    let inline = "//! A planted file.\nfn f(x: &crate::metadata::Handle) {}\n";
-    assert_eq!(planted("broker/src/disk/os.rs", inline).len(), 1);
-    assert_eq!(planted("broker/src/listener/grpc/log.rs", inline).len(), 0);
-    let sideways = "//! A planted file.\nuse crate::storage::Store;\n";
-    assert_eq!(planted("broker/src/ids.rs", sideways).len(), 1);
+    let found = |path, code: &str| planted(path, &format!("//! A planted file.\n{code}\n")).len();
+    assert_eq!(found("broker/storage/src/engine/mod.rs", "use crate::{state::State, log::{a, b}};"), 1);
+    assert_eq!(
+        found("broker/storage/src/engine/mod.rs", "use crate::{\n    state::State,\n    log::a,\n};"),
+        1
+    );
+    assert_eq!(found("broker/storage/src/engine/reserve.rs", "use super::super::log::a;"), 1);
+    assert_eq!(found("broker/replication/src/stream/sender.rs", "use crate::Replicas;"), 1, "a re-export");
+    assert_eq!(found("broker/src/service/groups.rs", "fn f(x: &crate::peers::Peers) {}"), 1);
+    assert_eq!(found("broker/src/listener/grpc/log.rs", "fn f(x: &crate::peers::Peers) {}"), 0);
+    assert_eq!(found("broker/src/listener/grpc/log.rs", "use crate::config::Config;"), 1, "the same layer");
+    assert_eq!(found("broker/storage/src/unlisted.rs", ""), 1);
 }
 
 #[test]
 fn token_outside_its_allowed_files_is_found() {
     let text = "//! A planted file.\nfn f() { unsafe { g() } }\n";
-    assert_eq!(planted("broker/src/storage/log.rs", text).len(), 1);
-    assert_eq!(planted("broker/src/disk/map.rs", text).len(), 0);
+    assert_eq!(planted("broker/storage/src/log/mod.rs", text).len(), 1);
+    assert_eq!(planted("broker/disk/src/map.rs", text).len(), 0);
     let clock = "//! A planted file.\nlet now = std::time::Instant::now();\n";
-    assert_eq!(planted("broker/src/storage/log.rs", clock).len(), 1);
+    assert_eq!(planted("broker/storage/src/log/mod.rs", clock).len(), 1);
     let comment = "//! A planted file.\n// unsafe is a word, and so is \"unsafe\"\nlet text = \"unsafe\";\n";
-    assert_eq!(planted("broker/src/storage/log.rs", comment).len(), 0);
+    assert_eq!(planted("broker/storage/src/log/mod.rs", comment).len(), 0);
 }
 
 #[test]
 fn file_without_a_header_is_found() {
-    assert_eq!(planted("broker/src/disk/os.rs", "use std::fmt;\n").len(), 1);
-    assert_eq!(planted("broker/src/disk/util.rs", "//! A planted file.\n").len(), 1);
+    assert_eq!(planted("broker/disk/src/os.rs", "use std::fmt;\n").len(), 1);
+    assert_eq!(planted("broker/disk/src/util.rs", "//! A planted file.\n").len(), 1);
 }
