@@ -2,7 +2,7 @@
 //! acknowledgement of a record sent after it, the time until many partitions have leaders again, and how fast a returning
 //! broker catches up. Each broker has its own host, topics have three replicas, and the load is light with acks=all.
 //!
-//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|set_link_up-down|drain|partitions|catch-up]…`
+//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|link-down|drain|partitions|catch-up]…`
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
 
 #[path = "failover/catch_up.rs"]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Three brokers of Cairn, fsynced, beside three of a real Apache Kafka, which does not sync; topics with three replicas, acks=all.
-# Kafka's producer-perf on both, interleaved; then the leader is killed (`kill -9`) under a librdkafka producer.
+# Compares three Cairn brokers, which sync, with three Apache Kafka brokers, which do not. Topics have three replicas and producers
+# use acks=all. Runs Kafka's producer-perf on both, interleaved, then kills the leader (`kill -9`) under a librdkafka producer.
 #
 #   KAFKA=PATH/TO/kafka benches/peers/cluster.sh [RECORDS] [ROUNDS] [ROW…]     rows: produce failover
 #
@@ -21,7 +21,7 @@ start_broker() { # number
   env -u CAIRN_BENCH_DIR "$broker_program" --data-dir "$scratch/data-$1" --broker-id "$1" --quorum "$voters" \
     --listen-grpc 127.0.0.1:$((base + 1)) --listen-kafka 127.0.0.1:$((base + 2)) --listen-internal 127.0.0.1:$((base + 3)) \
     --listen-http off >>"$scratch/log-$1" 2>&1 &
-  disown $! # its end is no news
+  disown $! # the shell must not report it when it is killed
   broker_pids[$1]=$!
   echo $! >"$scratch/pid-$1"
 }

@@ -1,5 +1,5 @@
-# Sourced by the comparisons: starts a Kafka and a Cairn side by side on one disk, and has the arithmetic that they share.
-# Always ends what it started, and removes its scratch directory.
+# Sourced by the comparison scripts. Starts Kafka and Cairn on one disk and provides shared arithmetic. On exit, it stops the
+# processes that it started and removes its scratch directory.
 #
 # KAFKA is a launcher with the commands start, stop, clean, stat and tool; the comparisons alone depend on it, not the project.
 # KAFKA_PORT is where its broker listens.
@@ -28,7 +28,7 @@ trap finish EXIT
 start_both() { # further arguments of Cairn's broker…
   kafka_address=$("$KAFKA" start --brokers 1 --port ${KAFKA_PORT:-19092} | tail -n 1)
   kafka_pid=$("$KAFKA" stat | awk '{ for (i = 1; i <= NF; i++) if ($i ~ /^[0-9]+$/ && $i > 100) { print $i; exit } }')
-  # CAIRN_… are the broker's own settings, and it refuses what it does not know.
+  # The broker reads CAIRN_… variables as settings and rejects unknown ones.
   env -u CAIRN_BENCH_DIR "$broker_program" --data-dir "$scratch/data" --listen-grpc "$cairn_address" \
     --listen-kafka "$cairn_kafka_address" --listen-internal off --listen-http off "$@" >"$scratch/log" 2>&1 &
   broker_pid=$!
@@ -38,7 +38,7 @@ start_both() { # further arguments of Cairn's broker…
   exit 1
 }
 
-# Less than any durable broker does: benches/bins/floor.rs.
+# The floor does less work than any durable broker: benches/bins/floor.rs.
 start_floor() {
   floor_address=127.0.0.1:19593
   "$floor_program" "$floor_address" "$scratch" &
@@ -46,11 +46,10 @@ start_floor() {
   broker_pids+=("$floor_pid")
 }
 
-# Before each run: writes what earlier ones left in memory. A broker that does not sync would have it written during the next one's
-# run, and at its expense.
+# Flushes dirty pages before each run. Otherwise the writeback from a broker that does not sync would slow down the next run.
 settle_disk() { sync -f "$scratch"; }
 
-# Keeps the rate at which the disk takes so many bytes into a new file: large direct writes, one sync.
+# Records the disk's rate for writing this many bytes to a new file, with large direct writes and one sync.
 measure_disk() {
   local begun_ms
   settle_disk
@@ -60,22 +59,22 @@ measure_disk() {
   rm "$scratch/raw"
 }
 
-# Processor ticks that a process has used, its own and the kernel's for it.
+# CPU ticks that a process has used, user and system.
 cpu_ticks() { awk '{ print $14 + $15 }' "/proc/$1/stat"; }
 
-# Keeps a figure and prints it: NAME VALUE UNIT.
+# Records and prints a figure: NAME VALUE UNIT.
 keep() {
   printf '%s\t%s\n' "$1" "$2" >>"$scratch/report"
   printf '  %-52s %10.2f %s\n' "$1" "$2" "$3"
 }
 
-# The median of the figures kept under a name.
+# The median of the figures recorded under a name.
 median() {
   awk -F '\t' -v name="$1" '$1 == name { print $2 }' "$scratch/report" | sort -n |
     awk '{ a[NR] = $1 } END { if (!NR) exit 1; print (a[int((NR + 1) / 2)] + a[int(NR / 2) + 1]) / 2 }'
 }
 
-# One line with the ratio of two medians: TEXT, name of ours, name of theirs, what is wanted.
+# Prints the ratio of two medians: TEXT, our figure's name, their figure's name, the target.
 compare() {
   awk -v text="$1" -v ours="$(median "$2")" -v theirs="$(median "$3")" -v wanted="$4" \
     'BEGIN { printf "%-44s %.2f x Kafka (%.2f against %.2f); wanted: %s\n", text, ours / theirs, ours, theirs, wanted }'

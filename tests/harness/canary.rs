@@ -26,7 +26,7 @@ pub struct Canary {
     tasks: JoinSet<anyhow::Result<Measurements>>,
 }
 
-/// The witness's measurements.
+/// The canary's measurements.
 #[derive(Clone, Copy, Debug)]
 pub struct Measurements {
     /// Records sent and acknowledged.
@@ -38,7 +38,7 @@ pub struct Measurements {
 }
 
 impl Canary {
-    /// Starts the witness with its own topic and connection.
+    /// Starts the canary with its own topic and connection.
     ///
     /// # Errors
     /// The broker cannot be reached.
@@ -51,7 +51,7 @@ impl Canary {
         Ok(Self { stop, tasks })
     }
 
-    /// Stops the witness and returns its measurements.
+    /// Stops the canary and returns its measurements.
     ///
     /// # Errors
     /// A send failed, or latency or memory exceeded its limit.

@@ -53,7 +53,7 @@ impl BrokerCommand {
         self
     }
 
-    /// A program (with its arguments) that runs the broker, `strace` say. Signals then go to the wrapper.
+    /// Sets a wrapper program, such as `strace`, and its arguments. Signals then go to the wrapper.
     #[must_use]
     pub fn wrapped_in<S: Into<OsString>>(mut self, wrapper: impl IntoIterator<Item = S>) -> Self {
         self.wrapper = wrapper.into_iter().map(Into::into).collect();
@@ -231,17 +231,17 @@ pub struct BrokerProcess {
 }
 
 impl BrokerProcess {
-    /// Where its gRPC clients connect.
+    /// The gRPC listener's address.
     pub fn grpc_address(&self) -> &str {
         &self.grpc_address
     }
 
-    /// Where its Kafka clients connect; empty when that listener is off.
+    /// The Kafka listener's address; empty if that listener is off.
     pub fn kafka_address(&self) -> &str {
         &self.kafka_address
     }
 
-    /// Where it answers `/livez`, `/readyz` and `/metrics`.
+    /// The address of the HTTP listener, which serves `/livez`, `/readyz` and `/metrics`.
     pub fn http_address(&self) -> &str {
         &self.http_address
     }

@@ -39,7 +39,7 @@ fn fixture() -> Result<Fixture> {
     Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
-/// Creates a directory with every kind of file, and returns its content. `end` stops the broker.
+/// Creates a directory with every kind of file, and returns its content. `stop` stops the broker.
 async fn populate(fixture: &Fixture, stop: fn(BrokerProcess) -> Result<()>) -> Result<Content> {
     let broker = tokio::task::block_in_place(|| fixture.small_broker().start())?;
     let client = Client::connect(broker.grpc_address()).await?;

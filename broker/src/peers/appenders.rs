@@ -47,7 +47,7 @@ struct Queues {
 }
 
 impl Appenders {
-    /// Starts the threads. Each calls `take` with the pushes that have accumulated for it.
+    /// Starts the threads. Each calls `apply` with the pushes that have accumulated for it.
     pub(super) fn start(
         leader: BrokerId,
         apply: impl Fn(Vec<Push>) + Clone + Send + 'static,

@@ -1,9 +1,10 @@
-//! Keeps a link to every other live broker, over which this broker follows the partitions that the other leads. A lost
-//! link is reopened after a short delay, and records that were in flight are requested again from the log ends.
+//! Keeps a replication stream to every other live broker, over which this broker follows the partitions that the other
+//! leads. A lost stream is reopened after a short delay, and records that were in flight are requested again from the
+//! log ends.
 //!
 //! ```text
-//!  leader ─► gRPC stream ─► appenders, two threads a link: Following::receive (appends, may wait for the disk)
-//!  leader ◄─ gRPC stream ◄─ Following::report ◄─ bell, rung after each sync
+//!  leader ─► gRPC stream ─► appenders, two threads per stream: ReplicaReceiver::receive (appends, may wait for the disk)
+//!  leader ◄─ gRPC stream ◄─ ReplicaReceiver::report ◄─ waker, notified after each sync
 //! ```
 
 use super::{

@@ -261,7 +261,7 @@ impl Broker {
     /// Checks the number of topics or partitions in one request.
     ///
     /// # Errors
-    /// `given` exceeds `offset-queries-max`.
+    /// `count` exceeds `offset-queries-max`.
     pub fn check_item_count(&self, count: usize) -> Result<(), AdmissionError> {
         let max = self.limits().offset_queries_max;
         if count > max {
@@ -274,7 +274,7 @@ impl Broker {
     /// Checks the number of partitions in one consumer's request.
     ///
     /// # Errors
-    /// `given` exceeds `subscriptions-per-stream-max`.
+    /// `count` exceeds `subscriptions-per-stream-max`.
     pub fn check_subscription_count(&self, count: usize) -> Result<(), AdmissionError> {
         let max = self.limits().subscriptions_per_stream_max;
         if count > max {

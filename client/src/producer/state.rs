@@ -99,7 +99,8 @@ impl State {
         }
     }
 
-    /// Appends a record to its partition's batch. Returns `None` if [`learn`](Self::learn) must add the topic first.
+    /// Appends a record to its partition's batch. Returns `None` if [`load_route`](Self::load_route) must add the topic
+    /// first.
     pub(crate) fn append(
         &mut self,
         record: &Record,

@@ -95,7 +95,7 @@ impl Observer {
         Ok(found.offset)
     }
 
-    /// What a partition holds from an offset on.
+    /// Reads a partition from an offset onward.
     pub(crate) fn read(
         &mut self,
         topic: &str,

@@ -48,7 +48,7 @@ impl Record {
         })
     }
 
-    /// The line that tells an adapter to write it.
+    /// Returns the input line that makes an adapter produce this record.
     pub(crate) fn line(&self) -> String {
         let encoded = |data: &Option<Vec<u8>>| data.as_ref().map(|data| STANDARD.encode(data));
         let headers: Vec<Value> =
@@ -139,7 +139,7 @@ impl RecordKind {
         format!("read {}", self.name())
     }
 
-    /// The record of this kind; `tag` tells the writers and codecs apart.
+    /// Returns the record of this kind. `tag` distinguishes the writers and codecs.
     pub(crate) fn record(self, partition: i32, tag: &str) -> Record {
         let (text, header) = (
             |text: String| Some(text.into_bytes()),

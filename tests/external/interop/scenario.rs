@@ -61,7 +61,7 @@ impl<'a> Scenario<'a> {
         format!("{prefix}-{}", self.adapter.id)
     }
 
-    /// Tries a capability, unless the client says that it does not have it.
+    /// Tests a capability, unless the adapter reports that the client lacks it.
     fn attempt(&mut self, capability: &str, attempt: impl FnOnce(&mut Self) -> Result<()>) {
         if !self.report.is_unsupported(capability) {
             let result = attempt(self);
@@ -214,7 +214,7 @@ impl<'a> Scenario<'a> {
         Ok(())
     }
 
-    /// A group that only the broker knows so far.
+    /// Creates a group without members by committing an offset directly to the broker.
     fn create_empty_group(&mut self, prefix: &str) -> Result<String> {
         let (group, topic) = (self.unique_name(prefix), self.unique_name(prefix));
         self.observer.create_topic(&topic, 1)?;
@@ -286,7 +286,7 @@ impl<'a> Scenario<'a> {
             .collect();
     }
 
-    /// What the client reads of a shared topic, by partition and offset.
+    /// Returns the records that the client reads from a shared topic, by partition and offset.
     fn read_all(&self, topic: &str, count: usize) -> Result<BTreeMap<(i32, i64), Record>> {
         let partitions = self.partitions.to_string();
         let args = ["consume", "--bootstrap", self.bootstrap, "--topic", topic, "--partitions", &partitions];

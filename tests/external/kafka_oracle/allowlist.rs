@@ -1,4 +1,4 @@
-//! Checks differences against the list of intended ones, `allowed.txt`.
+//! Checks differences against the list of intended ones, `wanted.txt`.
 
 use super::comparison::Difference;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 /// Intended differences of one API that share a reason.
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
-    /// The API's name, or `-` for what concerns connections.
+    /// The API's name, or `-` for differences in connection handling.
     pub(crate) api: String,
     /// The reason for the differences.
     pub(crate) reason: String,
@@ -16,9 +16,9 @@ pub(crate) struct Allowance {
 /// A pattern for one difference. In each column, `*` is a wildcard.
 #[derive(Debug)]
 pub(crate) struct Row {
-    /// `*`, one version, or `3-11`: then it must occur in the first and in the last of them.
+    /// `*`, one version, or a range such as `3-11`. The difference must occur in a range's first and last version.
     pub(crate) versions: String,
-    /// Scene and case.
+    /// Scenario and case.
     pub(crate) case: String,
     pub(crate) field: String,
     pub(crate) apache: String,

@@ -21,7 +21,7 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// One response and the label of its request.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    /// `Metadata 12 / topics / a bad name`: API, version, scene, case.
+    /// API, version, scenario and case, such as `Metadata 12 / topics / a bad name`.
     pub(crate) label: String,
     pub(crate) fields: Fields,
 }
@@ -197,7 +197,7 @@ impl Side {
         Ok(created.topic_id)
     }
 
-    /// Waits until every partition of a topic answers.
+    /// Waits until every partition of a topic serves requests.
     pub(crate) async fn wait_until_ready(&mut self, name: &str, partitions: i32) -> Result<()> {
         let entry =
             |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };

@@ -228,7 +228,7 @@ impl Cluster {
     /// A client that knows all addresses.
     ///
     /// # Errors
-    /// No broker answers.
+    /// No broker responds.
     pub async fn client(&self) -> anyhow::Result<Client> {
         Ok(Client::builder(self.addresses()).wait_for_broker(CONNECT_TIMEOUT).build().await?)
     }

@@ -149,7 +149,7 @@ impl Network {
         )
     }
 
-    /// Undoes [`block`](Self::lose).
+    /// Undoes [`block`](Self::block).
     pub(super) fn unblock(&self, from: Host, to: Host) -> anyhow::Result<()> {
         self.run_on(from, &format!("ip neigh del {} dev {}", address(to), device(from)))
     }

@@ -16,7 +16,7 @@ pub fn marker(request_id: u64) -> String {
     format!("<marked {request_id}>")
 }
 
-/// What the trace says about one acknowledgement.
+/// The trace's evidence for one acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// A completed sync covers it.

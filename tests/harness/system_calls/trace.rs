@@ -16,7 +16,7 @@ pub struct Call {
     pub start_line: usize,
     /// The line at which it had ended; `None` if it never did.
     pub end_line: Option<usize>,
-    /// What it returned; -1 if it failed or never ended.
+    /// The return value; -1 if the call failed or never finished.
     pub result: i64,
 }
 

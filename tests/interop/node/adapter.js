@@ -1,5 +1,5 @@
-// What the adapters for Node.js have in common: the command line, and records as JSON lines. An adapter is an object with one
-// method for each command; this module knows no client and no expectation.
+// Code shared by the Node.js adapters: the command line, and records as JSON lines. An adapter is an object with one method for
+// each command. This module contains no client code and no expectations.
 
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
@@ -18,7 +18,7 @@ export function versionOf (name) {
   return JSON.parse(readFileSync(new URL(`node_modules/${name}/package.json`, import.meta.url))).version
 }
 
-/** One line of the result; it is out when this returns, whatever happens to the process then. */
+/** Prints one line of the result synchronously, so that it survives if the process is killed. */
 export function say (line) {
   let bytes = Buffer.from(JSON.stringify(line) + '\n')
   while (bytes.length > 0) {
@@ -30,7 +30,7 @@ export function say (line) {
   }
 }
 
-/** Says a record; `headers` are pairs of name and bytes or null. */
+/** Prints a record. `headers` are pairs of a name and bytes or null. */
 export function sayRecord ({ partition, offset, key, value, headers }) {
   const pairs = headers.map(([name, data]) => [String(name), encoded(data)])
   say({ partition, offset: Number(offset), key: encoded(key), value: encoded(value), headers: pairs })
@@ -56,7 +56,7 @@ export function endOfInput () {
   })
 }
 
-/** Carries out the command line with the given client. */
+/** Executes the command line with the given client. */
 export async function run (client) {
   const string = { type: 'string' }
   const names = ['bootstrap', 'topic', 'group', 'codec', 'idempotent', 'partitions', 'count']

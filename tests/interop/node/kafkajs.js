@@ -1,4 +1,4 @@
-// The adapter of kafkajs. It brings gzip; the other codecs are plugged in, as its documentation says.
+// The adapter of kafkajs. Only gzip is built in; the other codecs are plugins.
 
 import zlib from 'node:zlib'
 import { lz4Compress, lz4Decompress } from '@platformatic/wasm-utils'

@@ -36,7 +36,7 @@ async function consumeInGroup (args, group, ended) {
     try {
       await message.commit()
     } catch (error) {
-      // The group rebalances: whoever has the partition next reads the record again.
+      // The group is rebalancing. The partition's next owner rereads the record.
       if (!JSON.stringify(error.errors ?? error).match(/ILLEGAL_GENERATION|REBALANCE_IN_PROGRESS|UNKNOWN_MEMBER_ID/)) throw error
     }
     left -= 1

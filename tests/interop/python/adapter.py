@@ -1,6 +1,6 @@
-"""What the adapters in Python have in common: the command line, and records as JSON lines.
+"""Code shared by the Python adapters: the command line, and records as JSON lines.
 
-An adapter is a class with one method for each command; this module knows no client and no expectation.
+An adapter is a class with one method for each command. This module contains no client code and no expectations.
 """
 
 import argparse
@@ -35,7 +35,7 @@ def _encoded(data):
 
 
 def say(line):
-    """One line of the result; it is out before this returns, whatever happens to the process then."""
+    """Prints one line of the result and flushes it, so that it survives if the process is killed."""
     sys.stdout.write(json.dumps(line) + "\n")
     sys.stdout.flush()
 
@@ -74,7 +74,7 @@ def end_of_input():
 
 
 def run(client):
-    """Carries out the command line with the given client."""
+    """Executes the command line with the given client."""
     parser = argparse.ArgumentParser()
     parser.add_argument("command", choices=COMMANDS)
     parser.add_argument("--bootstrap")

@@ -110,7 +110,7 @@ class AioKafka:
         try:
             await consumer.commit()
         except CommitFailedError:
-            pass  # The group rebalances: whoever has the partition next reads these records again.
+            pass  # The group is rebalancing. The partition's next owner rereads these records.
 
     @_in_loop
     async def groups(self, arguments):

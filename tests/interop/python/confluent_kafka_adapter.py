@@ -6,7 +6,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, NewTopic
 
 TIMEOUT_SECONDS = 30
-# What a commit may say while the group rebalances; the records are then committed by the next one.
+# Errors that a commit may return during a rebalance. The next commit then covers the records.
 REBALANCING = {
     KafkaError.ILLEGAL_GENERATION,
     KafkaError.REBALANCE_IN_PROGRESS,

@@ -87,7 +87,7 @@ class KafkaPython:
         try:
             consumer.commit()
         except (CommitFailedError, RebalanceInProgressError):
-            pass  # The group rebalances: whoever has the partition next reads these records again.
+            pass  # The group is rebalancing. The partition's next owner rereads these records.
 
     def groups(self, arguments):
         admin = self._admin(arguments)

@@ -31,7 +31,7 @@ def _java(name, *words):
 
 
 def _printed(name, *words):
-    """What a tool prints; it fails if the tool does."""
+    """Runs a tool and returns its output. Fails if the tool fails."""
     finished = subprocess.run(_java(name, *words), capture_output=True, text=True)
     if finished.returncode != 0:
         raise RuntimeError(f"{name} ended with {finished.returncode}: {finished.stdout} {finished.stderr}")
@@ -77,7 +77,7 @@ def _console_consumer(arguments, *words):
 
 
 def _say_records(command, ended=None):
-    """Runs the console consumer and says each record as soon as it is printed; tells it to end when `ended` is set."""
+    """Runs the console consumer and prints each record as it arrives. Stops the consumer when `ended` is set."""
     with subprocess.Popen(command, stdout=subprocess.PIPE) as consumer:
 
         def stop():
@@ -152,7 +152,7 @@ class KafkaTools:
         return BETWEEN.encode().join([headers, field(record.key), field(record.value)]) + b"\n"
 
     def consume(self, arguments):
-        # One partition it is assigned; for several it joins a group of its own.
+        # The tool can be assigned one partition. For several, it joins its own group.
         one = ["--partition", 0, "--offset", "earliest"]
         _say_records(_console_consumer(arguments, *(one if arguments.partitions == 1 else ["--from-beginning"])))
 
@@ -180,7 +180,7 @@ class KafkaTools:
         _printed("TopicCommand", "--bootstrap-server", arguments.bootstrap, "--delete", "--topic", arguments.topic)
 
     def tools(self):
-        """Each tool by name: how it is run on a topic with a number of records, and how many it says it has moved."""
+        """The tools by name: how to run each on a topic, and how many records it reports as transferred."""
         return {
             "producer performance": self._producer_performance,
             "consumer performance": self._consumer_performance,

@@ -13,7 +13,7 @@ import threading
 
 from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
 
-# Bytes that stand in no record of these tests.
+# Bytes that occur in no record of these tests.
 AFTER_KEY = "<kcat:value>"
 AFTER_RECORD = "<kcat:end>"
 # Partition, offset, the lengths of key and value (-1 for null), then key, value and headers.
@@ -32,7 +32,7 @@ def _headers(text):
 
 
 def _say_records(stream):
-    """Says each record that kcat prints, as soon as it is complete."""
+    """Prints each record from kcat's output as soon as it is complete."""
     buffered = b""
     while chunk := stream.read1(1 << 16):
         buffered += chunk
@@ -60,7 +60,7 @@ def _first_record(data):
 
 
 def _run_kind(record):
-    """What has to be the same in all records of one run."""
+    """The properties that all records of one kcat run must share."""
     return record.partition, record.headers, record.key is None, record.value is None
 
 

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stored fixtures age, so nothing in them may expire.
 const CENTURY_MS: &str = "3153600000000";
 
-/// What a broker runs.
+/// The build that a broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
     /// The level-1 release.

@@ -36,7 +36,7 @@ const CLIENT_ID: &str = "poison";
 /// Start of the body or, in flexible versions, of the header's tagged fields.
 const CLIENT_ID_END: usize = CLIENT_ID_AT + 2 + CLIENT_ID.len();
 
-/// What a case expects.
+/// The expected result of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     /// The connection closes without a response.
@@ -59,7 +59,7 @@ struct Case {
     wait_max: Duration,
 }
 
-/// A broker without topic auto-creation, a witness client, and all served API versions.
+/// A broker without topic auto-creation, a canary client, and all served API versions.
 struct Tester {
     server: TestServer,
     witness: Canary,

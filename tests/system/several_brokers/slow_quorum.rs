@@ -140,7 +140,7 @@ async fn catch_up(options: &MetadataOptions) -> Result<()> {
         [leader, lagging, other].map(|index| &quorum.voters[index]);
 
     to_lagging.set_silent(true);
-    // A voter that hears no leader also reads the metadata over connections of its own.
+    // A voter that has no contact with a leader also reads the metadata over separate connections.
     for relay in [to_leader, to_lagging] {
         relay.set_rate(Some(KILOBITS_PER_SECOND));
     }

@@ -62,7 +62,7 @@ pub struct GrpcOptions {
     pub keepalive_timeout: Duration,
 }
 
-/// What the services share.
+/// State shared by the gRPC services.
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) broker: Broker,

@@ -41,7 +41,7 @@ pub struct KafkaOptions {
     pub auto_create_topics: bool,
 }
 
-/// What the connections share.
+/// State shared by the Kafka connections.
 #[derive(Debug)]
 struct Shared {
     broker: Broker,

@@ -1,5 +1,5 @@
-//! Describes settings for all listeners: each setting's value, source and default. `metadata::topic_config` defines the
-//! valid values.
+//! Describes settings for all listeners: each setting's value, source and default. The `topic_config` module of
+//! `cairn-metadata` defines the valid values.
 
 use crate::service::{Broker, Context, TopicError};
 use cairn_metadata::topic_config::{self, Kind, Setting};

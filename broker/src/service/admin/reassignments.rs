@@ -138,7 +138,7 @@ impl Broker {
         Ok(moving)
     }
 
-    /// Starts draining a broker and returns the progress. With `retiring` false, stops draining and leaves the
+    /// Starts draining a broker and returns the progress. With `draining` false, stops draining and leaves the
     /// remaining replicas in place.
     ///
     /// # Errors

@@ -65,8 +65,8 @@ impl NotLeader for DeleteRecordsError {
 }
 
 impl Broker {
-    /// Returns the leader hint for a partition, if this broker has one. Send it with an error that [is
-    /// misdirected](Misdirected::is_misdirected).
+    /// Returns the leader hint for a partition, if this broker has one. Send it with an error for which
+    /// [`NotLeader::is_not_leader`] is true.
     pub fn leader_hint(&self, partition: TopicPartition) -> Option<CurrentLeader> {
         // Use the newest image, not the applied one: this broker may be about to lose leadership.
         remote_leader(&self.metadata().image(), self.id(), partition)

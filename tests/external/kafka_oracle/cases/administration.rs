@@ -1,4 +1,4 @@
-//! What tools and web interfaces ask for: more partitions, deleted records, directories, producers.
+//! Requests from administration tools: `CreatePartitions`, `DeleteRecords`, `DescribeLogDirs` and `DescribeProducers`.
 
 use super::batches::{batch, idempotent};
 use crate::kafka_oracle::side::Side;

@@ -1,4 +1,4 @@
-//! Batches for producers, right ones and wrong ones.
+//! Builds valid and invalid batches for produce requests.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use cairn_proto::record::{BatchBuilder, BatchOptions, Compression};
 use cairn_tests::wire::repair_checksum;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A record: time in ms, key, value.
+/// A record's timestamp in milliseconds, key and value.
 pub(super) type RecordSpec<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
 
 pub(super) fn now_ms() -> i64 {
@@ -22,7 +22,7 @@ pub(super) fn batch_of(options: BatchOptions, records: &[RecordSpec<'_>]) -> Res
     Ok(builder.finish()?)
 }
 
-/// Values without keys, of now.
+/// Builds a batch of keyless records with the current timestamp.
 pub(super) fn batch(values: &[&[u8]]) -> Result<Bytes> {
     let now = now_ms();
     let records: Vec<RecordSpec<'_>> = values.iter().map(|value| (now, None, Some(*value))).collect();
@@ -35,7 +35,7 @@ pub(super) fn compressed(compression: Compression, values: &[&[u8]]) -> Result<B
     batch_of(BatchOptions { compression, ..BatchOptions::default() }, &records)
 }
 
-/// One record of an idempotent producer.
+/// Builds a batch from an idempotent producer.
 pub(super) fn idempotent(producer: (i64, i16), base_sequence: i32, values: &[&[u8]]) -> Result<Bytes> {
     let (producer_id, producer_epoch) = producer;
     let options = BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() };
@@ -44,7 +44,7 @@ pub(super) fn idempotent(producer: (i64, i16), base_sequence: i32, values: &[&[u
     batch_of(options, &records)
 }
 
-/// Where the fields of a batch's header stand.
+/// Byte positions of the fields in a batch header.
 pub(super) mod at {
     pub(crate) const BASE_OFFSET: usize = 0;
     pub(crate) const LENGTH: usize = 8;
@@ -58,21 +58,21 @@ pub(super) mod at {
     pub(crate) const RECORDS: usize = 61;
 }
 
-/// Other bytes at a place, with a checksum that fits.
+/// Overwrites the bytes at `position` and recomputes the checksum.
 pub(super) fn patch(batch: &Bytes, position: usize, bytes: &[u8]) -> Bytes {
     let mut patched = corrupt(batch, position, bytes).to_vec();
     repair_checksum(&mut patched);
     patched.into()
 }
 
-/// Other bytes at a place, and nothing else.
+/// Overwrites the bytes at `position` without updating the checksum.
 pub(super) fn corrupt(batch: &Bytes, position: usize, bytes: &[u8]) -> Bytes {
     let mut corrupted = batch.to_vec();
     corrupted[position..position + bytes.len()].copy_from_slice(bytes);
     corrupted.into()
 }
 
-/// One message of the formats before record batches.
+/// Builds one message in a format that predates record batches.
 pub(super) fn legacy_message(magic: u8, value: &[u8]) -> Bytes {
     let mut body = vec![magic, 0];
     if magic == 1 {

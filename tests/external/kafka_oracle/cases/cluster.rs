@@ -1,4 +1,4 @@
-//! Brokers and topics, as clients look them up.
+//! Broker and topic discovery.
 
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;

@@ -1,4 +1,4 @@
-//! Offsets committed and asked for.
+//! Committing and fetching group offsets.
 
 use super::group_requests::{commit, heartbeat, join_as_leader, offset_fetch};
 use crate::kafka_oracle::side::Side;
@@ -73,7 +73,7 @@ pub(crate) async fn committing(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// The same beside members; and what all of it left.
+/// Commits offsets to a group that has members, then fetches the resulting offsets.
 async fn commit_as_members(side: &mut Side, version: i16, standalone: &str) -> Result<()> {
     let group = format!("committing-{version}");
     let (id, generation) = join_as_leader(side, &group).await?;

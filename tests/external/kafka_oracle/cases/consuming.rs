@@ -1,4 +1,4 @@
-//! Reads outside sessions.
+//! Fetch requests without a fetch session.
 
 use super::batches::{batch, idempotent};
 use crate::kafka_oracle::side::Side;
@@ -24,7 +24,7 @@ fn request(topic: &str, topic_id: Uuid, partitions: Vec<FetchPartition>) -> Fetc
     }
 }
 
-/// Asks, and compares the batches of partition 0 as well.
+/// Sends a fetch request, and records the batches of partition 0 along with the response.
 async fn fetch(side: &mut Side, case: &str, version: i16, request: &FetchRequest) -> Result<()> {
     let response = side.call(case, version, request).await?;
     let first = response.and_then(|response| response.responses.into_iter().next());

@@ -1,4 +1,4 @@
-//! Who coordinates a group, or a producer with a transactional id.
+//! Finding the coordinator of a group or a transactional id.
 
 use crate::kafka_oracle::side::Side;
 use anyhow::{Result, bail};
@@ -11,7 +11,7 @@ use cairn_proto::kafka::{
 use std::time::{Duration, Instant};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// More than the internal topic has partitions, so that most of them coordinate one of these.
+/// More groups than the offsets topic has partitions, so that most partitions coordinate at least one.
 const GROUPS: usize = 40;
 
 fn request(version: i16, key_type: i8, keys: &[&str]) -> FindCoordinatorRequest {
@@ -54,8 +54,8 @@ pub(crate) async fn finding_coordinators(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Both make their internal topics on first need, and read them before they answer: that takes its time, and is not what
-/// is compared.
+/// Waits until the coordinators are ready. Both brokers create their internal topics on first use and load them before
+/// they serve requests. That delay is not part of the comparison.
 async fn wait_until_ready(side: &mut Side) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {

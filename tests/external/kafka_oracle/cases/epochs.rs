@@ -1,4 +1,4 @@
-//! Where leader epochs end.
+//! Looking up the end offsets of leader epochs.
 
 use super::batches::batch;
 use crate::kafka_oracle::side::Side;

@@ -1,4 +1,4 @@
-//! The requests of a group's member, in any version.
+//! Builds the requests of a group member, in any version.
 
 use super::clamp_version;
 use crate::kafka_oracle::side::Side;
@@ -16,7 +16,7 @@ use cairn_proto::kafka::{
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
 
-/// As a consumer says that it reads one topic.
+/// Encodes a consumer's subscription to one topic.
 pub(super) fn subscription(topic: &str) -> Bytes {
     let mut bytes = b"\0\0\0\0\0\x01".to_vec();
     bytes.extend(u16::try_from(topic.len()).unwrap_or(0).to_be_bytes());
@@ -29,7 +29,7 @@ pub(super) fn join(version: i16, group: &str, member_id: &str) -> JoinGroupReque
     JoinGroupRequest {
         group_id: group.into(),
         session_timeout_ms: 30_000,
-        // Version 0 has none.
+        // Version 0 has no rebalance timeout.
         rebalance_timeout_ms: if version == 0 { -1 } else { 30_000 },
         member_id: member_id.into(),
         protocol_type: "consumer".into(),
@@ -73,7 +73,8 @@ pub(super) fn heartbeat(group: &str, (member_id, generation_id): (&str, i32)) ->
     }
 }
 
-/// Members by id or by instance id; before version 3 only one by its id.
+/// Builds a request that removes members by member id or instance id. Before version 3, it names only one member, by
+/// member id.
 pub(super) fn leave(version: i16, group: &str, members: &[(&str, Option<&str>)]) -> LeaveGroupRequest {
     let identity = |(member_id, instance_id): &(&str, Option<&str>)| MemberIdentity {
         member_id: (*member_id).into(),
@@ -94,7 +95,7 @@ pub(super) fn leave(version: i16, group: &str, members: &[(&str, Option<&str>)])
     }
 }
 
-/// One offset for one partition.
+/// Builds a request that commits one offset for one partition.
 pub(super) fn commit(
     group: &str,
     (member_id, generation): (&str, i32),
@@ -116,7 +117,7 @@ pub(super) fn commit(
     }
 }
 
-/// Offsets of these partitions of each topic; none: of all that there are.
+/// Builds a request for the committed offsets of the given partitions, or of all partitions if `topics` is `None`.
 pub(super) fn offset_fetch(
     version: i16,
     groups: &[&str],
@@ -148,7 +149,8 @@ pub(super) fn offset_fetch(
     }
 }
 
-/// A client without a group joins one that is empty, and leads it; not recorded. Its id and generation.
+/// Joins an empty group as a new member and syncs as its leader, without recording the responses. Returns the member id
+/// and generation.
 pub(super) async fn join_as_leader(side: &mut Side, group: &str) -> Result<(String, i32)> {
     let joined = join_without_sync(side, group).await?;
     let member = (joined.member_id, joined.generation_id);
@@ -159,7 +161,7 @@ pub(super) async fn join_as_leader(side: &mut Side, group: &str) -> Result<(Stri
     Ok(member)
 }
 
-/// The same without the leader's assignment.
+/// Like `join_as_leader`, but does not send the leader's assignment.
 pub(super) async fn join_without_sync(side: &mut Side, group: &str) -> Result<JoinGroupResponse> {
     let version = *ApiKey::JoinGroup.served().end();
     let first = side.kafka.call(version, &join(version, group, "")).await?;
@@ -169,7 +171,8 @@ pub(super) async fn join_without_sync(side: &mut Side, group: &str) -> Result<Jo
     Ok(joined)
 }
 
-/// Joins as a client of this version does, twice if it has to; recorded.
+/// Joins as a client of this version does, with a second request if the broker requires a member id. Records the
+/// responses.
 pub(super) async fn join_twice(
     side: &mut Side,
     case: &str,

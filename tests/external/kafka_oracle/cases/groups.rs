@@ -1,4 +1,4 @@
-//! Groups as administrators see them.
+//! Group administration requests.
 
 use super::group_requests::{commit, join_as_leader, join_without_sync, leave, offset_fetch};
 use crate::kafka_oracle::side::Side;
@@ -18,7 +18,7 @@ fn describe(groups: &[&str], include_authorized_operations: bool) -> DescribeGro
     DescribeGroupsRequest { groups, include_authorized_operations }
 }
 
-/// Groups in each state that lasts; the ids of the members do not matter.
+/// Describes and lists groups in each non-transient state. Member ids are not compared.
 pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
     side.create_topic("described", 1, &[]).await?;
     join_as_leader(side, "shown-stable").await?;
@@ -66,7 +66,7 @@ pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Of all that there are, the groups of this scene.
+/// Lists groups, and records only those of this scenario.
 async fn list(side: &mut Side, case: &str, version: i16, states: &[&str], types: &[&str]) -> Result<()> {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).into()).collect();
     let request = ListGroupsRequest { states_filter: texts(states), types_filter: texts(types) };

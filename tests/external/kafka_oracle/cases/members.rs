@@ -1,4 +1,4 @@
-//! Members join, share, and leave.
+//! Group membership: joining, syncing assignments and leaving.
 
 use super::{
     clamp_version,
@@ -20,7 +20,7 @@ use cairn_proto::kafka::{
 };
 use std::time::Duration;
 
-/// Until a request that waits has surely arrived.
+/// Long enough for a blocking request to reach the broker.
 const ARRIVAL_DELAY: Duration = Duration::from_millis(150);
 
 pub(crate) async fn joining(side: &mut Side) -> Result<()> {
@@ -35,7 +35,7 @@ pub(crate) async fn joining(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Nobody of these becomes a member.
+/// Sends join requests that must not add a member.
 async fn rejected_joins(side: &mut Side, version: i16, group: &str) -> Result<()> {
     let good = join(version, group, "");
     let rows: Vec<(&str, JoinGroupRequest)> = vec![
@@ -58,7 +58,7 @@ async fn rejected_joins(side: &mut Side, version: i16, group: &str) -> Result<()
     Ok(())
 }
 
-/// What the only member of a group may do, from its first generation to its end.
+/// Exercises a group's only member, from its first generation until it leaves.
 async fn single_member(
     side: &mut Side,
     version: i16,
@@ -87,7 +87,7 @@ async fn single_member(
             ("an unknown group", (id, generation), "absent"),
             ("an empty group", (id, generation), ""),
         ] {
-            // Which member syncs at all is asked above.
+            // The valid member's sync is covered above.
             if case != "it" {
                 side.call(&format!("{case} {state}"), sync_v, &sync(sync_v, group_id, member)).await?;
             }
@@ -128,7 +128,7 @@ async fn single_member(
     Ok(())
 }
 
-/// Others that may not join, and the member joining again.
+/// Sends joins from other clients that must be rejected, and rejoins as the existing member.
 async fn further_joins(
     side: &mut Side,
     version: i16,
@@ -155,7 +155,7 @@ fn describe(group: &str) -> DescribeGroupsRequest {
     DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() }
 }
 
-/// Two members: what each hears while the other joins.
+/// Records the responses that each of two members receives while the other joins.
 pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
     let group = "rebalanced";
     let (first, generation) = join_as_leader(side, group).await?;
@@ -218,7 +218,7 @@ fn static_join(group: &str, member_id: &str, instance_id: &str) -> JoinGroupRequ
     JoinGroupRequest { group_instance_id: Some(instance_id.into()), ..join(9, group, member_id) }
 }
 
-/// KIP-345.
+/// Static membership (KIP-345).
 pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
     for version in 5..=9 {
         let group = format!("static-{version}");

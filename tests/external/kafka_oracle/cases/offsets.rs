@@ -1,4 +1,4 @@
-//! Offsets by time, and the ends of partitions.
+//! Looking up offsets by timestamp, and the start and end offsets of partitions.
 
 use super::batches::{RecordSpec, batch_of, now_ms};
 use crate::kafka_oracle::side::Side;
@@ -25,7 +25,7 @@ fn at(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
 pub(crate) async fn listing_offsets(side: &mut Side) -> Result<()> {
     side.create_topic(TOPIC, 2, &[]).await?;
     let first_ms = now_ms() - 60_000;
-    // The times go up, down, and stand still.
+    // The timestamps rise, fall and repeat.
     for times in [[0, 10], [30, 20], [20, 30]] {
         let records = times.map(|time| -> RecordSpec<'_> { (first_ms + time, None, Some(b"x")) });
         let produced = side.kafka.produce(11, TOPIC, batch_of(BatchOptions::default(), &records)?).await?;

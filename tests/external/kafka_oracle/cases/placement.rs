@@ -1,4 +1,4 @@
-//! Who leads partitions, where they stand and who votes: elections, moves, pages of partitions, the quorum.
+//! Leader elections, reassignments, paginated partition descriptions and the metadata quorum.
 
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
@@ -16,7 +16,7 @@ use cairn_proto::kafka::{
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// The leader is the preferred one, and complete: nothing is ever elected here.
+/// The preferred replica already leads and is in sync, so no request here causes an election.
 pub(crate) async fn electing_leaders(side: &mut Side) -> Result<()> {
     side.create_topic("elected", 2, &[]).await?;
     let select = |topic: &str, partitions: &[i32]| TopicPartitions {
@@ -46,7 +46,7 @@ pub(crate) async fn electing_leaders(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// There is one broker, and everything stands on it.
+/// The cluster has one broker, which holds every replica.
 pub(crate) async fn moving_partitions(side: &mut Side) -> Result<()> {
     side.create_topic("moved", 2, &[]).await?;
     for (case, name, partition_index, replicas) in [
@@ -85,7 +85,7 @@ pub(crate) async fn moving_partitions(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Their names come behind those of all other scenes, so that a page of all topics can begin with them.
+/// These topics' names sort after those of all other scenarios, so that a page of all topics can start with them.
 pub(crate) async fn pages_of_partitions(side: &mut Side) -> Result<()> {
     side.create_topic("zz-one", 3, &[]).await?;
     side.create_topic("zz-two", 2, &[]).await?;
@@ -120,7 +120,7 @@ pub(crate) async fn pages_of_partitions(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// How far somebody is differs from moment to moment: only whether it is known is compared.
+/// Masks replication progress, which changes constantly. Only whether a value is known is compared.
 fn mask_progress(response: &mut DescribeQuorumResponse) {
     for quorum in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         quorum.leader_epoch = quorum.leader_epoch.min(1);

@@ -1,4 +1,4 @@
-//! Producers that number their batches.
+//! Idempotent producers and their sequence numbers.
 
 use super::batches::{batch, idempotent};
 use crate::kafka_oracle::side::Side;
@@ -61,7 +61,7 @@ pub(crate) async fn producer_ids(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Sends to partition 0 of a topic of its own.
+/// Produces to partition 0 of `topic`.
 async fn send(side: &mut Side, case: &str, topic: &str, records: Bytes) -> Result<()> {
     side.call(case, 11, &produce_request(topic, -1, records)).await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Batches that are appended, and batches that are not.
+//! Produce requests with accepted and rejected batches.
 
 use super::batches::{at, batch, batch_of, compressed, corrupt, legacy_message, now_ms, patch};
 use crate::kafka_oracle::side::Side;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 const TOPIC: &str = "produced";
-/// Longer than any answer takes that comes.
+/// Longer than any response takes, if the broker sends one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const HOUR_MS: i64 = 3_600_000;
 
@@ -69,7 +69,7 @@ pub(crate) async fn producing(side: &mut Side) -> Result<()> {
 
 type Row = (&'static str, Option<Bytes>);
 
-/// Bytes that are no batch, or a batch whose parts do not fit together.
+/// Returns byte strings that are not batches, and batches with inconsistent fields.
 fn malformed_batches() -> Result<Vec<Row>> {
     let good = batch(&[b"one", b"two"])?;
     let single = batch(&[b"one"])?;
@@ -109,7 +109,7 @@ fn malformed_batches() -> Result<Vec<Row>> {
     ])
 }
 
-/// Whole batches that say what a producer may not say, and some that it may.
+/// Returns well-formed batches with unusual field values. Producers may use only some of these values.
 fn unusual_batches() -> Result<Vec<Row>> {
     let good = batch(&[b"one", b"two"])?;
     let single = batch(&[b"one"])?;
@@ -181,7 +181,7 @@ pub(crate) async fn what_is_no_batch(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Whether there is an answer at all is what is asked.
+/// Records whether the broker responds at all to null records.
 async fn null_records(side: &mut Side) -> Result<()> {
     side.create_topic("null", 1, &[]).await?;
     let mut connection = side.connect().await?;
@@ -196,7 +196,7 @@ async fn null_records(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// Records without a key have no place in a topic that keeps the last one of each key.
+/// A compacted topic must reject records without a key.
 pub(crate) async fn keys_of_compacted_topics(side: &mut Side) -> Result<()> {
     side.create_topic("compacted", 1, &[("cleanup.policy", "compact")]).await?;
     side.create_topic("compacted-and-deleted", 1, &[("cleanup.policy", "compact,delete")]).await?;
@@ -220,7 +220,7 @@ pub(crate) async fn keys_of_compacted_topics(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// What comes for the next request tells whether something came for the one before.
+/// The response to the next request shows whether the broker responded to the `acks=0` request.
 pub(crate) async fn without_acknowledgement(side: &mut Side) -> Result<()> {
     side.create_topic("quiet", 2, &[]).await?;
     let good = batch(&[b"quiet"])?;
@@ -248,7 +248,7 @@ pub(crate) async fn without_acknowledgement(side: &mut Side) -> Result<()> {
     let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "quiet".into(), partitions }];
     let end = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    // Nobody was told when they were there.
+    // With `acks=0` no response confirms the appends, so poll the end offset.
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     while side.kafka.call(9, &end).await?.topics[0].partitions[0].offset < 2 && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(20)).await;

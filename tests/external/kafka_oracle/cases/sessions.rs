@@ -1,4 +1,5 @@
-//! Fetch sessions (KIP-227): partitions are named once, answered while there is news, and forgotten.
+//! Fetch sessions (KIP-227): a client adds a partition once, and responses include it only when it has changed, until
+//! the client removes it.
 
 use super::batches::batch;
 use crate::kafka_oracle::side::Side;
@@ -30,7 +31,7 @@ pub(crate) async fn fetch_sessions(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// One session from its beginning to its end.
+/// Opens, uses and closes one session.
 async fn session_lifecycle(side: &mut Side, version: i16, (name, id): (&str, Uuid)) -> Result<()> {
     let all = vec![partition(0, 0), partition(1, 0), partition(2, 0)];
     let first = in_session(0, 0, vec![topic(name, id, all)]);

@@ -1,4 +1,4 @@
-//! Settings of topics and brokers as administrators read and change them.
+//! Describing and changing topic and broker settings.
 
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result, ensure};
@@ -10,11 +10,11 @@ use cairn_proto::kafka::{
 };
 use std::time::{Duration, Instant};
 
-/// Its settings tell how far a broker knows what was changed.
+/// A topic whose settings show which changes the broker has applied.
 const MARKER: &str = "marker";
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What has settings, by the protocol's number.
+/// The protocol's config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const LOGGERS: i8 = 8;
@@ -96,7 +96,7 @@ fn alter(
     incremental_alter_configs::AlterConfigsResource { resource_type, resource_name: name.into(), configs }
 }
 
-/// Changes that follow each other on one topic; what they leave is compared behind each.
+/// Returns successive changes to one topic. The resulting settings are compared after each.
 fn changes() -> Vec<(&'static str, Vec<Change<'static>>)> {
     vec![
         ("set", vec![("retention.ms", SET, Some("90000000"))]),
@@ -123,8 +123,8 @@ fn changes() -> Vec<(&'static str, Vec<Change<'static>>)> {
     ]
 }
 
-/// Waits until a change made now is known, and with it all that were made before: Apache Kafka answers a change before its
-/// broker knows it.
+/// Makes a change and waits until the broker has applied it, and therefore all earlier changes. Apache Kafka responds
+/// to a change before its broker has applied it.
 async fn wait_until_applied(side: &mut Side) -> Result<()> {
     let query = describe(TOPIC, MARKER, Some(&["retention.ms"]));
     let value = |response: &DescribeConfigsResponse| {
@@ -143,7 +143,7 @@ async fn wait_until_applied(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// What a topic's settings are now: those that the scenes change.
+/// Records the current values of the topic settings that the scenarios change.
 async fn record_configs(side: &mut Side, case: &str, topic: &str) -> Result<()> {
     wait_until_applied(side).await?;
     let keys = ["retention.ms", "cleanup.policy", "segment.ms"];
@@ -191,7 +191,7 @@ pub(crate) async fn changing_settings(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-/// All at once: what is not named goes back to its default.
+/// `AlterConfigs` replaces all settings: those that the request omits return to their defaults.
 pub(crate) async fn replacing_settings(side: &mut Side) -> Result<()> {
     side.create_topic("replaced", 1, &[("segment.ms", "70000")]).await?;
     for version in ApiKey::AlterConfigs.served() {

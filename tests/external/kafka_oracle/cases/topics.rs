@@ -1,4 +1,4 @@
-//! Topics made and deleted.
+//! Creating and deleting topics.
 
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result};
@@ -32,7 +32,7 @@ fn assigned(name: &str, counts: (i32, i16), assignments: &[(i32, &[i32])]) -> Cr
     }
 }
 
-/// Single topics: refused, or made only in version `made` so that later ones find it there.
+/// Returns topics that the broker must reject, each with the name of its case.
 fn invalid_topics() -> Vec<(&'static str, CreatableTopic)> {
     vec![
         ("an empty name", topic("", 1, 1)),

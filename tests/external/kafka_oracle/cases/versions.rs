@@ -1,4 +1,4 @@
-//! Which APIs there are, and what happens to a client that asks for others, or says nothing that can be understood.
+//! The advertised API versions, and how the broker handles unsupported APIs and malformed requests.
 
 use crate::kafka_oracle::{normalize::Placeholders, side::Side};
 use anyhow::Result;

@@ -1,5 +1,5 @@
-// Package adapter is what the adapters in Go have in common: the command line, and records as JSON lines. It knows no client
-// and no expectation.
+// Package adapter holds the code shared by the Go adapters: the command line, and records as JSON lines. It contains no client code
+// and no expectations.
 package adapter
 
 import (
@@ -16,13 +16,13 @@ import (
 	"time"
 )
 
-// What every member of a group is configured with.
+// Settings of every group member.
 const (
 	SessionTimeout    = 6 * time.Second
 	HeartbeatInterval = 1500 * time.Millisecond
 )
 
-// Arguments of a command; what it does not have is zero.
+// Arguments of a command. Absent arguments have their zero value.
 type Arguments struct {
 	Bootstrap  string
 	Topic      string
@@ -33,7 +33,7 @@ type Arguments struct {
 	Count      int
 }
 
-// About says what an adapter is of, and which capabilities the client does not have, with the reason.
+// About describes an adapter's client, and lists the capabilities that it lacks, with reasons.
 type About struct {
 	Client   string            `json:"client"`
 	Version  string            `json:"version"`
@@ -47,12 +47,12 @@ type Header struct {
 	Value []byte
 }
 
-// MarshalJSON makes it a pair.
+// MarshalJSON encodes the header as a pair.
 func (h Header) MarshalJSON() ([]byte, error) {
 	return json.Marshal([]any{h.Name, h.Value})
 }
 
-// UnmarshalJSON takes a pair.
+// UnmarshalJSON decodes the header from a pair.
 func (h *Header) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, &[]any{&h.Name, &h.Value})
 }
@@ -66,7 +66,7 @@ type Record struct {
 	Headers   []Header `json:"headers"`
 }
 
-// Cluster is what a client knows of the brokers and topics.
+// Cluster is a client's view of the brokers and topics.
 type Cluster struct {
 	Brokers int            `json:"brokers"`
 	Topics  map[string]int `json:"topics"`
@@ -80,21 +80,21 @@ type Client interface {
 	Produce(context.Context, Arguments, []Record) error
 	// Consume sends Count records.
 	Consume(context.Context, Arguments, *Output) error
-	// Group consumes as a member until the output is full or the context ends, and commits what it gave out.
+	// Group consumes as a member until the output is full or the context ends, and commits the records that it printed.
 	Group(context.Context, Arguments, *Output) error
 	Groups(context.Context, Arguments) ([]string, error)
 	DeleteGroup(context.Context, Arguments) error
 	DeleteTopic(context.Context, Arguments) error
 }
 
-// Output takes records until there are enough. Any number of goroutines may use it.
+// Output accepts records up to a limit. It is safe for concurrent use.
 type Output struct {
 	mutex  sync.Mutex
 	left   int
 	enough context.CancelFunc
 }
 
-// Put says a record; false if there were enough before.
+// Put prints a record. It returns false if the limit was already reached.
 func (o *Output) Put(record Record) bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -112,14 +112,14 @@ func (o *Output) Put(record Record) bool {
 	return true
 }
 
-// Left is how many more are wanted; negative without end.
+// Left returns how many more records are wanted, or a negative number if there is no limit.
 func (o *Output) Left() int {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
 	return o.left
 }
 
-// One line of the result; it is out when this returns.
+// Prints one line of the result and flushes it.
 func say(line any) {
 	text, err := json.Marshal(line)
 	if err == nil {
@@ -144,7 +144,7 @@ func recordsToProduce() ([]Record, error) {
 	return records, lines.Err()
 }
 
-// VersionOf is the version of a module that is built in.
+// VersionOf returns the version of a linked module.
 func VersionOf(module string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, dependency := range info.Deps {
@@ -155,7 +155,7 @@ func VersionOf(module string) string {
 	panic("not built in: " + module)
 }
 
-// Run carries out the command line with the given client.
+// Run executes the command line with the given client.
 func Run(client Client) {
 	if err := run(client); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -85,7 +85,7 @@ func (franz) Produce(ctx context.Context, arguments adapter.Arguments, records [
 	return client.ProduceSync(ctx, produced...).FirstErr()
 }
 
-// Puts what was fetched; the records that were put.
+// Prints the fetched records and returns those that it printed.
 func put(fetches kgo.Fetches, output *adapter.Output) ([]*kgo.Record, error) {
 	if err := fetches.Err(); err != nil && !errors.Is(err, context.Canceled) {
 		return nil, err
@@ -121,7 +121,7 @@ func (franz) Consume(ctx context.Context, arguments adapter.Arguments, output *a
 	return nil
 }
 
-// Whether a commit failed because the group rebalances: whoever has the partition next reads the records again.
+// Reports whether a commit failed because of a rebalance. The partition's next owner rereads the records.
 func rebalances(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
 }
@@ -145,7 +145,7 @@ func (franz) Group(ctx context.Context, arguments adapter.Arguments, output *ada
 		if err != nil {
 			return err
 		}
-		// Also when the context has ended: what was put is committed.
+		// Commit the printed records even if the context has ended.
 		if err := client.CommitRecords(context.Background(), taken...); err != nil && !rebalances(err) {
 			return err
 		}

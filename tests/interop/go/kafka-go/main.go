@@ -75,7 +75,7 @@ func (client) Produce(ctx context.Context, arguments adapter.Arguments, records 
 		Compression:  codecs[arguments.Codec],
 		RequiredAcks: kafka.RequireAll,
 		BatchTimeout: 50 * time.Millisecond,
-		// The way to choose a partition by oneself.
+		// This is how an application chooses the partition.
 		Balancer: kafka.BalancerFunc(func(message kafka.Message, _ ...int) int { return message.WriterData.(int) }),
 	}
 	var messages []kafka.Message
@@ -147,8 +147,8 @@ func (client) Group(ctx context.Context, arguments adapter.Arguments, output *ad
 		if !output.Put(recordOf(message)) {
 			break
 		}
-		// Also when the context has ended: what was put is committed. It tries again by itself, and gives up what the group
-		// has given to another member.
+		// Commit the printed records even if the context has ended. The client retries by itself, and drops partitions that the group has
+		// assigned to another member.
 		if err := reader.CommitMessages(context.Background(), message); err != nil && !rebalances(err) {
 			return err
 		}
@@ -156,7 +156,7 @@ func (client) Group(ctx context.Context, arguments adapter.Arguments, output *ad
 	return reader.Close()
 }
 
-// Whether a commit failed because the group rebalances: whoever has the partition next reads the record again.
+// Reports whether a commit failed because of a rebalance. The partition's next owner rereads the record.
 func rebalances(err error) bool {
 	return errors.Is(err, kafka.RebalanceInProgress) || errors.Is(err, kafka.IllegalGeneration) || errors.Is(err, kafka.UnknownMemberId)
 }

@@ -2,7 +2,7 @@ import java.util.Map;
 import org.apache.kafka.clients.producer.Partitioner;
 import org.apache.kafka.common.Cluster;
 
-/** Lets the console producer, which cannot be told a partition, write to the one that its configuration names. */
+/** Makes the console producer, which has no partition option, write to the partition named in its configuration. */
 public final class FixedPartitioner implements Partitioner {
     private int partition;
 

@@ -34,7 +34,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.utils.AppInfoParser;
 
-/** The adapter of Kafka's own client. It knows no expectation. */
+/** The adapter of Kafka's Java client. It contains no expectations. */
 final class JavaClient {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final PrintStream OUT = System.out;
@@ -53,7 +53,7 @@ final class JavaClient {
         }
         new JavaClient(arguments).run(words[0]);
         OUT.flush();
-        // Threads of a client that is closed already are not waited for.
+        // Do not wait for the threads of a closed client.
         System.exit(0);
     }
 
@@ -80,7 +80,7 @@ final class JavaClient {
         return new HashMap<>(Map.of("bootstrap.servers", argument("bootstrap")));
     }
 
-    /** One line of the result; it is out when this returns. */
+    /** Prints one line of the result and flushes it. */
     private static void say(Object line) throws IOException {
         OUT.println(JSON.writeValueAsString(line));
         OUT.flush();
@@ -194,7 +194,7 @@ final class JavaClient {
         }
     }
 
-    /** Says at most so many of the records, commits them, and says how many they were. */
+    /** Prints records up to the limit, commits them, and returns their number. */
     private static long sayAndCommit(
         KafkaConsumer<byte[], byte[]> consumer, ConsumerRecords<byte[], byte[]> records, long most) throws IOException {
         long said = 0;
@@ -211,7 +211,7 @@ final class JavaClient {
         try {
             consumer.commitSync(next);
         } catch (CommitFailedException | RebalanceInProgressException rebalances) {
-            // Whoever has the partition next reads these records again.
+            // The partition's next owner rereads these records.
         }
         return said;
     }
@@ -221,10 +221,10 @@ final class JavaClient {
         Thread thread = new Thread(() -> {
             try {
                 while (System.in.read() >= 0) {
-                    // Nothing is expected there.
+                    // Discard any input.
                 }
             } catch (IOException end) {
-                // Ended as well.
+                // Treat an error as the end of input.
             }
         });
         thread.setDaemon(true);

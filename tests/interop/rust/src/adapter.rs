@@ -1,5 +1,5 @@
-//! What the adapters in Rust have in common: the command line, and records as JSON lines. It knows no client and no
-//! expectation.
+//! Code shared by the Rust adapters: the command line, and records as JSON lines. It contains no client code and no
+//! expectations.
 
 use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -13,9 +13,9 @@ use std::{
     },
 };
 
-/// What every member of a group is configured with.
+/// The session timeout of every group member.
 pub const SESSION_TIMEOUT_MS: &str = "6000";
-/// The same.
+/// The heartbeat interval of every group member.
 pub const HEARTBEAT_INTERVAL_MS: &str = "1500";
 
 /// One record; `None` is null.
@@ -55,13 +55,13 @@ impl Arguments {
         Ok(self.get(name)?.parse()?)
     }
 
-    /// `--count`, or without end.
+    /// The value of `--count`, or no limit.
     pub fn count(&self) -> Result<u64> {
         self.values.get("count").map_or(Ok(u64::MAX), |count| Ok(count.parse()?))
     }
 }
 
-/// One line of the result; it is out when this returns.
+/// Prints one line of the result and flushes it.
 pub fn say(line: &Value) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{line}")?;

@@ -45,7 +45,7 @@ fn configuration(arguments: &Arguments) -> Result<ClientConfig> {
 }
 
 fn about() -> Result<()> {
-    // The crate says the version of librdkafka only; its own stands in its manifest and in ours.
+    // The crate reports only librdkafka's version. Its own version is in its manifest and in ours.
     let version = format!("0.39.0 (librdkafka {})", rdkafka::util::get_rdkafka_version().1);
     say(&json!({ "client": "rdkafka", "version": version, "language": "Rust", "cannot": {} }))
 }
@@ -65,7 +65,7 @@ fn admin(arguments: &Arguments) -> Result<AdminClient<DefaultClientContext>> {
     Ok(configuration(arguments)?.create()?)
 }
 
-/// The outcome for the one thing that was asked for.
+/// The result for the request's only item.
 fn only<T, N: std::fmt::Debug>(outcomes: Vec<std::result::Result<T, (N, RDKafkaErrorCode)>>) -> Result<()> {
     match outcomes.into_iter().next().context("an outcome")? {
         Ok(_) => Ok(()),
@@ -175,7 +175,7 @@ fn group(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Whether a commit failed because the group rebalances: whoever has the partition next reads the record again.
+/// Whether a commit failed because of a rebalance. The partition's next owner rereads the record.
 fn rebalances(code: RDKafkaErrorCode) -> bool {
     use RDKafkaErrorCode::{AssignmentLost, IllegalGeneration, RebalanceInProgress, UnknownMemberId};
     matches!(code, IllegalGeneration | RebalanceInProgress | UnknownMemberId | AssignmentLost)

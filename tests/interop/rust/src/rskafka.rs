@@ -1,4 +1,4 @@
-//! The adapter of the crate `rskafka`, which knows partitions, and neither groups nor numbered batches.
+//! The adapter of the crate `rskafka`, which supports neither groups nor idempotent producers.
 
 use adapter::{Arguments, Record, records_to_produce, say, say_record};
 use anyhow::{Context as _, Result, bail};
@@ -34,7 +34,7 @@ fn about() -> Result<()> {
     let header_map = "its headers are a map from names to bytes";
     say(&json!({
         "client": "rskafka",
-        // Stands in its manifest, and in ours.
+        // The version in its manifest and in ours.
         "version": "0.6.0",
         "language": "Rust",
         "cannot": {
@@ -59,7 +59,7 @@ async fn metadata(arguments: &Arguments) -> Result<()> {
         .into_iter()
         .map(|topic| (topic.name, topic.partitions.len().into()))
         .collect();
-    // It does not tell which brokers it knows.
+    // The client does not expose its list of brokers.
     say(&json!({ "brokers": null, "topics": topics }))
 }
 

@@ -4,7 +4,7 @@ use super::{FaultyDisk, Shared, State, error};
 use cairn_disk::{DiskError, DiskErrorKind};
 use std::path::Path;
 
-/// What a call does.
+/// The kind of a disk call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// A directory is created.

@@ -16,7 +16,7 @@ pub(super) fn batch_id(batch: &[u8]) -> Option<BatchId> {
     Some((header.producer_id, header.producer_epoch, header.base_sequence))
 }
 
-/// What is known of one partition.
+/// The oracle's knowledge of one partition.
 #[derive(Default)]
 pub(super) struct PartitionOracle {
     /// Every committed batch by its base offset, as it was first seen.

@@ -79,7 +79,7 @@ pub fn enumerate_crashes(test: &CrashTest) -> Result<CrashReport> {
     }
 }
 
-/// Runs `work` and converts a panic into an error.
+/// Runs `body` and converts a panic into an error.
 pub(super) fn catch_panic<T>(body: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();

@@ -45,7 +45,7 @@ pub struct LogModel {
     /// Leader epochs and their start offsets.
     pub epochs: Vec<(i32, i64)>,
     /// The committed offset given to the store, which may compact below it. The model keeps batches as they were
-    /// appended; `allows` checks the store's compacted version against them.
+    /// appended; `check_batches` checks the store's compacted version against them.
     pub committed: i64,
     /// Whether compaction was ever enabled. If so, the workload never truncates committed records.
     pub may_be_compacted: bool,
