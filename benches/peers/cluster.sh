@@ -4,7 +4,7 @@
 #
 #   KAFKA=PATH/TO/kafka benches/peers/cluster.sh [RECORDS] [ROUNDS] [ROW…]     rows: produce failover
 #
-# PYTHON is an interpreter that has confluent-kafka: `tests/interop/install` makes one.
+# PYTHON is an interpreter that has confluent-kafka: `tests/interop/install` creates one.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh
@@ -26,7 +26,7 @@ start_broker() { # number
   echo $! >"$scratch/pid-$1"
 }
 
-# Processor ticks of all brokers of one kind.
+# Total CPU ticks of all Kafka brokers or all Cairn brokers.
 cluster_ticks() { # Kafka | Cairn
   local pid sum=0
   if [ "$1" = Kafka ]; then pids=$("$KAFKA" stat | awk 'NR > 1 { print $2 }'); else pids=$(cat "$scratch"/pid-*); fi
@@ -58,7 +58,7 @@ row_produce() {
 summary_produce() {
   compare "producer-perf, three replicas, throughput" "Cairn, three replicas, rate" "Kafka, three replicas, rate" ">= 2"
   compare "all brokers' CPU per GB" "Cairn, three replicas, CPU" "Kafka, three replicas, CPU" "<= 0.25"
-  # Three brokers write small batches twice each, to one disk.
+  # The three brokers share one disk, and each writes small batches twice.
   keep "disk, a sixth of its rate" "$(median "disk, rate" | awk '{ print $1 / 6 }')" MiB/s
   compare "a sixth of the disk's rate" "disk, a sixth of its rate" "Kafka, three replicas, rate" "-"
 }

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Cairn fsynced beside a real Apache Kafka that does not sync: acknowledged produce throughput and the brokers' processor seconds per
+# Compares Cairn, which syncs, with Apache Kafka, which does not. Measures acknowledged produce throughput and broker CPU seconds per
 # GB, interleaved on one machine. Kafka's figures come from its own producer-perf, Cairn's from `cairn bench produce`.
 #
 #   KAFKA=PATH/TO/kafka benches/peers/kafka_produce.sh [RECORDS] [ROUNDS]
 #
-# Beside them a Cairn that writes past the page cache; the floor (benches/bins/floor.rs), fed by producer-perf with the same batches, for
-# its processor time; and the rate of the disk, which no broker that syncs exceeds.
+# Also measures Cairn with the page cache bypassed; the CPU time of a minimal baseline server (benches/bins/floor.rs), which gets the
+# same batches from producer-perf; and the disk's write rate, which is the upper bound for any broker that syncs.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh

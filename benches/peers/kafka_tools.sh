@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Kafka's own tools and librdkafka against Cairn's Kafka listener and against a real Apache Kafka that does not sync, interleaved on
+# Runs Kafka's own tools and librdkafka against Cairn's Kafka listener and against Apache Kafka, which does not sync, interleaved on
 # one machine: producer-perf, consumer-perf, end-to-end, and kcat as librdkafka's producer.
 #
 #   KAFKA=PATH/TO/kafka benches/peers/kafka_tools.sh [RECORDS] [ROUNDS] [ROW…]     rows: produce consume end-to-end librdkafka
 #
-# Producers also run against the floor (benches/bins/floor.rs), which does less than any durable broker has to.
+# Producers also run against a minimal baseline server (benches/bins/floor.rs), which does less work than any durable broker.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source benches/peers/side_by_side.sh
@@ -29,7 +29,7 @@ delete() { # broker, topic
   "$KAFKA" tool topics --bootstrap-server "$(address_of "$1")" --delete --topic "$2" >/dev/null
 }
 
-# Runs a command, keeps the CPU seconds per GB that it cost the broker, and leaves its output in $output and the time that it took
+# Runs a command and records the broker's CPU seconds per GB. Stores the command's output in $output and its duration
 # in $took_ms.
 measured() { # broker, name, command…
   local broker=$1 name=$2 pid before after begun_ms; shift 2
@@ -122,7 +122,7 @@ librdkafka() { # broker, topic
 
 row_librdkafka() {
   local round
-  # 1,023 random characters and an end of line for every record: 4 of them are 3,069 bytes.
+  # Each record is a line of 1,023 random base64 characters, so 4 records take 3,069 random bytes.
   head -c $((records / 4 * 3069)) /dev/urandom | base64 -w 1023 >"$scratch/lines"
   for round in $(seq "$rounds"); do
     create Kafka "lines-$round" 16; librdkafka Kafka "lines-$round"; delete Kafka "lines-$round"
@@ -136,7 +136,7 @@ summary_librdkafka() {
   compare "librdkafka producer, floor, throughput" "Floor librdkafka, rate" "Kafka librdkafka, rate" "-"
 }
 
-start_both --group-initial-rebalance-delay-ms 0 # as the launcher sets it for Kafka
+start_both --group-initial-rebalance-delay-ms 0 # the value that the launcher sets for Kafka
 start_floor
 create Kafka warm-up 16
 echo "warm-up, not counted:"

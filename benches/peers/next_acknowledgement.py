@@ -1,8 +1,8 @@
-"""Kills the leader of a topic's only partition under a librdkafka producer, with the client's own defaults but acks=all and idempotence.
+"""Kills the leader of a topic's only partition while librdkafka produces, with its defaults except acks=all, idempotence and linger.ms=0.
 
 next_acknowledgement.py ADDRESSES TOPIC COMMAND     COMMAND kills broker {}
 
-Prints the leader's number, and how many seconds later a record that was sent after the kill was acknowledged.
+Prints the leader's broker id and the seconds from the kill to the first acknowledgement of a record sent after it.
 """
 
 import subprocess

@@ -1,8 +1,8 @@
 # Sourced by the comparison scripts. Starts Kafka and Cairn on one disk and provides shared arithmetic. On exit, it stops the
 # processes that it started and removes its scratch directory.
 #
-# KAFKA is a launcher with the commands start, stop, clean, stat and tool; the comparisons alone depend on it, not the project.
-# KAFKA_PORT is where its broker listens.
+# KAFKA is a launcher with the commands start, stop, clean, stat and tool. Only these comparisons depend on it.
+# KAFKA_PORT is the port of its broker.
 KAFKA=${KAFKA:-../shared/peers/kafka/kafka}
 cairn=${CARGO_TARGET_DIR:-target}/release/cairn
 broker_program=${CARGO_TARGET_DIR:-target}/release/cairn-broker
@@ -25,7 +25,7 @@ finish() {
 }
 trap finish EXIT
 
-start_both() { # further arguments of Cairn's broker…
+start_both() { # extra arguments for Cairn's broker…
   kafka_address=$("$KAFKA" start --brokers 1 --port ${KAFKA_PORT:-19092} | tail -n 1)
   kafka_pid=$("$KAFKA" stat | awk '{ for (i = 1; i <= NF; i++) if ($i ~ /^[0-9]+$/ && $i > 100) { print $i; exit } }')
   # The broker reads CAIRN_… variables as settings and rejects unknown ones.
@@ -38,7 +38,7 @@ start_both() { # further arguments of Cairn's broker…
   exit 1
 }
 
-# The floor does less work than any durable broker: benches/bins/floor.rs.
+# The floor (benches/bins/floor.rs) is a minimal baseline server that does less work than any durable broker.
 start_floor() {
   floor_address=127.0.0.1:19593
   "$floor_program" "$floor_address" "$scratch" &

@@ -63,7 +63,7 @@ impl KafkaConnection {
     /// Receives the next frame, without its length prefix.
     ///
     /// # Errors
-    /// The connection is closed, or no frame comes.
+    /// The connection is closed, or no frame arrives.
     pub async fn receive_bytes(&mut self) -> anyhow::Result<Bytes> {
         let receive = async {
             let length = usize::try_from(self.stream.read_i32().await?)?;

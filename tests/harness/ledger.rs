@@ -16,7 +16,7 @@ pub struct Entry {
     pub kind: String,
     /// The first seed, if the run is seeded.
     pub first_seed: Option<u64>,
-    /// Seeds or cycles.
+    /// The number of seeds or cycles.
     pub count: u64,
     /// Duration in seconds.
     pub seconds: u64,
@@ -57,7 +57,7 @@ fn line(entry: &Entry, date: &str, commit: &str) -> String {
     format!("{date},{commit},{kind},{first},{count},{seconds},{result}\n")
 }
 
-/// The commit that is checked out; with `+` if files differ from it.
+/// Returns the current commit, followed by `+` if the working tree has changes.
 fn commit() -> Result<String> {
     let git = |arguments: &[&str]| -> Result<String> {
         let output = Command::new("git").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output()?;
@@ -70,7 +70,7 @@ fn commit() -> Result<String> {
     Ok(if changed.is_empty() { commit } else { commit + "+" })
 }
 
-/// Today, UTC.
+/// Returns today's date in UTC.
 fn date() -> Result<String> {
     let days = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 86_400;
     let (year, month, day) = civil_date(i64::try_from(days)?);

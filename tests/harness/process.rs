@@ -127,10 +127,10 @@ impl BrokerCommand {
         Ok(process)
     }
 
-    /// Starts it without waiting until it is ready. The returned process does not know its addresses.
+    /// Starts the broker without waiting until it is ready. The returned process does not know its addresses.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// The broker cannot be started.
     pub fn launch_at(&self, grpc_address: &str) -> anyhow::Result<BrokerProcess> {
         self.spawn(grpc_address, mpsc::channel().0)
     }
@@ -151,7 +151,7 @@ impl BrokerCommand {
     /// Starts a broker and kills it (SIGKILL) after this time, whatever it is doing.
     ///
     /// # Errors
-    /// It cannot be started, or ended by itself.
+    /// The broker cannot be started, or exited before it was killed.
     pub fn start_and_kill_after(&self, grpc_address: &str, after: Duration) -> anyhow::Result<()> {
         let (mut child, mut log) = ProcessOutput::spawn(self.command(grpc_address)?, mpsc::channel().0)?;
         std::thread::sleep(after);
@@ -259,7 +259,7 @@ impl BrokerProcess {
     /// Sends a signal.
     ///
     /// # Errors
-    /// The process is gone.
+    /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).context("a process id")?;
         kill_process(id, signal).context("sending a signal")
@@ -279,7 +279,7 @@ impl BrokerProcess {
         self.check_no_warnings()
     }
 
-    /// Waits for the end of a process that was sent SIGKILL.
+    /// Waits for the process to exit after SIGKILL.
     ///
     /// # Errors
     /// The broker had already exited, or logged an unexpected warning or error.

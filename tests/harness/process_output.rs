@@ -45,7 +45,7 @@ impl ProcessOutput {
         Ok((child, Self { output, output_reader, errors }))
     }
 
-    /// Everything so far: standard output, then standard error.
+    /// Returns all output so far: standard output, then standard error.
     pub(crate) fn text(&self) -> String {
         let errors = self.errors().unwrap_or_else(|error| format!("{UNREADABLE}: {error}"));
         format!("{}{errors}", self.output.lock())

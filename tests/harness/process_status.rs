@@ -28,7 +28,7 @@ pub fn written_bytes(process_id: u32) -> anyhow::Result<u64> {
     Ok(line.context("no write_bytes line")?.trim().parse()?)
 }
 
-/// Processor time used so far, user and system, in clock ticks (usually 10 ms).
+/// CPU time used so far, user and system, in clock ticks (usually 10 ms).
 ///
 /// # Errors
 /// There is no such process.

@@ -47,10 +47,10 @@ pub fn produce_request(request_id: u64, topic_id: Bytes, batch: Bytes) -> Produc
     ProduceRequest { request_id, topic_id, partition: 0, acks: 0, leader_epoch: -1, batch }
 }
 
-/// Sends one request on a stream of its own.
+/// Sends one request on a new stream.
 ///
 /// # Errors
-/// The stream ended with a status, or without a reply.
+/// The stream ended with a status, or without a response.
 pub async fn produce(channel: &Channel, request: ProduceRequest) -> anyhow::Result<ProduceResponse> {
     let limit = 64 << 20;
     let mut client = LogClient::new(channel.clone()).max_encoding_message_size(limit);

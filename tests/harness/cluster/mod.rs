@@ -149,7 +149,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns where other brokers reach broker `id`. Starts a relay for it if there is a round trip to simulate.
+    /// Returns the address at which other brokers reach broker `id`. Starts a relay for it if there is a round trip to simulate.
     fn advertised_internal(&mut self, id: u8, round_trip: Option<Duration>) -> anyhow::Result<String> {
         let direct = format!("{}:9096", self.topology.address(id));
         let Some(round_trip) = round_trip else { return Ok(direct) };
@@ -310,7 +310,7 @@ impl Cluster {
     /// Fills a broker's disk with a file next to its data. Returns that file's path.
     ///
     /// # Errors
-    /// There is no such broker, or the file cannot be made.
+    /// There is no such broker, or the file cannot be created.
     pub fn fill_disk(&self, id: u8) -> anyhow::Result<PathBuf> {
         let path = self.data(id)?.with_file_name("ballast");
         let mut file = fs::File::create(&path)?;

@@ -23,9 +23,9 @@ pub enum Fault {
     OneWay,
     /// Packets from brokers are dropped, delayed, reordered or duplicated.
     BadLinks,
-    /// No space on the disk of one broker, or of all.
+    /// The disk of one broker, or of every broker, is full.
     DiskFull,
-    /// One broker comes back with an empty disk.
+    /// One broker restarts with an empty disk.
     Wipe,
     /// Each broker in turn is shut down cleanly and restarted.
     RollingRestart,

@@ -4,10 +4,10 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Names the seed to replay.
+/// The environment variable that holds the seed to replay.
 const VARIABLE: &str = "TEST_SEED";
 
-/// A random generator for this test. Its seed is new at every run, or that of the environment variable `TEST_SEED`.
+/// Returns a random generator for this test, seeded from the environment variable `TEST_SEED` if it is set and randomly otherwise.
 pub fn random() -> ChaCha8Rng {
     let replay_seed = std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
     let seed = replay_seed.unwrap_or_else(|| {

@@ -41,12 +41,12 @@ impl Operation {
         !matches!(self, Self::Open | Self::Read | Self::Stat)
     }
 
-    /// Whether it makes something durable.
+    /// Whether the operation makes a change durable.
     pub fn is_sync(self) -> bool {
         matches!(self, Self::SyncData | Self::SyncDir)
     }
 
-    /// Whether it may need space.
+    /// Whether the operation may need free space.
     pub fn needs_space(self) -> bool {
         matches!(
             self,
@@ -102,7 +102,7 @@ pub enum FaultKind {
     Enospc,
 }
 
-/// Which call fails.
+/// A fault to inject at a given call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// The call number, starting at 1. `Enospc` hits the first call at or after it that may need space.

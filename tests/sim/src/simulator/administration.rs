@@ -46,7 +46,7 @@ impl World {
         Ok(())
     }
 
-    /// In some worlds, gives out all producer ids, then creates a topic and deletes it before clients see it.
+    /// In some runs, allocates all producer ids, then creates a topic and deletes it before clients see it.
     fn delete_first_topic(&mut self) -> Result<()> {
         let latest = self.env.quorum.latest();
         let can_place = latest.brokers.values().any(|record| record.is_live());
@@ -127,7 +127,7 @@ impl World {
             configs.insert("cleanup.policy".to_string(), "compact".to_string());
             let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
             configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());
-            // So short that a tombstone expires while a replica is away.
+            // Short enough that a tombstone expires while a replica is offline.
             configs.insert("delete.retention.ms".to_string(), random.random_range(0..500_u32).to_string());
             configs.insert("segment.ms".to_string(), random.random_range(200..3_000_u32).to_string());
         }

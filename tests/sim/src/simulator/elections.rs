@@ -13,7 +13,7 @@ use cairn_metadata::{Command, ProposeError};
 use rand::seq::IndexedRandom;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Silence after which another leader is elected.
+/// Time without a majority after which another leader is elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CHECK_INTERVAL_MS: u64 = 200;
 

@@ -68,7 +68,7 @@ impl Env {
         }
     }
 
-    /// Sends a letter.
+    /// Sends a datagram.
     pub(super) fn send_datagram(&mut self, from: Endpoint, to: BrokerId, datagram: &Datagram) {
         let now = self.now();
         for due in self.network.send_datagram(from, Endpoint::Broker(to), now, &mut self.random) {
@@ -85,7 +85,7 @@ impl Env {
         }
     }
 
-    /// One end closes a connection; the other one notices.
+    /// Closes a connection at one end and notifies the other.
     pub(super) fn close(&mut self, connection: ConnectionId, at: Endpoint) {
         let Some((from, to)) = self.network.close(connection) else { return };
         let peer = if from == at { to } else { from };

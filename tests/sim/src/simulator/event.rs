@@ -78,11 +78,11 @@ pub(super) enum Message {
     Response(u64, Response),
     /// The first message on a replication stream. It identifies the follower and its broker epoch.
     Hello { follower: BrokerId, epoch: BrokerEpoch },
-    /// To the controller.
+    /// A broker's heartbeat to the controller.
     Heartbeat(Heartbeat),
-    /// From a follower.
+    /// A follower's message to its leader.
     Report(Report),
-    /// To a follower.
+    /// A leader's message to a follower.
     Pushes(Vec<Push>),
 }
 
@@ -101,9 +101,9 @@ pub(super) enum Datagram {
 /// A broker's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
-    /// The journal writes and syncs a group.
+    /// The journal writes and syncs a commit group.
     Commit,
-    /// Checkpoints, retention.
+    /// Storage maintenance, such as checkpoints and retention.
     Maintain,
     /// Periodic work: heartbeats, retries and the controller.
     Tick,
@@ -116,7 +116,7 @@ pub(super) enum Event {
     Message { connection: ConnectionId, to: Endpoint, message: Message },
     /// An endpoint detects that its connection is lost.
     Disconnected { connection: ConnectionId, at: Endpoint },
-    /// A letter arrives.
+    /// A datagram arrives.
     Datagram { from: Endpoint, to: BrokerId, datagram: Datagram },
     /// A broker runs background work, if this incarnation is still running.
     Work { broker: BrokerId, incarnation: Incarnation, work: Work },
@@ -130,8 +130,8 @@ pub(super) enum Event {
     Client(usize),
     /// The voters check whether they have a leader.
     Election,
-    /// An operator does something.
+    /// The operator performs an administrative action.
     Administration,
-    /// The next fault.
+    /// The nemesis injects the next fault.
     Fault,
 }

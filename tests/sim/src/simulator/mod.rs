@@ -2,7 +2,7 @@
 //! and metadata state machine on a faulty disk, with a simulated network, clocks, clients and operator.
 //!
 //! ```text
-//! agenda ─► event ─► broker, client, quorum, operator or nemesis ─► new events
+//! queue  ─► event ─► broker, client, quorum, operator or nemesis ─► new events
 //!               └─► after each event, the invariants are checked on the changed state
 //! fault phase ─► all faults are cleared at once ─► the cluster must recover within bounded time
 //! ```

@@ -1,5 +1,5 @@
 //! The simulated network. Connections behave like TCP: each direction delivers a prefix of the sent messages in order,
-//! and each end detects a break independently. Letters are connectionless requests that may be delayed, lost,
+//! and each end detects a break independently. Datagrams are connectionless requests that may be delayed, lost,
 //! duplicated or reordered.
 
 use super::event::Endpoint;
@@ -28,11 +28,11 @@ pub(super) struct Conditions {
     pub(super) delay_min: Duration,
     /// Maximum one-way delay.
     pub(super) delay_max: Duration,
-    /// Probability that a letter is lost.
+    /// Probability that a datagram is lost.
     pub(super) loss: f64,
-    /// Probability that a letter is duplicated.
+    /// Probability that a datagram is duplicated.
     pub(super) duplication: f64,
-    /// Probability that a letter is delayed by seconds.
+    /// Probability that a datagram is delayed by seconds.
     pub(super) long_delay: f64,
     /// Probability that a message breaks its connection.
     pub(super) breaks: f64,
@@ -67,7 +67,7 @@ impl Conditions {
 /// Maximum time for an endpoint to detect a broken connection.
 const KEEPALIVE: Duration = Duration::from_millis(1_500);
 
-/// Maximum delay of a letter.
+/// Maximum delay of a datagram.
 const LONG_DELAY_MAX: Duration = Duration::from_secs(4);
 
 struct Connection {
@@ -121,7 +121,7 @@ impl Network {
         self.conditions = Conditions::HEALTHY;
     }
 
-    /// Whether something sent now would arrive.
+    /// Whether a message sent now would arrive.
     pub(super) fn can_send(&self, from: Endpoint, to: Endpoint) -> bool {
         !self.blocked.contains(&(from, to))
     }
@@ -149,7 +149,7 @@ impl Network {
         random.random_range(self.conditions.delay_min..=self.conditions.delay_max)
     }
 
-    /// Opens a connection; `None` if the two do not reach each other.
+    /// Opens a connection; `None` if the endpoints cannot reach each other.
     pub(super) fn connect(&mut self, from: Endpoint, to: Endpoint) -> Option<ConnectionId> {
         if !self.is_connected(from, to) {
             return None;
@@ -161,7 +161,7 @@ impl Network {
         Some(id)
     }
 
-    /// The other end.
+    /// Returns the other end of a connection.
     pub(super) fn peer(&self, id: ConnectionId, local: Endpoint) -> Option<Endpoint> {
         let (from, to) = self.connections.get(&id)?.ends;
         Some(if local == from { to } else { from })
@@ -216,7 +216,7 @@ impl Network {
         self.connections.contains_key(&id)
     }
 
-    /// Returns the arrival times of a letter: none if it is lost, two if it is duplicated.
+    /// Returns the arrival times of a datagram: none if it is lost, two if it is duplicated.
     pub(super) fn send_datagram(
         &self,
         from: Endpoint,

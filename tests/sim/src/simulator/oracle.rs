@@ -33,12 +33,12 @@ pub(super) struct PartitionOracle {
     pub(super) keys: BTreeMap<BatchId, u8>,
     /// The batches whose records have no value.
     pub(super) tombstones: BTreeSet<BatchId>,
-    /// For the check of deleted keys: the changes that it has seen, and how many replicas ran at the last one.
+    /// State of the deleted-keys check: the number of changes seen, and the number of running replicas at the last one.
     pub(super) deleted_keys_checked: (u64, usize),
     /// The base offset of each key's last committed batch. Absent if that batch was lost, because the previous one may
     /// be compacted away.
     pub(super) newest: BTreeMap<u8, i64>,
-    /// Acknowledged with acks=all, and not yet compared with what is committed.
+    /// Batches acknowledged with acks=all that have not yet been compared with the committed log.
     pub(super) unchecked_acks: Vec<(BatchId, Produced)>,
     /// The leader of each epoch.
     pub(super) leaders: BTreeMap<LeaderEpoch, BrokerId>,
@@ -69,7 +69,7 @@ pub(super) struct Oracle {
     pub(super) snapshots: BTreeMap<(BrokerId, TopicPartition), LogSnapshot>,
     /// Batches acknowledged with acks=all.
     pub(super) acknowledgements: u64,
-    /// Batches given to consumers.
+    /// Batches delivered to consumers.
     pub(super) reads: u64,
 }
 

@@ -1,6 +1,6 @@
 //! An idempotent producer that behaves like librdkafka. It has five batches in flight from its first record, keeps reading
-//! responses after an error, and takes an acknowledgement to cover all earlier batches. It restarts often under a new producer
-//! id, so that logs keep meeting producers that they do not know.
+//! responses after an error, and treats an acknowledgement as covering all earlier batches. It restarts often under a new producer
+//! id, so that logs keep receiving batches from unknown producers.
 
 use super::{
     env::Env,
@@ -20,16 +20,16 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 /// Producer ids that each client of this kind may use.
 const IDS_PER_CLIENT: i64 = 10_000;
 
-/// Where a batch is on the present connection.
+/// The state of a batch on the current connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// Queued at the socket. Batches leave one after another, whatever responses arrive meanwhile.
+    /// Queued at the socket. Batches are sent in order, regardless of the responses that arrive meanwhile.
     Queued,
     InFlight {
         request: u64,
         since: Duration,
     },
-    /// Sent again once every other batch has its response.
+    /// Rejected. The producer resends it once every other batch has a response.
     Failed,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct PipelinedProducer {
     pub(super) session: Session,
     producer_id: i64,
     next_sequence: i32,
-    /// Batches still to make, in all and under the present producer id.
+    /// Number of batches left to create, in total and under the current producer id.
     remaining: u32,
     remaining_in_run: u32,
     /// Batches not yet reported as delivered, oldest first.
@@ -62,12 +62,12 @@ impl PipelinedProducer {
         }
     }
 
-    /// Whether every batch was made and delivered.
+    /// Whether every batch was created and delivered.
     pub(super) fn is_done(&self) -> bool {
         self.remaining == 0 && self.pending.is_empty()
     }
 
-    /// Makes batches, and sends those that are due.
+    /// Creates batches, and sends those that are due.
     pub(super) fn step(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) -> Result<()> {
         let now = env.now();
         let is_timed_out = |pending: &Pending| matches!(pending.progress, Progress::InFlight { since, .. } if now.saturating_sub(since) > TIMEOUT);
@@ -103,7 +103,7 @@ impl PipelinedProducer {
         Ok(())
     }
 
-    /// Starts a run under a new producer id. Where a topic was deleted, it may be a producer that wrote to that topic.
+    /// Starts a run under a new producer id. If a topic was deleted, the producer may act as one that wrote to that topic.
     fn restart(&mut self, env: &mut Env) {
         let outlived_topic = env.deletes_a_topic && env.random.random_bool(0.5);
         self.producer_id += 1;
@@ -111,7 +111,7 @@ impl PipelinedProducer {
         self.remaining_in_run = env.random.random_range(IN_FLIGHT_MAX..=8).min(self.remaining);
     }
 
-    /// Looks for the leader again, and then sends everything from the oldest pending batch on.
+    /// Disconnects, so that the producer looks up the leader again and resends all pending batches in order.
     pub(super) fn reconnect(&mut self, env: &mut Env) {
         self.session.disconnect(Duration::from_millis(env.random.random_range(0..100)), env);
         self.pending.iter_mut().for_each(|pending| pending.progress = Progress::Queued);

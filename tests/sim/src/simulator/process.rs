@@ -65,13 +65,13 @@ pub(super) struct Process {
     needs_reapply: bool,
     outbox: Outbox,
     proposals: Proposals,
-    /// Outgoing letters.
+    /// Outgoing datagrams.
     datagrams: Vec<(BrokerId, Datagram)>,
     streams: Streams,
     isr_updates: watch::Receiver<u64>,
     /// Signals that applying the image again would produce commands.
     image_updates: watch::Receiver<u64>,
-    /// Damage was found.
+    /// Signals that the broker found corruption.
     damage_updates: watch::Receiver<u64>,
     /// The connection that carries this broker's heartbeats to the controller.
     heartbeats: Option<(BrokerId, ConnectionId)>,
@@ -150,7 +150,7 @@ impl Process {
         })
     }
 
-    /// Whether its directory is fenced until a restart.
+    /// Whether the broker's data directory is fenced until a restart.
     pub(super) fn has_failed(&self) -> bool {
         self.replicas.status().failure.is_some()
     }
@@ -274,7 +274,7 @@ impl Process {
         }
     }
 
-    /// Handles a letter from the quorum.
+    /// Handles a datagram from the quorum.
     pub(super) fn receive(&mut self, datagram: Datagram, env: &mut Env) {
         match datagram {
             Datagram::Proposed { incarnation, number, response } if incarnation == self.incarnation => {

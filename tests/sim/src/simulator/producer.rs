@@ -24,9 +24,9 @@ const KEYS: u8 = 8;
 
 struct Pending {
     batch: Bytes,
-    /// The number of batches left to make when this one was made, including this one.
+    /// The number of batches left to create when this one was created, including this one.
     remaining: u32,
-    /// Number of the request on the present connection, and when it was sent.
+    /// Number of the request on the current connection, and when it was sent.
     request: Option<(u64, Duration)>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Producer {
     producer_id: i64,
     producer_epoch: i16,
     next_sequence: i32,
-    /// Number of batches left to make.
+    /// Number of batches left to create.
     remaining: u32,
     pending: VecDeque<Pending>,
 }
@@ -61,7 +61,7 @@ impl Producer {
         self.remaining == 0 && self.pending.is_empty()
     }
 
-    /// Makes batches, and sends those that are due.
+    /// Creates batches, and sends those that are due.
     pub(super) fn step(&mut self, image: Option<&Arc<ClusterState>>, env: &mut Env) -> Result<()> {
         let now = env.now();
         let is_timed_out =
@@ -142,7 +142,7 @@ impl Producer {
     }
 }
 
-/// Makes a producer's next batch, advances its sequence, and records the batch as sent.
+/// Creates a producer's next batch, advances its sequence, and records the batch as sent.
 pub(super) fn make_batch(
     partition: TopicPartition,
     (producer_id, producer_epoch, next_sequence): (i64, i16, &mut i32),
@@ -157,7 +157,7 @@ pub(super) fn make_batch(
     let mut builder = BatchBuilder::new(options);
     let timestamp_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
     let is_compacted = env.oracle.partition(partition).is_compacted;
-    // The keys in use move on every second, so that some tombstones stay the last record of their key.
+    // The range of active keys shifts every second, so that some tombstones remain the last record of their key.
     let first_key = u8::try_from(env.now().as_secs() % 200)?;
     let key = is_compacted.then(|| first_key + env.random.random_range(0..KEYS));
     let is_tombstone = is_compacted && env.random.random_bool(0.3);

@@ -18,7 +18,7 @@ pub(super) enum Purpose {
     Notify,
     /// The broker requests unfencing.
     Unfence,
-    /// The controller of that term decided it.
+    /// The controller of that term planned the command.
     Control(u64),
     /// A leader requests an ISR change.
     Isr(IsrChange),

@@ -16,7 +16,7 @@ use std::{
 pub struct Report {
     /// Hash of the whole trace. The same seed gives the same hash.
     pub trace_hash: u64,
-    /// Lines of the trace.
+    /// Number of lines in the trace.
     pub trace_lines: u64,
     /// Commands that the quorum committed.
     pub commands: u64,

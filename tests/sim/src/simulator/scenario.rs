@@ -28,11 +28,11 @@ pub enum FaultProfile {
 /// How a seed is run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scenario {
-    /// A failure shows the whole trace, not only its last lines.
+    /// Whether a failure shows the whole trace, instead of only its last lines.
     pub full_trace: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
-    /// Every topic is compacted, not one in five.
+    /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
     /// The planted bugs.
     pub plants: Plants,

@@ -20,18 +20,18 @@ pub(super) struct Settings {
     pub(super) consumers: usize,
     /// Batches that each producer sends.
     pub(super) batches: u32,
-    /// How often a consumer deletes what it has read, instead of reading on.
+    /// How often a consumer deletes the records that it has read, instead of fetching more.
     pub(super) delete_probability: f64,
-    /// The share of topics that are compacted.
+    /// The fraction of topics that are compacted.
     pub(super) compacted_fraction: f64,
     pub(super) faults: FaultProfile,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
-    /// How long faults happen.
+    /// The duration of the fault phase.
     pub(super) fault_phase: Duration,
     /// How long the cluster may take to recover after the last fault.
     pub(super) recovery_timeout: Duration,
-    /// Brokers hold feature level 1 until then, so that some worlds raise it in the middle of their faults.
+    /// Brokers stay at feature level 1 until this time, so that some runs raise the level during the fault phase.
     level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,

@@ -40,7 +40,7 @@ impl StreamWaker for WakeFlags {
 /// Another broker and its broker epoch.
 type Peer = (BrokerId, BrokerEpoch);
 
-/// One end of a link.
+/// One end of a replication stream.
 enum Side {
     Sender(ReplicaSender),
     Receiver(Peer, ReplicaReceiver),
@@ -51,7 +51,7 @@ struct Stream {
     flags: Arc<WakeFlags>,
 }
 
-/// All links of a broker, by their connections.
+/// All replication streams of a broker, by connection.
 #[derive(Default)]
 pub(super) struct Streams {
     streams: BTreeMap<ConnectionId, Stream>,

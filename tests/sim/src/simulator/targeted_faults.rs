@@ -17,7 +17,7 @@ use std::time::Duration;
 const PROBABILITY: f64 = 0.2;
 
 impl World {
-    /// Returns how long to delay a letter, if at all. Crashes a broker that the letter names in the meantime.
+    /// Returns how long to delay a datagram, if at all. During the delay, crashes a broker that the datagram names.
     pub(super) fn delay_isr_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
         let Datagram::Propose { command, .. } = datagram else { return None };
         let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// Lines that a failure shows.
+/// Number of lines that a failure shows.
 const LINES_SHOWN: usize = 60;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
@@ -50,12 +50,12 @@ impl Trace {
         self.hash
     }
 
-    /// Lines so far.
+    /// Returns the number of lines so far.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// The kept lines, as one text.
+    /// Returns the retained lines as one string.
     pub(super) fn text(&self) -> String {
         self.lines.iter().fold(String::new(), |text, line| text + line + "\n")
     }

@@ -1,4 +1,4 @@
-//! A whole cluster and its clients, on virtual time and in one thread. All activity runs as events from the agenda.
+//! A whole cluster and its clients, on virtual time and in one thread. All activity runs as events from the event queue.
 //! After each event, the invariants are checked on the partitions that changed.
 
 use super::{

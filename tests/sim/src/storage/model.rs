@@ -103,7 +103,7 @@ impl LogModel {
         }
     }
 
-    /// The epochs that have records: one that has begun and not written anything may be lost.
+    /// Returns the epochs that have records. An epoch that has started but has no records may be lost.
     pub fn written_epochs(&self) -> &[(i32, i64)] {
         match self.epochs.split_last() {
             Some(((_, begin), rest)) if *begin >= self.end => rest,
@@ -235,17 +235,17 @@ impl Model {
         self.producer_epoch_max
     }
 
-    /// An append is about to happen.
+    /// Records an append before the store performs it.
     pub(super) fn record_append(&mut self, log: u64, batch: ModelBatch) {
         self.record_change(log, ChangeKind::Append, |state| state.append(batch));
     }
 
-    /// A truncation is about to happen.
+    /// Records a truncation before the store performs it.
     pub(super) fn record_truncate(&mut self, log: u64, end: i64) {
         self.record_change(log, ChangeKind::Truncation, |state| state.truncate(end));
     }
 
-    /// Another change is about to happen.
+    /// Records any other change before the store performs it.
     pub(super) fn record_update(&mut self, log: u64, change: impl FnOnce(&mut LogModel)) {
         self.record_change(log, ChangeKind::Other, change);
     }
@@ -257,13 +257,13 @@ impl Model {
         history.versions.push(Version { kind, state: Some(state) });
     }
 
-    /// A log is about to be created.
+    /// Records a log's creation before the store performs it.
     pub(super) fn record_create(&mut self, log: u64, start: i64) {
         let history = self.logs.entry(log).or_insert_with(|| History::new(None));
         history.versions.push(Version { kind: ChangeKind::Other, state: Some(LogModel::empty(start)) });
     }
 
-    /// A log is about to be deleted.
+    /// Records a log's deletion before the store performs it.
     pub(super) fn record_delete(&mut self, log: u64) {
         if let Some(history) = self.logs.get_mut(&log) {
             history.versions.push(Version { kind: ChangeKind::Other, state: None });

@@ -308,7 +308,7 @@ impl Run {
         let durable = log.durable();
         self.model.0.lock().mark_committed(id, durable.get());
         log.record_high_watermark(durable);
-        // As on a single broker, no other replica holds back the floor.
+        // As on a single broker, no other replica holds back the cleaning floor.
         let floor = log.checkpointed_compacted_to();
         log.set_cleaning(cairn_storage::Cleaning { floor, ..Default::default() });
         durable
@@ -387,10 +387,10 @@ impl Run {
         Ok(())
     }
 
-    /// Reads every log from end to end and compares.
+    /// Reads every log in full and compares it with the model.
     ///
     /// # Errors
-    /// A log holds other bytes than the model.
+    /// A log's bytes differ from the model's.
     pub fn compare_all(&mut self) -> Result<()> {
         let live = self.model.0.lock().live_logs();
         live.into_iter().try_for_each(|id| self.compare(id))

@@ -5,7 +5,7 @@ use crate::simulator::view::{Replica, View};
 use anyhow::{Result, ensure};
 use std::collections::BTreeSet;
 
-/// The check reads every replica's whole log, so it runs at one change in so many, and whenever a replica starts or stops.
+/// The check reads every replica's whole log, so it runs only once per this many changes, and whenever a replica starts or stops.
 const CHECK_EVERY: u64 = 16;
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
@@ -43,7 +43,7 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
                 !has_passed(replica),
                 "b{broker} has key {key} at {value} without its tombstone at {tombstone}"
             );
-            // The floor does not wait for a log that is left from an earlier assignment, or was cut by a recorded loss.
+            // The cleaning floor does not wait for a log left over from an earlier assignment, or truncated by a recorded loss.
             let record = &view.record;
             let is_awaited =
                 record.replicas.contains(broker) && !record.adding.contains(broker) && oracle.losses == 0;

@@ -1,5 +1,5 @@
-//! Rewrites stale frames from a journal file's previous generation (lap) so that they appear current. This simulates a
-//! reader that verifies checksums but ignores lap, sequence and chain. The constants follow the journal format.
+//! Rewrites stale frames from a journal file's previous generation so that they appear current. This simulates a
+//! reader that verifies checksums but ignores generation, sequence and chain. The constants follow the journal format.
 
 use std::ops::Range;
 
@@ -62,7 +62,7 @@ pub(super) fn restamp_stale_frames(file: &mut [u8]) {
     }
 }
 
-/// The frame at a position, if its checksum is right.
+/// Returns the frame at a position, if its checksum is valid.
 fn valid_frame(file: &mut [u8], position: usize) -> Option<&mut [u8]> {
     let length = usize::try_from(read_field(file.get(position..)?, frame::LENGTH)).ok()?;
     let frame = file.get_mut(position..position.checked_add(length.max(FRAME_HEADER_BYTES))?)?;
