@@ -15,8 +15,6 @@ pub mod snapshot;
 pub mod testing;
 
 pub use apply::state::ClusterState;
-#[cfg(feature = "planted-bugs")]
-pub use apply::state::MetadataPlant;
 pub use controller::explain::{Reason, explain};
 pub use controller::liveness::{Heartbeat, Liveness, LivenessOptions, SessionStatus};
 pub use controller::plan;
@@ -24,6 +22,8 @@ pub use model::broker_set::BrokerSet;
 pub use model::command::{Command, CommandDecodeError, Rules};
 pub use model::leaderless::{Leaderless, LogEnd, ReplicaHealth, ReportedLogEnd};
 pub use model::outcome::Outcome;
+#[cfg(feature = "planted-bugs")]
+pub use model::plant::MetadataPlant;
 pub use model::proposal::{Committed, MetadataFailure, ProposeError};
 pub use model::record::{
     BrokerRecord, DeletedTopic, DiskCondition, Durability, Endpoints, FsyncUnconfirmed, LossCause, LossEvent,

@@ -5,7 +5,8 @@
 use super::reconcile::Change;
 use crate::{
     BrokerSet, ClusterState, Command, FsyncUnconfirmed, LossCause, Outcome, PartitionRecord, Rejection,
-    ReplicaHealth, model::eligibility::Eligibility,
+    ReplicaHealth,
+    model::{eligibility::Eligibility, plant::is_planted},
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicPartition};
 
@@ -57,7 +58,7 @@ impl ClusterState {
     /// eligible.
     fn is_eligible(&self, record: &PartitionRecord, member: BrokerId, epoch: BrokerEpoch) -> bool {
         let is_same_incarnation = self.brokers.get(&member).is_some_and(|known| known.epoch == epoch);
-        (is_same_incarnation || self.skips_broker_epochs())
+        (is_same_incarnation || is_planted!(self, BrokerEpochUnchecked))
             && self.eligibility(member) >= Eligibility::LastResort
             && !record.unfit.contains(member)
     }

@@ -25,7 +25,8 @@ impl ClusterState {
             eligibility: &eligibility,
             configured_min_isr: topic_config::configured_min_isr(&topic.configs),
             index: self.index,
-            keeps_elr: self.keeps_elr(),
+            #[cfg(feature = "planted-bugs")]
+            plant: self.plant,
         })
     }
 

@@ -3,7 +3,8 @@
 
 use super::election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica};
 use crate::{
-    BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState, model::eligibility::Eligibility,
+    BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
+    model::{eligibility::Eligibility, plant::is_planted},
 };
 use cairn_base::ids::{BrokerId, MetadataIndex};
 
@@ -16,8 +17,8 @@ pub(crate) struct PartitionContext<'a> {
     pub(crate) configured_min_isr: u32,
     /// The index of the command being applied.
     pub(crate) index: MetadataIndex,
-    /// A planted bug: the ELR is not cleared when the ISR reaches its minimum again.
-    pub(crate) keeps_elr: bool,
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) plant: Option<crate::MetadataPlant>,
 }
 
 /// A requested change to a partition.
@@ -126,7 +127,7 @@ fn update_elr(
     context: &PartitionContext<'_>,
 ) {
     after.unfit = after.unfit.filter(|broker| after.replicas.contains(broker));
-    if has_min_isr(after) && !context.keeps_elr {
+    if has_min_isr(after) && !is_planted!(context, EligibleKept) {
         return;
     }
     let complete = before.elr.union(&before.isr);
@@ -148,7 +149,7 @@ fn update_elr(
 /// Clears the ELR once the ISR has its minimum, because replicas outside the ISR may miss later acknowledged records.
 fn clear_elr_at_min_isr(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
     if has_min_isr(after) {
-        if !context.keeps_elr {
+        if !is_planted!(context, EligibleKept) {
             after.elr = BrokerSet::default();
         }
         after.last_elr = BrokerSet::default();
@@ -189,7 +190,7 @@ pub(crate) fn has_min_isr(record: &PartitionRecord) -> bool {
 
 /// Asserts the set invariants and that epochs are monotonic, in release builds too.
 fn assert_invariants(before: &PartitionRecord, after: &PartitionRecord, context: &PartitionContext<'_>) {
-    if !context.keeps_elr {
+    if !is_planted!(context, EligibleKept) {
         check_sets(after, &|broker| (context.eligibility)(broker) > Eligibility::Ineligible);
     }
     assert!(after.leader_epoch >= before.leader_epoch, "I10: the leader epoch fell: {before:?} to {after:?}");

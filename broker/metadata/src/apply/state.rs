@@ -48,7 +48,7 @@ pub struct ClusterState {
     pub(crate) rules: Rules,
     /// A deliberately planted bug; not part of any snapshot.
     #[cfg(feature = "planted-bugs")]
-    pub plant: Option<MetadataPlant>,
+    pub plant: Option<crate::MetadataPlant>,
 }
 
 impl Default for ClusterState {
@@ -224,45 +224,6 @@ impl ClusterState {
         self.collisions.remove(&topic_name::collision_key(&topic.name));
         self.partition_count = self.partition_count.saturating_sub(topic.partitions.len());
         Some(topic)
-    }
-}
-
-/// Deliberate bugs that prove the checkers detect them. Never in a release build.
-#[cfg(feature = "planted-bugs")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MetadataPlant {
-    /// The ELR is not cleared when the ISR reaches its minimum again.
-    EligibleKept,
-    /// A replica joins the ISR regardless of the broker epoch in which it caught up.
-    BrokerEpochUnchecked,
-    /// The feature level rises without a report from a fenced broker.
-    FencedNotCounted,
-    /// Commands get the newest format, whatever the cluster's level.
-    NewestFormatStamped,
-    /// A topic setting is accepted below its feature level.
-    SettingNotGated,
-    /// The store may write a level's formats before `cairn.meta` records that level.
-    DirectoryMarkedLate,
-}
-
-impl ClusterState {
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) fn keeps_elr(&self) -> bool {
-        self.plant == Some(MetadataPlant::EligibleKept)
-    }
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) fn skips_broker_epochs(&self) -> bool {
-        self.plant == Some(MetadataPlant::BrokerEpochUnchecked)
-    }
-    #[cfg(not(feature = "planted-bugs"))]
-    #[expect(clippy::unused_self, reason = "a build for checkers has bugs to choose from")]
-    pub(crate) fn keeps_elr(&self) -> bool {
-        false
-    }
-    #[cfg(not(feature = "planted-bugs"))]
-    #[expect(clippy::unused_self, reason = "a build for checkers has bugs to choose from")]
-    pub(crate) fn skips_broker_epochs(&self) -> bool {
-        false
     }
 }
 

@@ -209,7 +209,7 @@ impl Liveness {
     }
 
     /// How long the broker has been connected without an interruption.
-    pub fn connected_for(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Duration {
+    pub(crate) fn connected_for(&self, broker: BrokerId, epoch: BrokerEpoch, now: Monotonic) -> Duration {
         match self.session(broker, epoch) {
             Some(session) if session.is_connected() => now.since(session.connected_since),
             _ => Duration::ZERO,

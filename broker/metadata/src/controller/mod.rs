@@ -1,6 +1,7 @@
 //! The controller's decisions: failure detection, planning, and explanations for operators.
 
 pub(crate) mod explain;
+mod feature_level;
 pub(crate) mod liveness;
 #[doc(hidden)]
 pub mod plan;

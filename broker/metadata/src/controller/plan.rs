@@ -7,7 +7,7 @@
 //! pending ones) off draining brokers, and grow internal topics to the default replication factor. Finally, complete
 //! reassignments that nothing else would complete.
 
-pub use crate::apply::state::feature_level::{plan_level, plan_level_alone};
+pub use super::feature_level::{plan_level, plan_level_alone};
 
 use crate::{
     ClusterState, Command, DiskCondition, Liveness, PartitionRecord, SessionStatus,

@@ -230,7 +230,7 @@ pub enum Command {
         partition_epoch: PartitionEpoch,
     },
     /// Reports a broker's log ends for partitions that have no complete replica to elect
-    /// ([`ClusterState::log_ends_wanted`](crate::ClusterState::log_ends_wanted)). Stale entries are ignored.
+    /// ([`ClusterState::unreported_log_ends`](crate::ClusterState::unreported_log_ends)). Stale entries are ignored.
     ReportLogEnds {
         /// The reporting broker.
         broker: BrokerId,

@@ -6,6 +6,7 @@ pub(crate) mod eligibility;
 pub(crate) mod generation;
 pub(crate) mod leaderless;
 pub(crate) mod outcome;
+pub(crate) mod plant;
 pub(crate) mod proposal;
 pub(crate) mod record;
 pub(crate) mod registration;

@@ -271,13 +271,13 @@ impl Topic {
 
     /// Whether the topic was created with fewer replicas than its replication factor, for lack of brokers. False if
     /// only some partitions have fewer, because those were reduced on purpose.
-    pub fn lacks_replicas(&self) -> bool {
+    pub(crate) fn lacks_replicas(&self) -> bool {
         let wanted = usize::try_from(self.replication_factor).unwrap_or(usize::MAX);
         self.partitions.iter().all(|record| record.replicas.len() < wanted)
     }
 
     /// The number of replicas for a new partition: as many as the existing ones, even if the topic lacks replicas.
-    pub fn new_partition_replica_count(&self) -> u32 {
+    pub(crate) fn new_partition_replica_count(&self) -> u32 {
         let max_count = self.partitions.iter().map(|record| record.replicas.len()).max();
         let max_count =
             max_count.filter(|_| self.lacks_replicas()).and_then(|max_count| u32::try_from(max_count).ok());

@@ -62,7 +62,7 @@ pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 /// The largest allowed value of [`MAX_MESSAGE_BYTES`].
 pub const MAX_MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The minimum ISR size. Also stored in each partition's record.
-pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 /// Effectively 1 with a single replica, and a majority with three.
 const MIN_INSYNC_REPLICAS_DEFAULT: &str = "2";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -78,7 +78,7 @@ const FLUSH_MESSAGES: &str = "flush.messages";
 const FLUSH_MS: &str = "flush.ms";
 const COMPRESSION_TYPE: &str = "compression.type";
 /// The durability mode. Also stored in each partition's record.
-pub const DURABILITY: &str = "durability";
+pub(crate) const DURABILITY: &str = "durability";
 /// Exists only in unit tests, which need a setting above level 1.
 #[cfg(test)]
 pub(crate) const LEVEL_TWO_SETTING: &str = "test.level.two";

@@ -1,61 +1,17 @@
-//! The cluster's feature level in the metadata: when the controller raises it, and which commands it allows. Pure.
+//! The cluster's feature level in the metadata: how it rises, and which commands it allows. Pure.
 //!
 //! * The level rises only to what every registered broker has reported under its current registration.
 //! * From then on, only brokers that support the level can register.
 //! * A command that needs a higher level is rejected both before it is proposed and when it is applied.
 
-#[cfg(feature = "planted-bugs")]
-use crate::MetadataPlant;
 use crate::{
-    ClusterState, Command, Liveness, Outcome, Registration, Rejection, SessionStatus, model::topic_config,
+    ClusterState, Command, Outcome, Registration, Rejection,
+    model::{plant::is_planted, topic_config},
 };
 use cairn_base::{
-    clock::Monotonic,
     ids::{BrokerEpoch, BrokerId},
     levels::{Feature, FeatureLevel},
 };
-
-/// The command that raises the level, if every broker is connected to the controller and has reported a higher one.
-///
-/// A broker that reported and then stopped holds the level too: its operator may be about to roll it back.
-pub fn plan_level(
-    state: &ClusterState,
-    voters: &[BrokerId],
-    liveness: &Liveness,
-    now: Monotonic,
-) -> Option<Command> {
-    plan_raise(state, voters, |broker, epoch| {
-        let is_shutting_down = state.broker(broker)?.shutting_down;
-        let is_running = !is_shutting_down && liveness.status(broker, epoch, now) == SessionStatus::Alive;
-        liveness.last_heartbeat(broker, epoch).filter(|_| is_running).map(|last| last.level_max)
-    })
-}
-
-/// The equivalent of [`plan_level`] for a single broker. It sends no heartbeats, so it proposes the command itself.
-pub fn plan_level_alone(
-    state: &ClusterState,
-    voters: &[BrokerId],
-    own: (BrokerId, BrokerEpoch),
-    level_max: FeatureLevel,
-) -> Option<Command> {
-    plan_raise(state, voters, |broker, epoch| ((broker, epoch) == own).then_some(level_max))
-}
-
-fn plan_raise(
-    state: &ClusterState,
-    voters: &[BrokerId],
-    reported: impl Fn(BrokerId, BrokerEpoch) -> Option<FeatureLevel>,
-) -> Option<Command> {
-    // A voter that has not registered yet applies every command, but has reported no level.
-    if voters.is_empty() || voters.iter().any(|voter| state.broker(*voter).is_none()) {
-        return None;
-    }
-    let levels = state.registrations().map(|(broker, epoch)| reported(broker, epoch));
-    // `None` is the smallest `Option`, so one missing report is enough.
-    let level = levels.min()??.min(FeatureLevel::LATEST);
-    (level > state.feature_level)
-        .then(|| Command::RaiseLevel { level, brokers: state.registrations().collect() })
-}
 
 impl ClusterState {
     /// The level that a broker reports whose configuration limits it to `limit`: never less than the cluster's.
@@ -74,8 +30,7 @@ impl ClusterState {
     /// The level does not allow the command.
     pub fn encode_proposal(&self, command: &Command) -> Result<Vec<u8>, Rejection> {
         self.check_level(command)?;
-        #[cfg(feature = "planted-bugs")]
-        if self.plant == Some(MetadataPlant::NewestFormatStamped) {
+        if is_planted!(self, NewestFormatStamped) {
             return Ok(command.encode(FeatureLevel::LATEST));
         }
         Ok(command.encode(self.feature_level))
@@ -107,8 +62,7 @@ impl ClusterState {
     }
 
     fn check_settings<'a>(&self, mut names: impl Iterator<Item = &'a String>) -> Result<(), Rejection> {
-        #[cfg(feature = "planted-bugs")]
-        if self.plant == Some(MetadataPlant::SettingNotGated) {
+        if is_planted!(self, SettingNotGated) {
             return Ok(());
         }
         Ok(names.try_for_each(|name| topic_config::check_level(name, self.feature_level))?)
@@ -136,11 +90,9 @@ impl ClusterState {
     }
 
     /// Every registered broker, fenced or not, in ascending order.
-    fn registrations(&self) -> impl Iterator<Item = (BrokerId, BrokerEpoch)> {
-        let brokers = self.brokers.iter();
-        #[cfg(feature = "planted-bugs")]
-        let brokers = brokers
-            .filter(|(_, record)| !record.fenced || self.plant != Some(MetadataPlant::FencedNotCounted));
+    pub(crate) fn registrations(&self) -> impl Iterator<Item = (BrokerId, BrokerEpoch)> {
+        let brokers =
+            self.brokers.iter().filter(|(_, record)| !(is_planted!(self, FencedNotCounted) && record.fenced));
         brokers.map(|(broker, record)| (*broker, record.epoch))
     }
 }

@@ -274,6 +274,7 @@ fn eligible_replicas_have_all_acknowledged_records() {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn planted_bugs_are_found() {
+    use crate::MetadataPlant;
     for plant in [MetadataPlant::EligibleKept, MetadataPlant::BrokerEpochUnchecked] {
         let found = (0..20_000).find_map(|seed| run(seed, |state| state.plant = Some(plant)).err());
         println!("{plant:?}: {}", found.expect("the model finds it"));

@@ -4,12 +4,14 @@
 //! only while no registered broker is an old build or holds the level.
 
 use super::*;
-use crate::snapshot;
 use crate::{
-    DiskCondition, Heartbeat, LivenessOptions,
+    DiskCondition, Heartbeat, Liveness, LivenessOptions,
     model::topic_config::LEVEL_TWO_SETTING,
+    plan::plan_level,
+    snapshot,
     testing::{Cluster, map, topic_id},
 };
+use cairn_base::clock::Monotonic;
 use proptest::{
     prelude::*,
     test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner},
@@ -210,6 +212,7 @@ fn nothing_above_the_level_is_sent_or_stored() {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn planted_bugs_violate_the_invariant() {
+    use crate::MetadataPlant;
     let finds = |plant: fn(&mut ClusterState), expected: &str| {
         let violation = explore(plant).expect_err(expected);
         assert!(violation.contains(expected), "{violation}");

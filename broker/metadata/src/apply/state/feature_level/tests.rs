@@ -1,13 +1,14 @@
 //! The rules of feature levels, one case each.
 
 use super::*;
-use crate::snapshot;
 use crate::{
-    ConfigError, DiskCondition, Heartbeat, LivenessOptions,
+    ConfigError, DiskCondition, Heartbeat, Liveness, LivenessOptions,
     model::topic_config::{LEVEL_TWO_SETTING, SETTINGS},
+    plan::{plan_level, plan_level_alone},
+    snapshot,
     testing::{Cluster, map, topic_id},
 };
-use cairn_base::ids::MetadataIndex;
+use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 
 const ONE: FeatureLevel = FeatureLevel(1);
 const TWO: FeatureLevel = FeatureLevel(2);
@@ -17,7 +18,7 @@ fn ids(brokers: &[u32]) -> Vec<BrokerId> {
     brokers.iter().copied().map(BrokerId).collect()
 }
 
-/// A controller to which broker N has reported the N-th level, on link N.
+/// A controller to which broker N has reported the N-th level, on connection N.
 fn reports(cluster: &Cluster, levels: &[u32]) -> Liveness {
     let mut liveness = Liveness::new(LivenessOptions::default(), NOW);
     for (broker, level) in (1..).zip(levels) {
