@@ -1,8 +1,8 @@
-//! Partition replication: who may append, what is committed, and which requests wait for it. Higher layers go through
-//! this module and never access a log directly.
+//! Partition replication: which broker may append, what is committed, and which requests wait for it. Higher layers go
+//! through this crate and never access a log directly.
 //!
 //! ```text
-//!  Replicas::produce ─► lane (a plain thread; a partition always has the same) ─► checksum, framing
+//!  Replicas::produce ─► append worker (a thread, fixed per partition) ─► checksum, framing
 //!      ─► Partition: may this leader accept it? ─► Log::append ─► acknowledgement parked at the batch's end
 //!  journal synced (with durability=async: written) ─► ReplicaTable::durable_advanced ─► own offset ─► high watermark ─► acknowledgements and fetches wake
 //!  image changed ─► Replicas::apply_image ─► logs created, deleted by recorded cause, leadership taken
@@ -23,11 +23,39 @@ mod protocol;
 mod request;
 mod setup;
 mod status;
-pub mod stream;
+
+/// The replication messages between a leader and a follower, and the two ends of the connection that carries them. One
+/// connection per broker pair and direction carries all partitions, each as its own stream. The ends are state machines
+/// without a runtime: their owner moves the messages, over a socket or by direct calls.
+///
+/// ```text
+///  leader:  ReplicaSender::next, next_cold ─► pushes ─► ReplicaReceiver::receive  (may block: it appends)
+///           ReplicaSender::receive ◄───────── report ◄─ ReplicaReceiver::report   (after each journal sync)
+/// ```
+///
+/// Invariants:
+/// * A position carries a stream number that increases whenever its partition restarts the stream. A push with another
+///   number is dropped.
+/// * Messages in one direction arrive in order or not at all. A connection that loses one is ended and replaced.
+/// * An end costs nothing while no partition has anything to send.
+pub mod stream {
+    pub(crate) mod handles;
+    pub(crate) mod receiver;
+    pub(crate) mod registry;
+    pub(crate) mod sender;
+
+    // For other crates. Code in this crate imports these from the modules that define them.
+    pub use crate::{
+        manager::{receiver::ReplicaReceiver, sender::ReplicaSender},
+        protocol::messages::{IsrChange, Position, PositionRejection, Push, PushedRecords, Report, StreamId},
+    };
+    pub use handles::StreamWaker;
+}
 
 pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError};
-pub use manager::repair::{Range, RangeRequest, RangeSource};
+pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::{Replicas, feature_level::record_level};
+pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceRequest, Produced};
 #[cfg(feature = "planted-bugs")]

@@ -60,6 +60,28 @@ pub enum ReplicationPlant {
     RejectionsIgnored,
 }
 
+/// Whether `$holder.plant` enables a bug, given as a variant of `ReplicationPlant` or as the full path of another
+/// crate's variant. Constant `false` without the feature `planted-bugs`, where neither the field nor the enum exists.
+#[cfg(feature = "planted-bugs")]
+macro_rules! is_planted {
+    ($holder:expr, $bug:ident) => {
+        $holder.plant == Some($crate::ReplicationPlant::$bug)
+    };
+    ($holder:expr, $bug:path) => {
+        $holder.plant == Some($bug)
+    };
+}
+
+#[cfg(not(feature = "planted-bugs"))]
+macro_rules! is_planted {
+    ($holder:expr, $bug:path) => {{
+        let _ = $holder;
+        false
+    }};
+}
+
+pub(crate) use is_planted;
+
 impl Default for ReplicasOptions {
     fn default() -> Self {
         Self {

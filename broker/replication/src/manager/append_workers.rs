@@ -1,4 +1,4 @@
-//! Append workers (lanes): plain threads that validate and append. A partition always uses the same worker, so its
+//! Append workers: plain threads that validate and append. A partition always uses the same worker, so its
 //! requests stay in order. An idle worker starts a request immediately.
 
 use parking_lot::{Condvar, Mutex};

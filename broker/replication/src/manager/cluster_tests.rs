@@ -1,5 +1,5 @@
-//! The partitions of several brokers, with one metadata state and one clock. The test moves the link messages itself,
-//! so it controls what each broker receives and when.
+//! The partitions of several brokers, with one metadata state and one clock. The test moves the connection messages
+//! itself, so it controls what each broker receives and when.
 
 mod data_loss;
 mod deleting;
@@ -50,7 +50,7 @@ impl Clock for TestClock {
     }
 }
 
-/// A no-op waker: the test polls every link.
+/// A no-op waker: the test polls every connection.
 struct NoopWaker;
 
 impl StreamWaker for NoopWaker {
@@ -173,7 +173,7 @@ impl Cluster {
         BrokerEpoch(self.state.index.get())
     }
 
-    /// Opens a new link.
+    /// Opens a new connection.
     fn connect(&mut self, leader: u32, follower: u32) {
         let epoch = self.state.broker(BrokerId(follower)).expect("registered").epoch;
         let sender = self.member(leader).replicas.open_sender(BrokerId(follower), epoch, Arc::new(NoopWaker));
@@ -220,10 +220,10 @@ impl Cluster {
                 self.propose(command).expect("accepted");
             }
         }
-        panic!("the image never settles");
+        panic!("the metadata never converges");
     }
 
-    /// Delivers every link's pending messages once. Returns whether there were any.
+    /// Delivers every connection's pending messages once. Returns whether there were any.
     fn exchange(&self) -> bool {
         let mut moved = false;
         for (leader, member) in &self.members {
@@ -279,7 +279,7 @@ impl Cluster {
                 return;
             }
         }
-        panic!("it never settles");
+        panic!("the cluster never becomes idle");
     }
 
     /// Lets time pass, with a tick every 50 ms.

@@ -1,6 +1,7 @@
 //! Records the cluster's feature level in this broker's data directory.
 
 use super::Replicas;
+use crate::setup::is_planted;
 use cairn_disk::{DiskResult, LevelFile};
 use cairn_metadata::ClusterState;
 
@@ -14,8 +15,7 @@ pub fn record_level(file: &LevelFile, replicas: &Replicas, image: &ClusterState)
     if level <= replicas.level() {
         return Ok(());
     }
-    #[cfg(feature = "planted-bugs")]
-    if image.plant == Some(cairn_metadata::MetadataPlant::DirectoryMarkedLate) {
+    if is_planted!(image, cairn_metadata::MetadataPlant::DirectoryMarkedLate) {
         replicas.raise_level(level);
     }
     replicas.with_reserve(|| file.write(level))?;

@@ -1,8 +1,7 @@
 //! The interface for proposing leaders' ISR changes, and the periodic replication tick.
 
-use crate::{Replicas, partition::Effects, stream::IsrChange};
-use cairn_metadata::Committed;
-use cairn_metadata::ProposeError;
+use crate::{Replicas, partition::Effects, protocol::messages::IsrChange};
+use cairn_metadata::{Committed, ProposeError};
 use tokio::sync::watch;
 
 impl Replicas {

@@ -4,14 +4,17 @@ pub(crate) mod append_workers;
 pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
 pub(crate) mod produce;
+pub(crate) mod receiver;
 pub(crate) mod reconciler;
 pub(crate) mod repair;
+pub(crate) mod sender;
 pub(crate) mod table;
 
 use crate::{
     AppendWorkers, DeleteRecordsError, FetchError, FetchWaker, OffsetLookup, OffsetQuery, OnDeleted,
     OnProduced, PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup,
-    ReplicasStatus, ReplicationError, partition::Partition, stream::registry::SharedState,
+    ReplicasStatus, ReplicationError,
+    partition::{Partition, SharedState},
 };
 use append_workers::{SubmitError, WorkerPool};
 use cairn_base::{
@@ -75,10 +78,7 @@ impl Replicas {
     /// The store cannot be opened.
     pub fn open(setup: ReplicasSetup) -> Result<(Self, RecoveryReport), ReplicationError> {
         let ReplicasSetup { disk, path, broker, options, clock, driver, workers } = setup;
-        let shared = SharedState::new(broker, Arc::clone(&clock), &options);
-        #[cfg(feature = "planted-bugs")]
-        let shared = shared.planted(options.plant);
-        let shared = Arc::new(shared);
+        let shared = Arc::new(SharedState::new(broker, Arc::clone(&clock), &options));
         let table = Arc::new(ReplicaTable::new(Arc::clone(&shared)));
         let listener: Arc<dyn StoreListener> = Arc::clone(&table) as _;
         let store_clock = Arc::clone(&clock);
@@ -367,7 +367,8 @@ impl Replicas {
         self.inner.store.clock_errors()
     }
 
-    /// Returns the leaders whose links broke within this duration and are still down. They are dead or about to return.
+    /// Returns the leaders whose connections broke within this duration and are still down. They are dead or about to
+    /// return.
     pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
         self.inner.shared.lost_leaders(within)
     }

@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::Offset};
 use cairn_record::{Batch, BatchError, BatchHeader, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem};
-use cairn_storage::{Store, TruncateError};
+use cairn_storage::Store;
 use std::sync::Arc;
 
 /// Maximum number of records listed in a rejection.
@@ -162,17 +162,5 @@ fn batch_error(error: BatchError) -> ProduceError {
         | BatchError::UnknownCompression { .. }
         | BatchError::DecompressedTooLarge { .. } => ProduceError::Invalid(error),
         _ => ProduceError::Corrupt(error),
-    }
-}
-
-/// Converts a failure to advance the log start.
-pub(crate) fn delete_error(error: TruncateError, high_watermark: Offset) -> DeleteRecordsError {
-    match error {
-        TruncateError::Failed(failure) => DeleteRecordsError::StorageFailed(failure.to_string()),
-        TruncateError::NoSpace(error) => DeleteRecordsError::StorageFull(error.to_string()),
-        TruncateError::OutOfRange { offset, start, .. } => {
-            DeleteRecordsError::OutOfRange { offset, start, high_watermark }
-        }
-        TruncateError::Closed => DeleteRecordsError::UnknownPartition,
     }
 }

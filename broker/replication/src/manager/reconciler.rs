@@ -7,7 +7,7 @@
 //! replica is refilled from the leader, or starts empty if the metadata records that it was lost with its directory. To
 //! make this sound, a partition accepts no record until its log is below the mark. A log is deleted only when a
 //! metadata record requires it: the topic was deleted, the partition is assigned to other brokers, or it lost records
-//! (`parted`). A log that is not in the image is kept and reported.
+//! (`diverged.rs`). A log that is not in the image is kept and reported.
 
 mod diverged;
 mod reports;
@@ -15,8 +15,7 @@ mod reports;
 use super::table::ReplicaTable;
 use crate::{
     error::missing_log,
-    partition::{Partition, Settings},
-    stream::registry::SharedState,
+    partition::{Partition, Settings, SharedState},
 };
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,

@@ -3,8 +3,7 @@
 //! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. Every
 //! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks.
 
-use crate::{FetchError, Replicas, protocol::floor::RepairSources};
-use bytes::Bytes;
+use crate::{FetchError, Replicas, partition::ranges::Range, protocol::floor::RepairSources};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{ClusterState, PartitionRecord};
 use cairn_storage::{Log, MissingRange, RepairError};
@@ -29,17 +28,6 @@ pub struct RangeRequest {
     pub to: Offset,
     /// Approximate size limit. The response has at least one batch.
     pub bytes_max: usize,
-}
-
-/// Everything that a replica has from the first requested offset up to `next_offset`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Range {
-    /// Whole batches.
-    pub batches: Bytes,
-    /// The first offset of the next request.
-    pub next_offset: Offset,
-    /// How far the replica's log was compacted when it was read.
-    pub compacted_to: Offset,
 }
 
 /// Sends range requests to other brokers. Blocking.

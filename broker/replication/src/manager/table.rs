@@ -1,10 +1,7 @@
 //! The table of this broker's partitions, by name and by log id. It is also the store's listener. The journal thread
 //! takes the table's read lock and one partition's state lock at a time.
 
-use crate::{
-    partition::{Effects, Partition},
-    stream::registry::SharedState,
-};
+use crate::partition::{Effects, Partition, SharedState};
 use cairn_base::ids::{LogId, Offset, TopicPartition};
 use cairn_storage::{DamagedRange, StoreFailure, StoreListener};
 use parking_lot::{Mutex, RwLock};

@@ -1,13 +1,14 @@
 //! The follower role: reports its position, appends pushed records, and truncates the log where the epochs diverge.
-//! Only the link's threads wait for the disk here. They hold the `appending` lock, as a leader does.
+//! Only the receiver's threads wait for the disk here. They hold the `appending` lock, as a leader does.
 
-use super::{Effects, Partition, ReadView, Role, State, leave_role};
+use super::{Effects, Partition, ReadView, ReceiverQueue, Role, State, leave_role};
 use crate::{
     protocol::{
         floor::may_have_missed_tombstones,
         follower::{FollowerState, Truncation},
+        messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     },
-    stream::{Position, PositionRejection, Push, PushedRecords, StreamId, receiver::ReceiverQueue},
+    setup::is_planted,
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{Durability, PartitionRecord};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// A followed partition.
 pub(super) struct FollowerRole {
     pub(super) state: FollowerState,
-    /// The link to the leader, if there is one.
+    /// The connection to the leader, if there is one.
     queue: Option<Arc<ReceiverQueue>>,
     /// The position is queued for the next report.
     is_queued: bool,
@@ -81,8 +82,7 @@ impl Partition {
                 Role::Follower(FollowerRole { state: follower, queue, is_queued, log_start, is_paused });
         }
         drop(state);
-        #[cfg(feature = "planted-bugs")]
-        if self.shared.plant == Some(crate::ReplicationPlant::TruncateToHighWatermark) {
+        if is_planted!(self.shared, TruncateToHighWatermark) {
             let result = log.truncate(known.min(log.end()));
             tracing::debug!(?result, "planted bug: truncated to the high watermark");
         }
@@ -95,7 +95,7 @@ impl Partition {
         matches!(&self.state.lock().role, Role::Follower(followed) if followed.state.leader_epoch >= epoch)
     }
 
-    /// Restarts the stream on a newly opened link to the leader.
+    /// Restarts the stream on a newly opened connection to the leader.
     pub(crate) fn attach_receiver(self: &Arc<Self>, queue: &Arc<ReceiverQueue>, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         let follows_leader = |state: &State| matches!(&state.role, Role::Follower(followed) if followed.state.leader == queue.leader);
@@ -104,7 +104,7 @@ impl Partition {
         }
         let _appending = self.appending.lock();
         if let Role::Follower(followed) = &mut self.state.lock().role {
-            // The partition may still be queued on a link that has ended.
+            // The partition may still be queued on a connection that has ended.
             (followed.queue, followed.is_queued) = (self.shared.receiver(followed.state.leader), false);
         }
         self.restart_stream(log, effects);
@@ -151,11 +151,7 @@ impl Partition {
         let replicated = replicated_offset(log, durability);
         // Unreadable records must not count as replicated.
         let replicated = log.first_damaged().map_or(replicated, |first| replicated.min(first));
-        #[cfg(feature = "planted-bugs")]
-        let replicated = match self.shared.plant {
-            Some(crate::ReplicationPlant::AckBeforeDurable) => next_offset,
-            _ => replicated,
-        };
+        let replicated = if is_planted!(self.shared, AckBeforeDurable) { next_offset } else { replicated };
         Some(Position {
             stream_id: StreamId { partition: self.id, leader_epoch, number },
             next_offset,
@@ -251,8 +247,7 @@ impl Partition {
         drop(state);
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
-            #[cfg(feature = "planted-bugs")]
-            Ok(()) if self.shared.plant == Some(crate::ReplicationPlant::LogStartCopied) => {
+            Ok(()) if is_planted!(self.shared, LogStartCopied) => {
                 self.on_start_durable(effects);
                 false
             }

@@ -2,7 +2,7 @@
 //! Calls that need the log's own lock are made before the state is locked.
 
 use super::{
-    Effects, Partition, ReadView, Role, State, complete_waiters, fail_all, leave_role,
+    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters, fail_all, leave_role,
     streams::PartitionStream,
 };
 use crate::{
@@ -10,15 +10,15 @@ use crate::{
     protocol::{
         isr::Reply,
         leader::{FollowerReport, LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
+        messages::{IsrChange, Position, PositionRejection, Push},
     },
-    stream::{IsrChange, Position, PositionRejection, Push, sender::SenderQueue},
+    setup::is_planted,
 };
 use cairn_base::{
     clock::Monotonic,
     ids::{LeaderEpoch, Offset},
 };
-use cairn_metadata::ProposeError;
-use cairn_metadata::{Committed, Durability, PartitionRecord};
+use cairn_metadata::{Committed, Durability, PartitionRecord, ProposeError};
 use cairn_storage::Log;
 use std::sync::Arc;
 
@@ -139,7 +139,7 @@ impl Partition {
         state.role = Role::Leader(leading);
     }
 
-    /// Has the links apply the positions that arrived before this broker knew that it was the leader.
+    /// Makes the senders apply the positions that arrived before this broker knew that it was the leader.
     fn retry_deferred(self: &Arc<Self>, effects: &mut Effects) {
         let followers: Vec<_> = match &self.state.lock().role {
             Role::Leader(leading) => leading.state.followers.iter().map(|follower| follower.broker).collect(),
@@ -233,8 +233,7 @@ impl Partition {
         if !same_epoch || leading.is_current_stream(sender, position).is_some() {
             return;
         }
-        #[cfg(feature = "planted-bugs")]
-        if self.shared.plant == Some(crate::ReplicationPlant::StateBeforeDivergence) {
+        if is_planted!(self.shared, StateBeforeDivergence) {
             leading.begin(sender, position);
             self.record_position(&mut state, (sender, position), now, effects);
         }

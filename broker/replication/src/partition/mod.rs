@@ -6,7 +6,7 @@ mod append;
 mod follower_role;
 mod leader_role;
 mod maintenance;
-mod ranges;
+pub(crate) mod ranges;
 pub(crate) mod read;
 mod resume;
 mod settings;
@@ -18,7 +18,7 @@ pub(crate) use streams::SendOutcome;
 
 use crate::{
     DeleteRecordsError, FetchError, FetchWaker, OnDeleted, ProduceError,
-    stream::{receiver::ReceiverQueue, registry::SharedState, sender::SenderQueue},
+    stream::{handles::PartitionHandle, receiver, registry, sender},
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
 use cairn_storage::{Log, LogOptions};
@@ -30,6 +30,12 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
+
+// The types of `stream`, with `Arc<Partition>` as their partition handle.
+pub(crate) type SharedState = registry::SharedState<Arc<Partition>>;
+pub(crate) type SenderQueue = sender::SenderQueue<Arc<Partition>>;
+pub(crate) type ReceiverQueue = receiver::ReceiverQueue<Arc<Partition>>;
+type QueueEntry = sender::QueueEntry<Arc<Partition>>;
 
 /// This broker's role for the partition.
 enum Role {
@@ -70,7 +76,7 @@ pub(crate) struct Effects {
 impl Effects {
     /// Runs all wake-ups and callbacks.
     pub(crate) fn run(self) {
-        // Wake the links first, so that other brokers start their disk writes while responses are sent.
+        // Wake the senders and receivers first, so that other brokers start their disk writes while responses are sent.
         self.senders.iter().for_each(|sender| sender.wake());
         self.receivers.iter().for_each(|receiver| receiver.wake());
         self.outboxes.iter().for_each(|outbox| outbox.flush());
@@ -104,6 +110,16 @@ pub(crate) struct Partition {
     advanced: AtomicBool,
     appending: Mutex<()>,
     state: Mutex<State>,
+}
+
+impl PartitionHandle for Arc<Partition> {
+    fn id(&self) -> TopicPartition {
+        self.id
+    }
+
+    fn log_id(&self) -> LogId {
+        self.log_id
+    }
 }
 
 impl Partition {

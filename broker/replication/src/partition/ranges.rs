@@ -1,9 +1,21 @@
 //! Serves the ranges that other replicas request for their repairs.
 
 use super::{Partition, read::fetch_error};
-use crate::{FetchError, manager::repair::Range};
+use crate::FetchError;
+use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_storage::Residency;
+
+/// Everything that a replica has from the first requested offset up to `next_offset`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Range {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// The first offset of the next request.
+    pub next_offset: Offset,
+    /// How far the replica's log was compacted when it was read.
+    pub compacted_to: Offset,
+}
 
 impl Partition {
     /// Reads the batches at these offsets. A leader serves its whole log, and a follower only what it knows to be

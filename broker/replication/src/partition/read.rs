@@ -5,10 +5,10 @@
 mod records;
 
 use super::Partition;
-use crate::{DeleteRecordsError, FetchError, manager::produce::delete_error};
+use crate::{DeleteRecordsError, FetchError};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_storage::{DeletionCause, Log, ReadError, Residency};
+use cairn_storage::{DeletionCause, Log, ReadError, Residency, TruncateError};
 use records::read_records;
 
 /// A read of one partition.
@@ -234,5 +234,17 @@ pub(crate) fn fetch_error(error: ReadError) -> FetchError {
         ReadError::WouldBlock => FetchError::WouldBlock,
         ReadError::Disk(error) => FetchError::Storage(error.to_string()),
         ReadError::Closed => FetchError::UnknownPartition,
+    }
+}
+
+/// Converts a failure to advance the log start.
+fn delete_error(error: TruncateError, high_watermark: Offset) -> DeleteRecordsError {
+    match error {
+        TruncateError::Failed(failure) => DeleteRecordsError::StorageFailed(failure.to_string()),
+        TruncateError::NoSpace(error) => DeleteRecordsError::StorageFull(error.to_string()),
+        TruncateError::OutOfRange { offset, start, .. } => {
+            DeleteRecordsError::OutOfRange { offset, start, high_watermark }
+        }
+        TruncateError::Closed => DeleteRecordsError::UnknownPartition,
     }
 }

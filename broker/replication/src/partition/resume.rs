@@ -1,7 +1,8 @@
-//! Handles a batch whose producer the log does not know and whose sequence is not 0. `replication/rejections.rs` has the rule.
+//! Handles a batch whose producer the log does not know and whose sequence is not 0. `protocol/rejections.rs` has the
+//! rule.
 
 use super::{Partition, append::produce_error};
-use crate::{ProduceError, protocol::rejections::Resumption};
+use crate::{ProduceError, protocol::rejections::Resumption, setup::is_planted};
 use cairn_base::ids::LeaderEpoch;
 use cairn_record::{Batch, BatchHeader};
 use cairn_storage::{Appended, Log};
@@ -27,7 +28,9 @@ impl Partition {
         };
         let (shared, now) = (&self.shared, self.shared.clock.now());
         let is_only_broker = shared.is_only_broker();
-        let resumption = if self.skips_sequence_check(log) {
+        let is_unchecked = (is_planted!(shared, AnySequenceAfterDeletion) && log.start().get() > 0)
+            || (is_planted!(shared, RejectionsIgnored) && self.may_have_written_before(log, 0));
+        let resumption = if is_unchecked {
             Resumption::Accept
         } else if self.may_have_written_before(log, producer_id) {
             shared.rejections.lock().resumption(self.id, header, is_only_broker, now)
@@ -47,21 +50,5 @@ impl Partition {
         producer_id < self.settings().earlier_producers_below.get()
             || self.shared.any_topic_may_be_recreated.load(Ordering::Relaxed)
             || log.may_have_forgotten(producer_id)
-    }
-
-    #[cfg(feature = "planted-bugs")]
-    fn skips_sequence_check(&self, log: &Log) -> bool {
-        use crate::ReplicationPlant::{AnySequenceAfterDeletion, RejectionsIgnored};
-        match self.shared.plant {
-            Some(AnySequenceAfterDeletion) => log.start().get() > 0,
-            Some(RejectionsIgnored) => self.may_have_written_before(log, 0),
-            _ => false,
-        }
-    }
-
-    #[cfg(not(feature = "planted-bugs"))]
-    #[expect(clippy::unused_self, reason = "only a build with planted bugs skips the check")]
-    fn skips_sequence_check(&self, _log: &Log) -> bool {
-        false
     }
 }

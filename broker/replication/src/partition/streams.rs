@@ -1,14 +1,11 @@
 //! The leader's replication streams: what to send each follower, and from which offset. A stream is in one queue of its
-//! feed at a time. Its push is built when it gets a send slot, so that it includes the records appended in the
+//! sender at a time. Its push is built when it gets a send slot, so that it includes the records appended in the
 //! meantime.
 
-use super::{Effects, Partition, Role, leader_role::LeaderRole};
-use crate::{
-    protocol::scheduler::Priority,
-    stream::{
-        Position, PositionRejection, Push, PushedRecords, StreamId,
-        sender::{QueueEntry, SenderQueue},
-    },
+use super::{Effects, Partition, QueueEntry, Role, SenderQueue, leader_role::LeaderRole};
+use crate::protocol::{
+    messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
+    scheduler::Priority,
 };
 use cairn_base::ids::{BrokerId, Offset};
 use cairn_storage::{Cleaning, DeletionCause, Log, ReadError, ReadRun, Residency};
@@ -26,7 +23,7 @@ pub(super) struct PartitionStream {
     cursor: Offset,
     /// The marks that were last sent.
     sent_marks: Option<Marks>,
-    /// The stream is already in a queue of its feed, or must not be queued.
+    /// The stream is already in a queue of its sender, or must not be queued.
     queued: bool,
 }
 
@@ -39,7 +36,7 @@ pub(crate) enum SendOutcome {
     Cold,
     /// The log is blocked on disk I/O. The partition keeps its slot.
     Blocked,
-    /// There is nothing to send, or the stream is no longer on this feed.
+    /// There is nothing to send, or the stream is no longer on this sender.
     Nothing,
 }
 
@@ -53,7 +50,7 @@ impl LeaderRole {
         (sent <= known).then_some(sent == known)
     }
 
-    /// Starts a stream at the follower's position. The caller queues it on the feed, unless nothing is to be sent.
+    /// Starts a stream at the follower's position. The caller queues it on the sender, unless nothing is to be sent.
     pub(super) fn begin(&mut self, sender: &Arc<SenderQueue>, position: &Position) {
         self.streams.retain(|stream| stream.follower != sender.follower);
         self.streams.push(PartitionStream {
@@ -77,7 +74,7 @@ impl LeaderRole {
 }
 
 impl Partition {
-    /// Returns the partition's entry for a feed's queue.
+    /// Returns the partition's entry for a sender's queue.
     pub(super) fn queue_entry(self: &Arc<Self>, stream_id: &StreamId) -> QueueEntry {
         QueueEntry { partition: Arc::clone(self), number: stream_id.number }
     }
@@ -115,7 +112,7 @@ impl Partition {
         any
     }
 
-    /// Builds the next push for this feed's follower, with about `bytes_max` of records. Sends nothing unless the
+    /// Builds the next push for this sender's follower, with about `bytes_max` of records. Sends nothing unless the
     /// stream still has this number.
     pub(crate) fn next_push(
         &self,

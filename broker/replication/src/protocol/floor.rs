@@ -3,19 +3,16 @@
 //! A replica that has a value and misses its tombstone would serve the value again. So a tombstone stays until every assigned
 //! replica has durably removed what it deletes, and a replica that the floor did not wait for starts again from empty.
 
-use super::leader::LeaderState;
-use crate::stream::PushedRecords;
+use super::{leader::LeaderState, messages::PushedRecords};
+use crate::setup::is_planted;
 use cairn_base::ids::Offset;
 
 impl LeaderState {
     /// Returns the least checkpointed `compacted_to` of all assigned replicas, in sync or not. `own` is the leader's. A follower
     /// counts as 0 until it has reported in this leader epoch, and while the metadata lists it as corrupt.
     pub(crate) fn cleaning_floor(&self, own: Offset) -> Offset {
-        let followers = self.followers.iter();
-        #[cfg(feature = "planted-bugs")]
-        let followers = followers.filter(|follower| {
-            self.plant != Some(crate::ReplicationPlant::FloorOverIsr)
-                || self.metadata.isr.contains(follower.broker)
+        let followers = self.followers.iter().filter(|follower| {
+            !is_planted!(self, FloorOverIsr) || self.metadata.isr.contains(follower.broker)
         });
         let reports = followers
             .map(|follower| follower.report.filter(|_| !self.metadata.unfit.contains(follower.broker)));

@@ -2,7 +2,7 @@
 //! leader's, and what is committed. A log is truncated where the epochs diverge, and never below the high watermark
 //! without a recorded loss (I15). Does no I/O.
 
-use crate::stream::{PushedRecords, StreamId};
+use super::messages::{PushedRecords, StreamId};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
 use cairn_metadata::{BrokerSet, Durability, PartitionRecord};
 

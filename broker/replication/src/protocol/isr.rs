@@ -4,6 +4,7 @@
 //! complete.
 
 use super::leader::{IsrContext, LeaderState, Progress};
+use crate::setup::is_planted;
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch},
@@ -108,9 +109,9 @@ impl LeaderState {
             })
     }
 
-    /// Prepares an ISR change if a follower has caught up or has lagged for too long, and no change is pending. `heard`
-    /// is the follower that has just reported. The other followers' reports may be stale, so they join only if they
-    /// have the whole log.
+    /// Prepares an ISR change if a follower has caught up or has lagged for too long, and no change is pending.
+    /// `reporter` is the follower that has just reported. The other followers' reports may be stale, so they join only
+    /// if they have the whole log.
     pub(crate) fn consider_change(
         &mut self,
         log_end: Offset,
@@ -219,10 +220,7 @@ impl LeaderState {
             Reply::Committed { .. } | Reply::RecordChanged => pending.state = ProposalState::AwaitsImage,
             Reply::NotAttempted if !pending.may_have_arrived => self.pending = None,
             Reply::NotAttempted => pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER)),
-            #[cfg(feature = "planted-bugs")]
-            Reply::Unknown if self.plant == Some(crate::ReplicationPlant::ChangeForgotten) => {
-                self.pending = None
-            }
+            Reply::Unknown if is_planted!(self, ChangeForgotten) => self.pending = None,
             Reply::Unknown => {
                 pending.may_have_arrived = true;
                 pending.state = ProposalState::Due(Monotonic(now.0 + RETRY_AFTER));

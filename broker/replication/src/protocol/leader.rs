@@ -6,7 +6,7 @@ mod progress;
 pub(crate) use progress::{FollowerReport, Progress};
 
 use super::{isr::PendingChange, resign::Stall};
-use crate::{Acks, ProduceError};
+use crate::{Acks, ProduceError, setup::is_planted};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch},
@@ -83,10 +83,10 @@ pub(crate) struct LeaderState {
     pub(crate) plant: Option<crate::ReplicationPlant>,
 }
 
-/// The effect of new terms.
+/// The effect of new partition metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetadataUpdate {
-    /// The terms are not newer than the current ones.
+    /// The metadata is not newer than what the leader has.
     Ignored,
     /// The leader epoch is unchanged. The ISR, its minimum or another part of the record changed.
     SameEpoch,
@@ -159,9 +159,9 @@ impl LeaderState {
         if new.0 > known.0 { MetadataUpdate::NewEpoch } else { MetadataUpdate::SameEpoch }
     }
 
-    /// Applies the terms from an image, unless `renewal` finds them stale. `ends.own` is the replicated offset under
-    /// the new terms. It may fall only if the durability changed, and that uncommits nothing. A newer record ends any
-    /// pending change, because the controller can no longer accept an attempt that is still in flight.
+    /// Applies the metadata from an image, unless it is stale. `ends.own` is the replicated offset under
+    /// the new metadata. It may fall only if the durability changed, and that uncommits nothing. A newer record ends
+    /// any pending change, because the controller can no longer accept an attempt that is still in flight.
     pub(crate) fn update_metadata(
         &mut self,
         metadata: PartitionMetadata,
@@ -240,8 +240,7 @@ impl LeaderState {
     }
 
     fn is_awaited(&self, follower: &Progress) -> bool {
-        #[cfg(feature = "planted-bugs")]
-        if self.plant == Some(crate::ReplicationPlant::CommittedIsrCounts) {
+        if is_planted!(self, CommittedIsrCounts) {
             return follower.is_joining || self.metadata.isr.contains(follower.broker);
         }
         follower.is_joining || self.is_in_maximal_isr(follower.broker)
@@ -323,7 +322,7 @@ impl LeaderState {
         }
     }
 
-    /// Records that a client is told, or may have been told, that everything below `start` is deleted.
+    /// Records that a client has seen, or may have seen, that everything below `start` is deleted.
     pub(crate) fn on_deleted(&mut self, start: Offset) {
         self.deleted_to = self.deleted_to.max(start);
     }

@@ -16,7 +16,7 @@ pub(crate) struct Stall {
     stalled_since: Option<Monotonic>,
     /// Since when the ISR has been below its minimum while no eligible replica fetches.
     isolated_since: Option<Monotonic>,
-    /// The leader should resign and has not yet told the controller.
+    /// The leader should resign and has not yet notified the controller.
     is_due: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Schedules partitions on the link to one follower. Partitions whose producers wait for this follower go first.
+//! Schedules partitions on the connection to one follower. Partitions whose producers wait for this follower go first.
 //! Catch-up traffic has little in flight at a time, so that new records do not queue behind it at the follower's socket
 //! and disk. It still gets a share, however much the others send. Does no I/O.
 
@@ -11,7 +11,7 @@ const CATCH_UP_BYTES_MAX: u64 = 1 << 20;
 /// A waiting catch-up partition gets a slot after this many bytes of other traffic.
 const AWAITED_BYTES_MAX: u64 = 4 << 20;
 
-/// The replication priority of a partition on one link.
+/// The replication priority of a partition on one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
     /// The follower is in the ISR or about to join, so records are not committed until it has them.
@@ -104,7 +104,7 @@ impl<P> SendScheduler<P> {
         }
     }
 
-    /// Records the total bytes that the follower has consumed since the link opened.
+    /// Records the total bytes that the follower has consumed since the connection opened.
     pub(crate) fn record_consumed(&mut self, bytes_consumed: u64) {
         self.bytes_consumed = self.bytes_consumed.max(bytes_consumed);
         while let Some((_, bytes)) =

@@ -1,11 +1,10 @@
-//! State shared by partitions and links: the link ends by broker, the brokers of the last applied image, and the
-//! partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in the lock
-//! order.
+//! State shared by partitions and connections: the connection ends by broker, the brokers of the last applied image,
+//! and the partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in
+//! the lock order.
 
-use super::{receiver::ReceiverQueue, sender::SenderQueue};
+use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
 use crate::{
     ReplicasOptions,
-    partition::Partition,
     protocol::{leader::IsrContext, rejections::Rejections},
 };
 use cairn_base::{
@@ -28,7 +27,7 @@ use std::{
 use tokio::sync::watch;
 
 /// Shared by all partitions of a broker.
-pub(crate) struct SharedState {
+pub(crate) struct SharedState<P> {
     pub(crate) broker: BrokerId,
     pub(crate) clock: SharedClock,
     /// The directory's failure, set once.
@@ -45,35 +44,28 @@ pub(crate) struct SharedState {
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
     pub(crate) any_topic_may_be_recreated: AtomicBool,
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
-    senders: RwLock<BTreeMap<BrokerId, Arc<SenderQueue>>>,
-    receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue>>>,
-    /// For each leader whose link is down, the time when it broke.
+    senders: RwLock<BTreeMap<BrokerId, Arc<SenderQueue<P>>>>,
+    receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue<P>>>>,
+    /// For each leader whose connection is down, the time when it broke.
     lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
-    /// Source of increasing stream and link numbers.
+    /// Source of increasing stream and connection numbers.
     numbers: AtomicU64,
     /// Partitions that the next tick must check.
-    watched: Mutex<BTreeMap<LogId, Arc<Partition>>>,
+    watched: Mutex<BTreeMap<LogId, P>>,
     /// Logs in which corruption was found or repaired.
     damage_changed: Mutex<Vec<LogId>>,
     /// Logs that have diverged completely from their leaders' logs.
     diverged: Mutex<Vec<LogId>>,
     /// Partitions whose new high watermark has not yet been passed to the log.
-    advanced: Mutex<Vec<Arc<Partition>>>,
+    advanced: Mutex<Vec<P>>,
     /// Partitions whose ISR should change.
-    pending_isr: Mutex<BTreeMap<LogId, Arc<Partition>>>,
+    pending_isr: Mutex<BTreeMap<LogId, P>>,
     pub(crate) isr_events: watch::Sender<u64>,
     /// A counter that increases when there is something to report to the metadata that no image triggered.
     pub(crate) report_events: watch::Sender<u64>,
 }
 
-impl SharedState {
-    /// Enables a planted bug.
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) fn planted(mut self, plant: Option<crate::ReplicationPlant>) -> Self {
-        self.plant = plant;
-        self
-    }
-
+impl<P: PartitionHandle> SharedState<P> {
     pub(crate) fn new(broker: BrokerId, clock: SharedClock, options: &ReplicasOptions) -> Self {
         Self {
             broker,
@@ -83,7 +75,7 @@ impl SharedState {
             window_bytes: options.window_bytes,
             catch_up_bytes_per_second: options.catch_up_bytes_per_second,
             #[cfg(feature = "planted-bugs")]
-            plant: None,
+            plant: options.plant,
             rejections: Mutex::default(),
             any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),
@@ -143,17 +135,17 @@ impl SharedState {
         decide(IsrContext { now, lag_time: self.lag_time, live, joinable })
     }
 
-    pub(crate) fn sender(&self, follower: BrokerId) -> Option<Arc<SenderQueue>> {
+    pub(crate) fn sender(&self, follower: BrokerId) -> Option<Arc<SenderQueue<P>>> {
         self.senders.read().get(&follower).cloned()
     }
 
-    pub(crate) fn senders(&self) -> Vec<Arc<SenderQueue>> {
+    pub(crate) fn senders(&self) -> Vec<Arc<SenderQueue<P>>> {
         self.senders.read().values().cloned().collect()
     }
 
-    /// Replaces and ends the follower's previous link. Returns `false`, and changes nothing, if a newer process of that
-    /// follower has registered or already has a link.
-    pub(crate) fn set_sender(&self, sender: &Arc<SenderQueue>) -> bool {
+    /// Replaces and ends the follower's previous connection. Returns `false`, and changes nothing, if a newer process
+    /// of that follower has registered or already has a connection.
+    pub(crate) fn set_sender(&self, sender: &Arc<SenderQueue<P>>) -> bool {
         let registered = self.registered_epoch(sender.follower);
         let mut senders = self.senders.write();
         let connected = senders.get(&sender.follower).map(|known| known.epoch);
@@ -169,28 +161,28 @@ impl SharedState {
         true
     }
 
-    pub(crate) fn remove_sender(&self, sender: &Arc<SenderQueue>) {
+    pub(crate) fn remove_sender(&self, sender: &Arc<SenderQueue<P>>) {
         let mut senders = self.senders.write();
         if senders.get(&sender.follower).is_some_and(|known| Arc::ptr_eq(known, sender)) {
             senders.remove(&sender.follower);
         }
     }
 
-    pub(crate) fn receiver(&self, leader: BrokerId) -> Option<Arc<ReceiverQueue>> {
+    pub(crate) fn receiver(&self, leader: BrokerId) -> Option<Arc<ReceiverQueue<P>>> {
         self.receivers.read().get(&leader).cloned()
     }
 
-    pub(crate) fn receivers(&self) -> Vec<Arc<ReceiverQueue>> {
+    pub(crate) fn receivers(&self) -> Vec<Arc<ReceiverQueue<P>>> {
         self.receivers.read().values().cloned().collect()
     }
 
-    /// Installs the link to a leader and returns the previous one.
-    pub(crate) fn set_receiver(&self, receiver: &Arc<ReceiverQueue>) -> Option<Arc<ReceiverQueue>> {
+    /// Installs the connection to a leader and returns the previous one.
+    pub(crate) fn set_receiver(&self, receiver: &Arc<ReceiverQueue<P>>) -> Option<Arc<ReceiverQueue<P>>> {
         self.lost_leaders.lock().remove(&receiver.leader);
         self.receivers.write().insert(receiver.leader, Arc::clone(receiver))
     }
 
-    pub(crate) fn remove_receiver(&self, receiver: &Arc<ReceiverQueue>) {
+    pub(crate) fn remove_receiver(&self, receiver: &Arc<ReceiverQueue<P>>) {
         let mut receivers = self.receivers.write();
         if receivers.get(&receiver.leader).is_some_and(|known| Arc::ptr_eq(known, receiver)) {
             receivers.remove(&receiver.leader);
@@ -198,7 +190,7 @@ impl SharedState {
         }
     }
 
-    /// Returns the leaders whose links broke within this duration and are still down.
+    /// Returns the leaders whose connections broke within this duration and are still down.
     pub(crate) fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
         let now = self.clock.now();
         let lost = self.lost_leaders.lock();
@@ -206,11 +198,11 @@ impl SharedState {
     }
 
     /// Schedules the partition for the next tick.
-    pub(crate) fn watch(&self, partition: &Arc<Partition>) {
-        self.watched.lock().insert(partition.log_id, Arc::clone(partition));
+    pub(crate) fn watch(&self, partition: &P) {
+        self.watched.lock().insert(partition.log_id(), partition.clone());
     }
 
-    pub(crate) fn take_watched(&self) -> BTreeMap<LogId, Arc<Partition>> {
+    pub(crate) fn take_watched(&self) -> BTreeMap<LogId, P> {
         std::mem::take(&mut *self.watched.lock())
     }
 
@@ -235,17 +227,17 @@ impl SharedState {
     }
 
     /// Records that the partition has a new high watermark to pass to its log.
-    pub(crate) fn mark_advanced(&self, partition: &Arc<Partition>) {
-        self.advanced.lock().push(Arc::clone(partition));
+    pub(crate) fn mark_advanced(&self, partition: &P) {
+        self.advanced.lock().push(partition.clone());
     }
 
-    pub(crate) fn take_advanced(&self) -> Vec<Arc<Partition>> {
+    pub(crate) fn take_advanced(&self) -> Vec<P> {
         std::mem::take(&mut *self.advanced.lock())
     }
 
     /// Records that the partition has an ISR change or a resignation to propose.
-    pub(crate) fn queue_isr_change(&self, partition: &Arc<Partition>) {
-        if self.pending_isr.lock().insert(partition.log_id, Arc::clone(partition)).is_none() {
+    pub(crate) fn queue_isr_change(&self, partition: &P) {
+        if self.pending_isr.lock().insert(partition.log_id(), partition.clone()).is_none() {
             self.isr_events.send_modify(|count| *count += 1);
         }
     }
@@ -257,7 +249,7 @@ impl SharedState {
         }
     }
 
-    pub(crate) fn pending_isr(&self) -> Vec<Arc<Partition>> {
+    pub(crate) fn pending_isr(&self) -> Vec<P> {
         self.pending_isr.lock().values().cloned().collect()
     }
 
@@ -265,7 +257,7 @@ impl SharedState {
         self.pending_isr.lock().remove(&log);
     }
 
-    /// Ends all links and drops all references to partitions.
+    /// Ends all connections and drops all references to partitions.
     pub(crate) fn clear(&self) {
         let senders = std::mem::take(&mut *self.senders.write());
         senders.values().for_each(|sender| sender.end());

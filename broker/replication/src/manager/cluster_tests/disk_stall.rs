@@ -1,4 +1,4 @@
-//! When a leader's disk stalls, the threads that move its link messages do not block.
+//! When a leader's disk stalls, the threads that move its connection messages do not block.
 
 use super::*;
 use cairn_disk::testing::{DiskOp, Stall};
@@ -29,7 +29,7 @@ fn log_blocked_on_disk_does_not_block_its_link() {
     let writer = hang(&cluster, &stall, partition);
     let sender = &cluster.member(leader).senders[&follower];
     assert!(sender.next(1 << 20).is_empty() && sender.is_blocked());
-    assert!(stall.end(), "the link waited for the disk");
+    assert!(stall.end(), "the connection waited for the disk");
     writer.join().expect("it ends");
     cluster.run_until_idle();
     assert_eq!(cluster.ends(follower, partition)[..2], [2, 2]);
@@ -41,7 +41,7 @@ fn log_blocked_on_disk_does_not_block_its_link() {
         (&cluster.member(leader).senders[&follower], &cluster.member(follower).receivers[&leader]);
     sender.receive(receiver.report().expect("the stream restarts"));
     assert!(sender.next(1 << 20).is_empty() && sender.is_blocked());
-    assert!(stall.end(), "the link waited for the disk");
+    assert!(stall.end(), "the connection waited for the disk");
     writer.join().expect("it ends");
     cluster.run_until_idle();
     assert_eq!(cluster.ends(follower, partition)[..2], [3, 3]);

@@ -174,7 +174,7 @@ fn early_position_does_not_override_a_newer_one() {
     let sender = &cluster.member(leader).senders[&followers[0]];
     sender.queue.defer_position(&positions[0]);
     sender.receive(Report { bytes_consumed: 0, positions: vec![positions[1]] });
-    // The leader learns of new terms.
+    // The leader learns of new partition metadata.
     cluster.fence(followers[1]);
     let Member { replicas, senders, .. } = cluster.member(leader);
     senders[&followers[0]].next(1 << 20);

@@ -8,11 +8,11 @@ use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord};
 use cairn_storage::{DeletionCause, Log};
 
 impl Reconciler {
-    /// Recreates the logs that their links have found to be completely diverged.
+    /// Recreates the logs that their replica receivers have found to be completely diverged.
     pub(super) fn replace_diverged(&mut self, image: &ClusterState, record: &BrokerRecord) {
         for log in self.shared.take_diverged() {
             let Some(replica) = self.table.by_log(log) else { continue };
-            // If the log cannot be recreated now, its link detects the divergence again.
+            // If the log cannot be recreated now, its receiver detects the divergence again.
             if let Some(partition) = image.partition(replica.id).filter(|one| self.may_start_empty(one)) {
                 self.remove_diverged(replica.id, log);
                 self.reconcile_partition(replica.id, partition, &replica.settings(), record);

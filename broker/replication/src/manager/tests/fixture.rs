@@ -78,7 +78,7 @@ impl Node {
             }
             commands.into_iter().for_each(|command| self.propose(command));
         }
-        panic!("the image never settles");
+        panic!("the metadata never converges");
     }
 
     pub(super) fn create(&mut self, number: u128, configs: &[(&str, &str)]) -> TopicPartition {

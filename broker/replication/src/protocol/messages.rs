@@ -1,30 +1,9 @@
-//! The replication messages between a leader and a follower, and the two ends of the link that carries them. One link
-//! per broker pair and direction carries all partitions, each as its own stream. The ends are state machines without a
-//! runtime: their owner moves the messages, over a socket or by direct calls.
-//!
-//! ```text
-//!  leader:   Feed::next, next_cold ─► pushes ─────────────► Following::receive   (may block: it appends)
-//!            Feed::receive ◄──────────────────── report ◄── Following::report    (after each sync of the journal)
-//! ```
-//!
-//! Invariants:
-//! * A position carries a stream number that increases whenever its partition restarts the stream. A push with another
-//!   number is dropped.
-//! * Messages in one direction arrive in order or not at all. A link that loses one is ended and replaced.
-//! * An end costs nothing while no partition has anything to send.
+//! The messages between a leader and a follower, and the leader's ISR request to the controller.
 
-pub(crate) mod receiver;
-pub(crate) mod registry;
-pub(crate) mod sender;
-
-use crate::Replicas;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 use cairn_metadata::Command;
 use cairn_storage::{Cleaning, DeletionCause};
-use receiver::ReceiverQueue;
-use sender::SenderQueue;
-use std::sync::Arc;
 
 /// Identifies the replication stream that a message belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,14 +31,15 @@ pub struct Position {
     pub log_start: Offset,
     /// The follower could not apply a push. It drops all pushes until it restarts the stream, so the leader sends none.
     pub is_paused: bool,
-    /// Its input to the cleaning floor: [`Log::checkpointed_compacted_to`](cairn_storage::Log::checkpointed_compacted_to).
+    /// Its input to the cleaning floor:
+    /// [`Log::checkpointed_compacted_to`](cairn_storage::Log::checkpointed_compacted_to).
     pub compacted_to: Offset,
 }
 
 /// Follower to leader: everything that changed since the last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Record bytes consumed from this link since it opened. The leader measures its in-flight window from here.
+    /// Record bytes consumed from this connection since it opened. The leader measures its in-flight window from here.
     pub bytes_consumed: u64,
     /// At most one position per partition.
     pub positions: Vec<Position>,
@@ -145,32 +125,11 @@ pub enum PositionRejection {
         /// Why the log start is above 0.
         start_cause: Option<DeletionCause>,
         /// The leader's state for producers whose batches were below the log start
-        /// ([`Log::beginning`](cairn_storage::Log::beginning)).
+        /// ([`Log::start_snapshot`](cairn_storage::Log::start_snapshot)).
         producers: Bytes,
     },
     /// The leader cannot read its own log at that offset.
     Unreadable,
-}
-
-/// Notified when an end of a link has something to send. The thread that caused the event calls it with no lock held.
-/// It must not block or call back into [`Replicas`]. Wake-ups may be coalesced.
-pub trait StreamWaker: Send + Sync {
-    /// [`ReplicaSender::next`] or [`ReplicaReceiver::report`] has something to return.
-    fn wake(&self);
-    /// [`ReplicaSender::next_cold`] has something to return.
-    fn wake_cold(&self) {}
-}
-
-/// The leader's end of a link. Dropping it ends the link.
-pub struct ReplicaSender {
-    pub(crate) queue: Arc<SenderQueue>,
-    pub(crate) replicas: Replicas,
-}
-
-/// The follower's end of a link. Dropping it ends the link.
-pub struct ReplicaReceiver {
-    pub(crate) queue: Arc<ReceiverQueue>,
-    pub(crate) replicas: Replicas,
 }
 
 /// A leader's request to the controller to change the ISR or to resign. A partition has one at a time.

@@ -1,0 +1,89 @@
+//! The replica receiver: the follower's end of a connection. Applies one leader's pushes to the partitions. After each
+//! journal sync, one report carries all changed positions and the number of bytes consumed, so that the leader sends no
+//! faster than the follower's disk can write.
+
+use super::Replicas;
+use crate::{
+    partition::{Effects, ReceiverQueue},
+    protocol::messages::{Push, Report},
+    stream::handles::StreamWaker,
+};
+use cairn_base::ids::BrokerId;
+use std::sync::Arc;
+
+/// The follower's end of a connection. Dropping it ends the connection.
+pub struct ReplicaReceiver {
+    pub(crate) queue: Arc<ReceiverQueue>,
+    replicas: Replicas,
+}
+
+impl ReplicaReceiver {
+    /// Returns the changes since the last report. After `None` there is nothing to report until the next
+    /// [`StreamWaker::wake`]. Does not block.
+    pub fn report(&self) -> Option<Report> {
+        let (bytes_consumed, changed) = self.queue.take_changes()?;
+        let positions = changed.iter().filter_map(|partition| partition.position(&self.queue)).collect();
+        Some(Report { bytes_consumed, positions })
+    }
+
+    /// Applies the leader's pushes in order, by appending or truncating. Blocking. Calls for different partitions may
+    /// run concurrently.
+    pub fn receive(&self, pushes: Vec<Push>) {
+        let table = &self.replicas.inner.table;
+        let mut deletes = Vec::new();
+        for push in pushes {
+            if let Push::Records(pushed) = &push {
+                // Count the bytes first: the report of their sync may be sent before the append returns, and the next
+                // report would have to wait for a tick.
+                self.queue.record_consumed(pushed.batches.len());
+            }
+            let mut effects = Effects::default();
+            if let Some(partition) = table.get(push.stream_id().partition) {
+                if partition.apply_push(push, &mut effects) {
+                    deletes.push(Arc::clone(&partition));
+                }
+                table.track_retention(&partition);
+            }
+            effects.run();
+        }
+        if let Some(wake) = table.on_pushes.get() {
+            wake();
+        }
+        // A client is waiting for this deletion, and the follower may report it only once it is durable.
+        if !deletes.is_empty() && self.replicas.inner.store.sync().is_ok() {
+            let mut effects = Effects::default();
+            deletes.iter().for_each(|partition| partition.on_start_durable(&mut effects));
+            effects.run();
+        }
+    }
+}
+
+impl Drop for ReplicaReceiver {
+    fn drop(&mut self) {
+        self.queue.end();
+        self.replicas.inner.shared.remove_receiver(&self.queue);
+    }
+}
+
+impl Replicas {
+    /// Registers the function that schedules [`Replicas::maintain`] after a leader's pushes. Without it, a broker that
+    /// only follows would never compact, and would hold the cleaning floor back. Only the first call counts.
+    pub fn wake_on_pushes(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.inner.table.on_pushes.get_or_init(|| Box::new(wake));
+    }
+
+    /// Opens the follower's end of a connection to a leader, and ends any earlier connection to it. Each partition
+    /// followed from that leader restarts its stream with a new position.
+    pub fn open_receiver(&self, leader: BrokerId, waker: Arc<dyn StreamWaker>) -> ReplicaReceiver {
+        let queue = Arc::new(ReceiverQueue::new(leader, waker));
+        if let Some(earlier) = self.inner.shared.set_receiver(&queue) {
+            earlier.end();
+        }
+        let mut effects = Effects::default();
+        for partition in self.inner.table.all() {
+            partition.attach_receiver(&queue, &mut effects);
+        }
+        effects.run();
+        ReplicaReceiver { queue, replicas: self.clone() }
+    }
+}

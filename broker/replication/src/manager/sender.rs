@@ -1,0 +1,163 @@
+//! The replica sender: the leader's end of a connection. Applies one follower's reports to the partitions, and builds
+//! pushes for the partitions in its queues.
+
+use super::Replicas;
+use crate::{
+    partition::{Effects, SendOutcome, SenderQueue},
+    protocol::{
+        messages::{Push, Report},
+        scheduler::Priority,
+    },
+    stream::handles::StreamWaker,
+};
+use cairn_base::ids::{BrokerEpoch, BrokerId};
+use cairn_storage::Residency;
+use std::sync::Arc;
+
+/// Bytes that one partition may send before the next partition gets a slot.
+const SLOT_BYTES: usize = 1 << 20;
+/// The same limit for a partition that is catching up. It is half the in-flight limit, so that the follower receives
+/// the next push while it syncs the previous one.
+const CATCH_UP_SLOT_BYTES: usize = 512 << 10;
+
+/// The leader's end of a connection. Dropping it ends the connection.
+pub struct ReplicaSender {
+    pub(crate) queue: Arc<SenderQueue>,
+    replicas: Replicas,
+}
+
+impl ReplicaSender {
+    /// Whether this connection has ended and sends nothing more: the follower opened a newer connection, or another
+    /// process registered with its broker id. [`StreamWaker::wake`] is called when that happens.
+    pub fn has_ended(&self) -> bool {
+        self.queue.has_ended()
+    }
+
+    /// Whether work is waiting for a log that is blocked on disk I/O. No wake-up follows when the log unblocks, so the
+    /// caller must call [`ReplicaSender::next`] again soon.
+    pub fn is_blocked(&self) -> bool {
+        self.queue.is_blocked()
+    }
+
+    /// Applies the follower's report, which may advance high watermarks and acknowledge producers.
+    pub fn receive(&self, report: Report) {
+        let (shared, table) = (&self.replicas.inner.shared, &self.replicas.inner.table);
+        // After a newer registration, the report comes from a process that is dead or has yet to learn that it was
+        // replaced.
+        if shared.registered_epoch(self.queue.follower).is_some_and(|current| current > self.queue.epoch) {
+            self.queue.end();
+            return self.queue.wake();
+        }
+        let now = shared.clock.now();
+        let mut effects = Effects::default();
+        for position in &report.positions {
+            let id = position.stream_id.partition;
+            self.queue.discard_deferred(id);
+            if table.get(id).is_none() {
+                self.queue.defer_position(position);
+            }
+            // Look it up again: this broker may have become its leader between the two lookups.
+            if let Some(partition) = table.get(id) {
+                partition.on_position(&self.queue, position, now, &mut effects);
+            }
+        }
+        let wakeups = self.queue.record_consumed(report.bytes_consumed);
+        effects.run();
+        if wakeups.sender {
+            self.queue.wake();
+        }
+        if wakeups.disk_reader {
+            self.queue.wake_cold();
+        }
+    }
+
+    /// Applies the positions that arrived before this broker became the leader.
+    fn apply_deferred(&self) {
+        let (now, mut effects) = (self.replicas.inner.shared.clock.now(), Effects::default());
+        for (partition, position) in self.queue.take_retries() {
+            partition.on_position(&self.queue, &position, now, &mut effects);
+        }
+        effects.run();
+    }
+
+    /// Returns the next pushes, with up to about `bytes_max` of records, shared fairly between partitions. After an
+    /// empty result there is nothing to send until the next [`StreamWaker::wake`], unless
+    /// [`ReplicaSender::is_blocked`]. The caller must have sent the previous result before it calls again. Does not
+    /// block. Must not run concurrently with [`ReplicaSender::receive`].
+    pub fn next(&self, bytes_max: usize) -> Vec<Push> {
+        self.queue.resume();
+        self.apply_deferred();
+        self.queue.release_cold();
+        let (mut pushes, mut bytes) = (Vec::new(), 0);
+        while bytes < bytes_max {
+            let Some((entry, priority)) = self.queue.next_slot(&mut pushes) else { break };
+            let slot_bytes = if priority == Priority::CatchUp { CATCH_UP_SLOT_BYTES } else { SLOT_BYTES };
+            let slot_bytes = slot_bytes.min(bytes_max - bytes);
+            match entry.partition.next_push((&self.queue, entry.number), slot_bytes, Residency::Required) {
+                SendOutcome::Push { push, bytes: sent, more } => {
+                    bytes += sent;
+                    self.queue.record_sent(sent, priority);
+                    pushes.push(push);
+                    if let Some(priority) = more {
+                        self.queue.push(entry, priority);
+                    }
+                }
+                SendOutcome::Cold => self.queue.hold_cold(entry),
+                SendOutcome::Blocked => self.queue.hold_blocked(entry, priority),
+                SendOutcome::Nothing => {}
+            }
+        }
+        if pushes.is_empty() {
+            // No earlier push is pending, and the next call may be a long time away.
+            self.queue.release_cold();
+        }
+        pushes
+    }
+
+    /// Like [`ReplicaSender::next`], for records that must be read from disk. Call it on a thread that may block. The
+    /// caller must have sent the previous result before it calls again, and later results of [`ReplicaSender::next`]
+    /// are sent after it.
+    pub fn next_cold(&self, bytes_max: usize) -> Vec<Push> {
+        self.queue.requeue_cold_sent();
+        let shared = &self.replicas.inner.shared;
+        let bytes_max = bytes_max.min(CATCH_UP_SLOT_BYTES);
+        while let Some(entry) = self.queue.next_cold(shared.clock.now()) {
+            match entry.partition.next_push((&self.queue, entry.number), bytes_max, Residency::MayBlock) {
+                SendOutcome::Push { push, bytes, more } => {
+                    self.queue.record_sent(bytes, Priority::CatchUp);
+                    if let Some(rate) = shared.catch_up_bytes_per_second {
+                        self.queue.throttle(bytes, rate, shared.clock.now());
+                    }
+                    self.queue.set_cold_sent(more.map(|priority| (entry, priority)));
+                    return vec![push];
+                }
+                SendOutcome::Cold | SendOutcome::Blocked => self.queue.push_cold(entry),
+                SendOutcome::Nothing => {}
+            }
+        }
+        Vec::new()
+    }
+}
+
+impl Drop for ReplicaSender {
+    fn drop(&mut self) {
+        self.queue.end();
+        self.replicas.inner.shared.remove_sender(&self.queue);
+    }
+}
+
+impl Replicas {
+    /// Opens the leader's end of a connection to the follower with this broker epoch, and ends any earlier connection
+    /// to it. Returns `None` if another process has since registered with that broker id.
+    pub fn open_sender(
+        &self,
+        follower: BrokerId,
+        epoch: BrokerEpoch,
+        waker: Arc<dyn StreamWaker>,
+    ) -> Option<ReplicaSender> {
+        let shared = &self.inner.shared;
+        let number = shared.next_number();
+        let queue = Arc::new(SenderQueue::new(follower, epoch, number, shared.window_bytes, waker));
+        shared.set_sender(&queue).then(|| ReplicaSender { queue, replicas: self.clone() })
+    }
+}
