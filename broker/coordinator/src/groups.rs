@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! * An offset is visible only after its record is durable, and only a tombstone removes it.
-//! * Replaying all records with [`Groups::replay`] restores the groups as they were at the last write. Replay tolerates
+//! * Replaying all records with `Groups::replay` restores the groups as they were at the last write. Replay tolerates
 //!   any order, duplicates, and records that compaction removed.
 
 mod administration;
@@ -11,7 +11,7 @@ mod native_groups;
 mod replay;
 
 pub use administration::DeleteGroupError;
-pub use native_groups::{CheckedCommit, NativeCommit};
+pub use native_groups::NativeCommit;
 
 use crate::{
     group::{
@@ -33,11 +33,11 @@ pub type PartitionKey = (String, i32);
 
 /// A record to append to the offsets topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     /// The encoded [`Key`].
-    pub key: Bytes,
+    pub(crate) key: Bytes,
     /// The key's new value, or `None` for a tombstone.
-    pub value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 /// Identifies the sender of an offset commit or a heartbeat.
@@ -53,11 +53,11 @@ pub struct MemberRef {
 
 /// Effects for the caller to perform, each with the name of its group.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Effects {
+pub(crate) struct Effects {
     /// Effects of classic groups.
-    pub classic: Vec<(String, Effect)>,
+    pub(crate) classic: Vec<(String, Effect)>,
     /// Effects of native (gRPC) groups.
-    pub native: Vec<(String, NativeEffect)>,
+    pub(crate) native: Vec<(String, NativeEffect)>,
 }
 
 /// All state for one group name. At most one of `group` and `native` has members.
@@ -74,7 +74,7 @@ struct Entry {
 }
 
 /// The groups of one shard, indexed by name and by next deadline.
-pub struct Groups {
+pub(crate) struct Groups {
     options: GroupOptions,
     groups: BTreeMap<String, Entry>,
     deadlines: BTreeSet<(Monotonic, String)>,
@@ -82,12 +82,12 @@ pub struct Groups {
 
 impl Groups {
     /// Creates an empty set of groups.
-    pub fn new(options: GroupOptions) -> Self {
+    pub(crate) fn new(options: GroupOptions) -> Self {
         Self { options, groups: BTreeMap::new(), deadlines: BTreeSet::new() }
     }
 
     /// Handles a join request. Creates the group if it does not exist.
-    pub fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let options = &self.options;
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
         let joined = self.with_group(group, |entry| {
@@ -104,7 +104,7 @@ impl Groups {
     }
 
     /// Handles a sync request.
-    pub fn sync(&mut self, group: &str, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn sync(&mut self, group: &str, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         let effects = self.with_group(group, |entry| entry.group.sync(request, now));
         effects.unwrap_or_else(|| vec![Effect::Synced(waiter, Err(GroupError::UnknownMember))])
@@ -114,7 +114,12 @@ impl Groups {
     ///
     /// # Errors
     /// See [`Group::heartbeat`].
-    pub fn heartbeat(&mut self, group: &str, member: &MemberRef, now: Monotonic) -> Result<(), GroupError> {
+    pub(crate) fn heartbeat(
+        &mut self,
+        group: &str,
+        member: &MemberRef,
+        now: Monotonic,
+    ) -> Result<(), GroupError> {
         let instance = member.instance_id.as_deref();
         self.with_group(group, |entry| {
             entry.group.heartbeat(&member.member_id, instance, member.generation, now)
@@ -123,7 +128,7 @@ impl Groups {
     }
 
     /// Removes members from a group. Returns one result per member, and the effects.
-    pub fn leave(
+    pub(crate) fn leave(
         &mut self,
         group: &str,
         leaving_members: &[LeavingMember],
@@ -134,14 +139,14 @@ impl Groups {
     }
 
     /// Encodes the group's current state, for [`Effect::Write`] and [`Effect::WriteReplaced`].
-    pub fn group_record(&self, group: &str, now_ms: i64) -> Option<Record> {
+    pub(crate) fn group_record(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Group(group.to_string()));
         Some(Record { key, value: Some(encode_group(&entry.group.describe(), now_ms)) })
     }
 
     /// Reports the result of an [`Effect::Write`].
-    pub fn on_written(
+    pub(crate) fn on_written(
         &mut self,
         group: &str,
         (generation, is_durable): (i32, bool),
@@ -155,16 +160,16 @@ impl Groups {
     }
 
     /// Reports the result of an [`Effect::WriteReplaced`].
-    pub fn on_replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
+    pub(crate) fn on_replaced(&mut self, group: &str, waiter: Waiter, is_durable: bool) -> Option<Effect> {
         self.with_group(group, |entry| entry.group.on_replaced(waiter, is_durable)).flatten()
     }
 
     /// Validates an offset commit and returns the records to write. Once they are durable, the caller makes the offsets
-    /// visible with [`Groups::committed`], which also creates a group that has never had members.
+    /// visible with [`Groups::on_committed`], which also creates a group that has never had members.
     ///
     /// # Errors
     /// See [`Group::check_commit`].
-    pub fn commit(
+    pub(crate) fn commit(
         &mut self,
         group: &str,
         member: &MemberRef,
@@ -187,7 +192,7 @@ impl Groups {
     }
 
     /// Makes offsets visible after their records became durable.
-    pub fn on_committed(
+    pub(crate) fn on_committed(
         &mut self,
         group: &str,
         offsets: BTreeMap<PartitionKey, CommittedOffset>,
@@ -202,19 +207,19 @@ impl Groups {
     }
 
     /// Returns the group's committed offset for one partition.
-    pub fn offset(&self, group: &str, partition: &PartitionKey) -> Option<&CommittedOffset> {
+    pub(crate) fn offset(&self, group: &str, partition: &PartitionKey) -> Option<&CommittedOffset> {
         self.groups.get(group)?.offsets.get(partition)
     }
 
     /// Returns all committed offsets of the group.
-    pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
+    pub(crate) fn offsets(&self, group: &str) -> impl Iterator<Item = (&PartitionKey, &CommittedOffset)> {
         self.groups.get(group).into_iter().flat_map(|entry| &entry.offsets)
     }
 
     /// Applies a group deletion after its tombstones became durable. Removes the given offsets, and the group too
     /// unless a member has joined since. An offset whose commit was in flight during the deletion stays, as it does in
     /// the log.
-    pub fn on_deleted(&mut self, group: &str, partitions: &[PartitionKey]) {
+    pub(crate) fn on_deleted(&mut self, group: &str, partitions: &[PartitionKey]) {
         self.on_offsets_deleted(group, partitions.iter());
         let options = self.options.clone();
         self.with_group(group, |entry| {
@@ -234,7 +239,7 @@ impl Groups {
     }
 
     /// Returns tombstones for these offsets. Once they are durable, the caller calls [`Groups::on_offsets_deleted`].
-    pub fn delete_offsets<'a>(
+    pub(crate) fn delete_offsets<'a>(
         &self,
         group: &str,
         partitions: impl Iterator<Item = &'a PartitionKey>,
@@ -244,7 +249,7 @@ impl Groups {
     }
 
     /// Removes offsets after their tombstones became durable.
-    pub fn on_offsets_deleted<'a>(
+    pub(crate) fn on_offsets_deleted<'a>(
         &mut self,
         group: &str,
         partitions: impl Iterator<Item = &'a PartitionKey>,
@@ -258,7 +263,7 @@ impl Groups {
 
     /// Returns the groups that have had no member and no commit for `retention`. `age_ms` converts a wall-clock
     /// timestamp to an age.
-    pub fn expired(&self, retention: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
+    pub(crate) fn expired(&self, retention: Duration, age_ms: impl Fn(i64) -> i64) -> Vec<String> {
         let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_old = |stamp_ms: i64| age_ms(stamp_ms) >= retention_ms;
         let is_expired = |entry: &Entry| {
@@ -270,7 +275,10 @@ impl Groups {
     }
 
     /// Returns, per group, the partitions with committed offsets whose topic no longer exists.
-    pub fn offsets_without_topic(&self, exists: impl Fn(&str) -> bool) -> Vec<(String, Vec<PartitionKey>)> {
+    pub(crate) fn offsets_without_topic(
+        &self,
+        exists: impl Fn(&str) -> bool,
+    ) -> Vec<(String, Vec<PartitionKey>)> {
         let orphans_of = |(group, entry): (&String, &Entry)| {
             let partitions = entry.offsets.keys().filter(|(topic, _)| !exists(topic));
             let partitions: Vec<PartitionKey> = partitions.cloned().collect();
@@ -280,12 +288,12 @@ impl Groups {
     }
 
     /// Returns when [`Groups::tick`] must be called next, unless another event comes first.
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     /// Processes all deadlines that are due at `now`.
-    pub fn tick(&mut self, now: Monotonic) -> Effects {
+    pub(crate) fn tick(&mut self, now: Monotonic) -> Effects {
         let mut effects = Effects::default();
         while let Some((deadline, group)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= now) {
             // Remove the deadline first. `with_group` inserts the group's next one, which may be this same instant.

@@ -35,7 +35,7 @@ const MEMBER_BYTES_MIN: usize = 4 * 2 + 2 * 4 + 2 * 4;
 
 /// The key of a record in the offsets topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Key {
+pub(crate) enum Key {
     /// A group's committed offset for one partition.
     Offset {
         /// The group name.
@@ -71,10 +71,10 @@ pub struct CommittedOffset {
 /// A record of the offsets topic cannot be decoded.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("invalid coordinator record: {0}")]
-pub struct RecordError(pub(crate) &'static str);
+pub(crate) struct RecordError(pub(crate) &'static str);
 
 /// Encodes a key.
-pub fn encode_key(key: &Key) -> Bytes {
+pub(crate) fn encode_key(key: &Key) -> Bytes {
     let mut out = BytesMut::new();
     match key {
         Key::Offset { group, topic, partition } => {
@@ -100,7 +100,7 @@ pub fn encode_key(key: &Key) -> Bytes {
 ///
 /// # Errors
 /// The key is truncated or malformed.
-pub fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
+pub(crate) fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
     let mut bytes = bytes.clone();
     match take_i16(&mut bytes)? {
         0 | OFFSET_KEY => {
@@ -114,7 +114,7 @@ pub fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
 }
 
 /// Encodes the value of an offset record.
-pub fn encode_offset(committed: &CommittedOffset) -> Bytes {
+pub(crate) fn encode_offset(committed: &CommittedOffset) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(OFFSET_VALUE);
     out.put_i64(committed.offset);
@@ -131,7 +131,7 @@ pub fn encode_offset(committed: &CommittedOffset) -> Bytes {
 ///
 /// # Errors
 /// The value has an unsupported version, or is truncated or malformed.
-pub fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordError> {
+pub(crate) fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != OFFSET_VALUE {
         return Err(RecordError("unsupported offset version"));
@@ -154,7 +154,7 @@ pub fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordError> {
 }
 
 /// Encodes the value of a classic group record.
-pub fn encode_group(group: &Description, now_ms: i64) -> Bytes {
+pub(crate) fn encode_group(group: &Description, now_ms: i64) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(GROUP_VALUE);
     put_text(&mut out, group.protocol_type.as_deref().unwrap_or_default());
@@ -183,7 +183,7 @@ pub fn encode_group(group: &Description, now_ms: i64) -> Bytes {
 ///
 /// # Errors
 /// The value has an unsupported version, or is truncated or malformed.
-pub fn decode_group(bytes: &Bytes) -> Result<Description, RecordError> {
+pub(crate) fn decode_group(bytes: &Bytes) -> Result<Description, RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != GROUP_VALUE {
         return Err(RecordError("unsupported group version"));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// Why this broker may not act for the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LeadershipError {
+pub(crate) enum LeadershipError {
     /// Another broker leads the quorum, or none does.
     #[error("this broker does not lead the metadata quorum")]
     NotLeader,

@@ -193,7 +193,7 @@ impl Handle {
 
     /// Contacts every voter to find out whether the quorum works right now. Takes about one election timeout at most.
     pub async fn quorum_health(&self) -> QuorumHealth {
-        raft::roll_call(&self.inner.shared).await
+        raft::check_health(&self.inner.shared).await
     }
 
     /// Contacts `brokers` and returns those that do not respond within the election timeout.
@@ -216,7 +216,7 @@ impl Handle {
     ///
     /// # Errors
     /// Another broker leads, or may lead.
-    pub async fn confirm_leadership(&self) -> Result<u64, LeadershipError> {
+    pub(crate) async fn confirm_leadership(&self) -> Result<u64, LeadershipError> {
         raft::confirm_leadership(&self.inner.shared).await
     }
 
@@ -253,11 +253,12 @@ impl Handle {
         raft::handle_request(&self.inner.shared, &self.inner.accepted, message).await
     }
 
-    /// Serves a stream opened by another broker's [`PeerTransport::serve_stream`]. The first message selects its kind.
+    /// Serves a stream opened by another broker's [`PeerTransport::open_peer_stream`]. The first message selects its
+    /// kind.
     pub fn serve_peer_stream(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
         let (shared, servers) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.servers));
         let start = move |first: Bytes, incoming| match PeerStreamKind::split(first) {
-            Some((PeerStreamKind::Follow, body)) => raft::feed(&shared, body),
+            Some((PeerStreamKind::Follow, body)) => raft::serve_observer(&shared, body),
             Some((kind, body)) => {
                 let server = servers
                     .lock()
@@ -276,7 +277,7 @@ impl Handle {
 
     /// Registers the server for a stream kind that the metadata log does not serve itself (heartbeats to the
     /// controller). Replaces any earlier server for that kind.
-    pub fn register_stream_server(&self, kind: PeerStreamKind, server: Arc<dyn PeerStreamServer>) {
+    pub(crate) fn register_stream_server(&self, kind: PeerStreamKind, server: Arc<dyn PeerStreamServer>) {
         let mut servers = self.inner.servers.lock();
         servers.retain(|(known, _)| *known != kind);
         servers.push((kind, server));
@@ -320,7 +321,7 @@ impl Handle {
     ///
     /// # Errors
     /// As for `propose`, per command; [`ProposeError::Deposed`] if the term has ended.
-    pub async fn propose_in_term(
+    pub(crate) async fn propose_in_term(
         &self,
         term: u64,
         commands: &[Command],

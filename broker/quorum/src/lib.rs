@@ -26,14 +26,16 @@ mod verify;
 mod view;
 
 pub use controller::Controller;
-pub use error::{LeadershipError, MembershipError, MetadataError};
+pub use error::{MembershipError, MetadataError};
 pub use handle::{Handle, MetadataOptions, MetadataSetup};
 pub use heartbeat::{Heartbeats, HeartbeatsSetup};
 pub use lifecycle::{
     ControlledShutdownError, JoinError, Joined, controlled_shutdown, join, unfence_if_single_broker,
 };
-pub use peer_stream::{PeerStreamKind, PeerStreamServer, ResponseStream};
 pub use raft::{QuorumHealth, VoterHealth};
 pub use transport::{BoxFuture, BoxStream, PeerTransport, TransportError};
 pub use verify::{DamagedFile, METADATA_DIRECTORY, MetadataDamage, verify};
 pub use view::{QuorumLoss, QuorumView, Voter};
+
+pub(crate) use error::LeadershipError;
+pub(crate) use peer_stream::{PeerStreamKind, PeerStreamServer, ResponseStream};

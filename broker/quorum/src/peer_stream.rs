@@ -1,4 +1,4 @@
-//! Long-lived peer streams ("conversations") between two brokers. The first byte of the first message selects the
+//! Long-lived peer streams between two brokers. The first byte of the first message selects the
 //! stream's kind; everything after it is that kind's payload.
 
 use crate::{BoxStream, transport::TransportError};
@@ -14,7 +14,7 @@ use tokio_stream::Stream;
 /// The kind of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum PeerStreamKind {
+pub(crate) enum PeerStreamKind {
     /// A broker outside the quorum follows the committed metadata.
     Follow = 1,
     /// A broker sends heartbeats to the controller.
@@ -23,7 +23,7 @@ pub enum PeerStreamKind {
 
 impl PeerStreamKind {
     /// Builds the first message of a stream of this kind.
-    pub fn first_message(self, body: &[u8]) -> Bytes {
+    pub(crate) fn first_message(self, body: &[u8]) -> Bytes {
         let mut message = BytesMut::with_capacity(1 + body.len());
         message.put_u8(self as u8);
         message.put_slice(body);
@@ -31,7 +31,7 @@ impl PeerStreamKind {
     }
 
     /// Splits a first message into its kind and its body.
-    pub fn split(mut message: Bytes) -> Option<(Self, Bytes)> {
+    pub(crate) fn split(mut message: Bytes) -> Option<(Self, Bytes)> {
         let kind = match message.first()? {
             1 => Self::Follow,
             2 => Self::Heartbeats,
@@ -42,7 +42,7 @@ impl PeerStreamKind {
 }
 
 /// Serves peer streams of one kind.
-pub trait PeerStreamServer: Send + Sync + 'static {
+pub(crate) trait PeerStreamServer: Send + Sync + 'static {
     /// `first_message` is the first message without its kind byte, and `incoming` yields the later messages. The peer stream
     /// ends when either direction does; an `Err` ends it and sends the reason to the peer.
     fn serve_stream(
@@ -89,4 +89,4 @@ impl Stream for PeerStream {
 }
 
 /// The responses on a peer stream, as seen by the side that opened it.
-pub type ResponseStream = BoxStream<Result<Bytes, TransportError>>;
+pub(crate) type ResponseStream = BoxStream<Result<Bytes, TransportError>>;

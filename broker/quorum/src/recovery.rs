@@ -2,8 +2,9 @@
 //! what `cairn cluster recover` runs.
 //!
 //! [`Recovery::prepare`] reads the directory and computes the new state (`plan.rs`). [`Recovery::apply`] stores that state
-//! atomically (`quorum/reset.rs`). Neither writes to the partitions' store. The new state starts a new [`Generation`], which keeps
-//! its numbers apart from those of the lost majority and fences old voters (`quorum/fencing.rs`).
+//! atomically (`raft/store/reset.rs`). Neither writes to the partitions' store. The new state starts a new
+//! [`Generation`], which keeps its numbers apart from those of the lost majority and fences old voters
+//! (`raft/fencing.rs`).
 
 mod plan;
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub trait PeerTransport: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>>;
 
-    /// Opens a stream to the peer's [`Handle::serve_conversation`](crate::Handle::serve_conversation). It ends when
+    /// Opens a stream to the peer's [`Handle::serve_peer_stream`](crate::Handle::serve_peer_stream). It ends when
     /// `outgoing` is closed or the returned stream is dropped, and with an error when the connection is lost.
     fn open_peer_stream(
         &self,

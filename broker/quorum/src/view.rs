@@ -1,6 +1,6 @@
 //! A broker's view of the quorum. The view is only informational: `is_leader` may be stale by the time it is read, so
 //! code that acts for the cluster must propose a command or call
-//! [`Handle::confirm_leadership`](crate::Handle::confirm_leadership).
+//! `Handle::confirm_leadership`.
 
 use cairn_base::ids::BrokerId;
 use serde::{Deserialize, Serialize};

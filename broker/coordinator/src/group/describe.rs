@@ -45,7 +45,7 @@ pub struct DescribedMember {
 
 impl Group {
     /// Returns a snapshot of the group.
-    pub fn describe(&self) -> Description {
+    pub(crate) fn describe(&self) -> Description {
         let state = match self.phase {
             Phase::Empty => "Empty",
             Phase::Preparing { .. } => "PreparingRebalance",
@@ -68,7 +68,7 @@ impl Group {
     }
 
     /// Returns each member's metadata for the chosen assignor, or else for the member's preferred assignor.
-    pub fn subscriptions(&self) -> impl Iterator<Item = Bytes> + '_ {
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = Bytes> + '_ {
         self.members.values().map(|member| match &self.protocol {
             Some(protocol) if member.supports(protocol) => member.metadata(protocol),
             _ => member.assignors.first().map(|assignor| assignor.metadata.clone()).unwrap_or_default(),
@@ -76,12 +76,12 @@ impl Group {
     }
 
     /// Restarts every member's session timer.
-    pub fn begin_sessions(&mut self, now: Monotonic) {
+    pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
         self.members.values_mut().for_each(|member| member.refresh(now));
     }
 
     /// Restores a group from its stored description. Each member gets a full session timeout to send a heartbeat.
-    pub fn restore(options: GroupOptions, stored: Description, now: Monotonic) -> Self {
+    pub(crate) fn restore(options: GroupOptions, stored: Description, now: Monotonic) -> Self {
         let mut members = BTreeMap::new();
         for DescribedMember { id, mut member } in stored.members {
             member.expires = after(now, member.session_timeout);

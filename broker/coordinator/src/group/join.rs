@@ -73,7 +73,7 @@ pub struct JoinedMember {
 
 impl Group {
     /// Handles a join request. The response is always an effect, from this call or a later one.
-    pub fn join(&mut self, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn join(&mut self, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         match self.admit(request, now) {
             Ok(effects) => effects,

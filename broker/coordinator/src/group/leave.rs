@@ -14,7 +14,7 @@ pub struct LeavingMember {
 
 impl Group {
     /// Removes these members and rebalances the rest. Returns one result per member, and the effects.
-    pub fn leave(
+    pub(crate) fn leave(
         &mut self,
         leaving_members: &[LeavingMember],
         now: Monotonic,

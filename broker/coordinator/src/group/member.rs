@@ -61,7 +61,7 @@ impl Member {
     }
 
     /// Restores a stored member from its identity, timeouts, assignors and assignment.
-    pub fn restored(
+    pub(crate) fn restored(
         (instance_id, client_id, client_host): (Option<String>, String, String),
         (session_timeout, rebalance_timeout): (Duration, Duration),
         (assignors, assignment): (Vec<Assignor>, Bytes),

@@ -80,14 +80,14 @@ pub struct Waiter(pub u64);
 
 /// An action for the caller to perform.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Respond to a join request.
     Joined(Waiter, Result<Joined, GroupError>),
     /// Respond to a sync request.
     Synced(Waiter, Result<Synced, GroupError>),
-    /// Write the group's current state, then call [`Group::written`] with this generation.
+    /// Write the group's current state, then call [`Group::on_written`] with this generation.
     Write(i32),
-    /// Write the group's current state, then call [`Group::replaced`] with this waiter.
+    /// Write the group's current state, then call [`Group::on_replaced`] with this waiter.
     WriteReplaced(Waiter),
 }
 
@@ -166,7 +166,7 @@ struct InitialRebalance {
 
 /// The state machine of one classic group. See the module documentation.
 #[derive(Clone, Debug)]
-pub struct Group {
+pub(crate) struct Group {
     options: GroupOptions,
     phase: Phase,
     generation: i32,
@@ -183,7 +183,7 @@ pub struct Group {
 
 impl Group {
     /// Creates an empty group.
-    pub fn new(options: GroupOptions) -> Self {
+    pub(crate) fn new(options: GroupOptions) -> Self {
         Self {
             options,
             phase: Phase::Empty,
@@ -198,12 +198,12 @@ impl Group {
     }
 
     /// Whether the group has no members and no pending members.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty() && self.pending.is_empty()
     }
 
     /// Returns the current generation.
-    pub fn generation(&self) -> i32 {
+    pub(crate) fn generation(&self) -> i32 {
         self.generation
     }
 
@@ -211,7 +211,7 @@ impl Group {
     ///
     /// # Errors
     /// The sender is not a member of this generation, or must rejoin because the group is rebalancing.
-    pub fn heartbeat(
+    pub(crate) fn heartbeat(
         &mut self,
         member_id: &str,
         instance_id: Option<&str>,
@@ -231,7 +231,7 @@ impl Group {
     ///
     /// # Errors
     /// The sender is not a member of this generation, or the group is waiting for the new assignment.
-    pub fn check_commit(
+    pub(crate) fn check_commit(
         &mut self,
         member_id: &str,
         instance_id: Option<&str>,

@@ -36,7 +36,7 @@ pub struct Synced {
 
 impl Group {
     /// Handles a sync request. The response is always an effect, from this call or a later one.
-    pub fn sync(&mut self, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn sync(&mut self, request: SyncRequest, now: Monotonic) -> Vec<Effect> {
         let waiter = request.waiter;
         match self.try_sync(request, now) {
             Ok(effects) => effects,
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Reports the result of an [`Effect::Write`].
-    pub fn on_written(&mut self, generation: i32, is_durable: bool, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn on_written(&mut self, generation: i32, is_durable: bool, now: Monotonic) -> Vec<Effect> {
         let is_awaited = matches!(self.phase, Phase::Completing { is_writing: true, .. });
         if generation != self.generation || !is_awaited {
             return Vec::new();
@@ -110,7 +110,7 @@ impl Group {
 
     /// Reports the result of an [`Effect::WriteReplaced`]. Writes can complete out of order: a rejected write is
     /// reported while earlier ones are still in flight.
-    pub fn on_replaced(&mut self, waiter: Waiter, is_durable: bool) -> Option<Effect> {
+    pub(crate) fn on_replaced(&mut self, waiter: Waiter, is_durable: bool) -> Option<Effect> {
         let joined = self.replaced.remove(&waiter)?;
         Some(Effect::Joined(waiter, if is_durable { Ok(joined) } else { Err(GroupError::NotWritten) }))
     }

@@ -6,7 +6,7 @@ use cairn_base::clock::Monotonic;
 
 impl Group {
     /// Returns when [`Group::tick`] must be called next, unless another event comes first.
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
         let phase_deadline = match self.phase {
             Phase::Preparing { until, .. } | Phase::Completing { until, is_writing: false } => Some(until),
             _ => None,
@@ -17,7 +17,7 @@ impl Group {
     }
 
     /// Removes expired members and ends the current phase if it has timed out.
-    pub fn tick(&mut self, now: Monotonic) -> Vec<Effect> {
+    pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<Effect> {
         let mut effects = Vec::new();
         let before = self.pending.len();
         self.pending.retain(|_, until| *until > now);

@@ -22,21 +22,21 @@ pub enum DeleteGroupError {
 
 impl Groups {
     /// Describes one group. Returns `None` if it does not exist.
-    pub fn describe(&self, group: &str) -> Option<Description> {
+    pub(crate) fn describe(&self, group: &str) -> Option<Description> {
         self.groups.get(group).map(Entry::describe)
     }
 
     /// Describes all groups, in name order.
-    pub fn list(&self) -> impl Iterator<Item = (&str, Description)> {
+    pub(crate) fn list(&self) -> impl Iterator<Item = (&str, Description)> {
         self.groups.iter().map(|(group, entry)| (group.as_str(), entry.describe()))
     }
 
     /// Returns the records for an offset reset by an administrator. Once they are durable, the caller calls
-    /// [`Groups::committed`].
+    /// [`Groups::on_committed`].
     ///
     /// # Errors
     /// The group has members. They would not notice the reset and would overwrite it with their next commit.
-    pub fn set_offsets(
+    pub(crate) fn set_offsets(
         &self,
         group: &str,
         offsets: &BTreeMap<PartitionKey, CommittedOffset>,
@@ -48,11 +48,14 @@ impl Groups {
     }
 
     /// Returns the tombstones that delete an empty group, and the partitions whose offsets they remove. Once they are
-    /// durable, the caller calls [`Groups::forget`].
+    /// durable, the caller calls [`Groups::on_deleted`].
     ///
     /// # Errors
     /// The group does not exist or has members.
-    pub fn delete(&mut self, group: &str) -> Result<(Vec<Record>, Vec<PartitionKey>), DeleteGroupError> {
+    pub(crate) fn delete(
+        &mut self,
+        group: &str,
+    ) -> Result<(Vec<Record>, Vec<PartitionKey>), DeleteGroupError> {
         let entry = self.groups.get_mut(group).ok_or(DeleteGroupError::NotFound)?;
         if !entry.has_no_member() {
             return Err(DeleteGroupError::NotEmpty);
@@ -70,7 +73,7 @@ impl Groups {
     ///
     /// # Errors
     /// The group does not exist, or a member's subscription cannot be parsed.
-    pub fn topics_in_use(&self, group: &str) -> Result<BTreeSet<String>, DeleteGroupError> {
+    pub(crate) fn topics_in_use(&self, group: &str) -> Result<BTreeSet<String>, DeleteGroupError> {
         let entry = self.groups.get(group).ok_or(DeleteGroupError::NotFound)?;
         let subscriptions = entry.group.subscriptions().map(|metadata| topics_of(&metadata));
         let topics: Option<Vec<_>> = subscriptions.collect();

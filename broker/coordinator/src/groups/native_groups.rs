@@ -29,18 +29,18 @@ pub struct NativeCommit {
 
 /// A validated commit, split into accepted and rejected partitions.
 #[derive(Debug)]
-pub struct CheckedCommit {
+pub(crate) struct CheckedCommit {
     /// The records to write.
-    pub records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// The accepted offsets, which `records` encode.
-    pub offsets: BTreeMap<PartitionKey, CommittedOffset>,
+    pub(crate) offsets: BTreeMap<PartitionKey, CommittedOffset>,
     /// Partitions that the member does not own, or no longer owns.
-    pub rejected: BTreeSet<PartitionKey>,
+    pub(crate) rejected: BTreeSet<PartitionKey>,
 }
 
 impl Groups {
     /// Handles a native member's heartbeat. Creates the group if it does not exist.
-    pub fn native_heartbeat(
+    pub(crate) fn native_heartbeat(
         &mut self,
         group: &str,
         heartbeat: NativeHeartbeat,
@@ -66,7 +66,7 @@ impl Groups {
     ///
     /// # Errors
     /// The member is unknown.
-    pub fn native_leave(
+    pub(crate) fn native_leave(
         &mut self,
         group: &str,
         member_id: &str,
@@ -77,14 +77,14 @@ impl Groups {
     }
 
     /// Encodes the group's current state, for [`NativeEffect::Write`].
-    pub fn native_record(&self, group: &str, now_ms: i64) -> Option<Record> {
+    pub(crate) fn native_record(&self, group: &str, now_ms: i64) -> Option<Record> {
         let entry = self.groups.get(group)?;
         let key = encode_key(&Key::Native(group.to_string()));
         Some(Record { key, value: Some(encode_native(&entry.native.to_stored(), now_ms)) })
     }
 
     /// Reports the result of a [`NativeEffect::Write`].
-    pub fn on_native_written(
+    pub(crate) fn on_native_written(
         &mut self,
         group: &str,
         version: u64,
@@ -99,11 +99,15 @@ impl Groups {
     }
 
     /// Validates a native member's commit and returns records for the partitions that it may commit. Once they are
-    /// durable, the caller makes the offsets visible with [`Groups::committed`].
+    /// durable, the caller makes the offsets visible with [`Groups::on_committed`].
     ///
     /// # Errors
     /// The whole commit is rejected: the member is unknown, or its epoch or sequence number is invalid.
-    pub fn native_commit(&mut self, group: &str, commit: NativeCommit) -> Result<CheckedCommit, NativeError> {
+    pub(crate) fn native_commit(
+        &mut self,
+        group: &str,
+        commit: NativeCommit,
+    ) -> Result<CheckedCommit, NativeError> {
         let NativeCommit { member_id, epoch, number, mut offsets } = commit;
         let to_partition = |((_, index), committed): (&PartitionKey, &CommittedOffset)| TopicPartition {
             topic: committed.topic,

@@ -16,7 +16,7 @@ impl Groups {
     ///
     /// # Errors
     /// The record cannot be decoded. No state has changed.
-    pub fn replay(
+    pub(crate) fn replay(
         &mut self,
         (key, value): (&Bytes, Option<&Bytes>),
         written_ms: i64,
@@ -64,7 +64,7 @@ impl Groups {
     }
 
     /// Ends the replay: drops groups that have no state and starts the members' session timers.
-    pub fn finish_replay(&mut self, now: Monotonic) {
+    pub(crate) fn finish_replay(&mut self, now: Monotonic) {
         self.groups.retain(|_, entry| !entry.is_blank());
         self.deadlines.clear();
         for (group, entry) in &mut self.groups {

@@ -6,11 +6,11 @@ use cairn_base::ids::TopicPartition;
 
 /// The result of commit validation for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommitCheck {
+pub(crate) struct CommitCheck {
     /// The partition that was checked.
-    pub partition: TopicPartition,
+    pub(crate) partition: TopicPartition,
     /// Whether the member has owned the partition since the commit's epoch or earlier.
-    pub is_allowed: bool,
+    pub(crate) is_allowed: bool,
 }
 
 impl NativeGroup {
@@ -19,7 +19,7 @@ impl NativeGroup {
     ///
     /// # Errors
     /// The whole commit is rejected: the member is unknown, the epoch is ahead of the member's, or `number` is stale.
-    pub fn check_commit(
+    pub(crate) fn check_commit(
         &mut self,
         (member_id, epoch): (&str, i32),
         number: u64,

@@ -14,34 +14,34 @@ const ASSIGNOR: &str = "cairn-balanced";
 
 /// The stored form of a native group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredGroup {
+pub(crate) struct StoredGroup {
     /// The group's epoch.
-    pub epoch: i32,
+    pub(crate) epoch: i32,
     /// Names of the topics in which a member owns a partition.
-    pub names: BTreeMap<TopicId, String>,
+    pub(crate) names: BTreeMap<TopicId, String>,
     /// The group's members.
-    pub members: Vec<StoredMember>,
+    pub(crate) members: Vec<StoredMember>,
 }
 
 /// The stored form of a native member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredMember {
+pub(crate) struct StoredMember {
     /// The member id.
-    pub id: String,
+    pub(crate) id: String,
     /// The member's identity, timeouts and subscription.
-    pub profile: Profile,
+    pub(crate) profile: Profile,
     /// The member epoch.
-    pub epoch: i32,
+    pub(crate) epoch: i32,
     /// Partitions assigned to the member.
-    pub assigned: OwnedPartitions,
+    pub(crate) assigned: OwnedPartitions,
     /// Partitions that the member must release.
-    pub releasing: OwnedPartitions,
+    pub(crate) releasing: OwnedPartitions,
 }
 
 impl NativeGroup {
     /// Returns a snapshot of the group. Subscriptions and assignments use the Kafka consumer encoding, so that Kafka's
     /// tools can display them.
-    pub fn describe(&self) -> Description {
+    pub(crate) fn describe(&self) -> Description {
         let state = match () {
             () if self.members.is_empty() => "Empty",
             () if self.is_reconciled() => "Stable",
@@ -88,7 +88,7 @@ impl NativeGroup {
     }
 
     /// Returns the group's stored form.
-    pub fn to_stored(&self) -> StoredGroup {
+    pub(crate) fn to_stored(&self) -> StoredGroup {
         let stored = |(id, member): (&String, &NativeMember)| StoredMember {
             id: id.clone(),
             profile: member.profile.clone(),
@@ -101,7 +101,7 @@ impl NativeGroup {
     }
 
     /// Restores a group from its stored form. [`NativeGroup::begin_sessions`] starts the session timers.
-    pub fn restore(options: GroupOptions, stored: StoredGroup) -> Self {
+    pub(crate) fn restore(options: GroupOptions, stored: StoredGroup) -> Self {
         let mut group = Self::new(options);
         (group.epoch, group.names) = (stored.epoch, stored.names);
         for StoredMember { id, profile, epoch, assigned, releasing } in stored.members {
@@ -113,7 +113,7 @@ impl NativeGroup {
 
 impl StoredGroup {
     /// Whether every member id is unique and no partition is owned twice.
-    pub fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();
         self.members.iter().all(|member| {
             let mut partitions = member.assigned.keys().chain(member.releasing.keys());

@@ -41,15 +41,15 @@ impl Profile {
 
 /// A native group's state for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NativeMember {
+pub(crate) struct NativeMember {
     /// The member's identity, timeouts and subscription.
-    pub profile: Profile,
+    pub(crate) profile: Profile,
     /// The member epoch. Starts at 1 and increases with each new assignment.
-    pub epoch: i32,
+    pub(crate) epoch: i32,
     /// Partitions assigned to the member.
-    pub assigned: OwnedPartitions,
+    pub(crate) assigned: OwnedPartitions,
     /// Revoked partitions, which the member may still be reading.
-    pub releasing: OwnedPartitions,
+    pub(crate) releasing: OwnedPartitions,
     /// Whether the member has confirmed its epoch, and so reads only `assigned`.
     pub(super) is_confirmed: bool,
     /// The group version that created the member's epoch. The epoch is sent only once that version is durable.

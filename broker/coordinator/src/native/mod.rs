@@ -25,9 +25,9 @@ mod reconcile;
 mod tests;
 mod timeouts;
 
-pub use commit::CommitCheck;
-pub use describe::{StoredGroup, StoredMember};
-pub use member::{NativeMember, OwnedPartitions, Profile};
+pub(crate) use describe::{StoredGroup, StoredMember};
+pub(crate) use member::NativeMember;
+pub use member::{OwnedPartitions, Profile};
 
 use crate::group::{GroupOptions, Waiter};
 use cairn_base::{
@@ -39,7 +39,7 @@ use std::{collections::BTreeMap, time::Duration};
 use thiserror::Error;
 
 /// Maximum number of topics in one member's subscription.
-pub const TOPICS_MAX: usize = 1000;
+pub(crate) const TOPICS_MAX: usize = 1000;
 /// Limit on the total size of a group's member profiles, which are stored in one record.
 const PROFILES_BYTES_MAX: usize = 512 << 10;
 /// A heartbeat waits at most the session timeout divided by this number.
@@ -47,18 +47,18 @@ const WAIT_DIVISOR: u32 = 3;
 
 /// Metadata of a subscribed topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicInfo {
+pub(crate) struct TopicInfo {
     /// The topic name.
-    pub name: String,
+    pub(crate) name: String,
     /// The partition count.
-    pub partitions: u32,
+    pub(crate) partitions: u32,
 }
 
 /// The topics that a group's members subscribe to.
-pub type Catalog = BTreeMap<TopicId, TopicInfo>;
+pub(crate) type Catalog = BTreeMap<TopicId, TopicInfo>;
 
 /// Resolves a topic name to its id and partition count.
-pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 
 /// A heartbeat. A member uses it to join, keep its session alive, confirm an assignment and receive the next one.
 #[derive(Clone, Debug)]
@@ -137,16 +137,16 @@ pub enum NativeError {
 
 /// An action for the caller to perform.
 #[derive(Debug, PartialEq, Eq)]
-pub enum NativeEffect {
+pub(crate) enum NativeEffect {
     /// Respond to a heartbeat.
     Respond(Waiter, Result<AssignmentUpdate, NativeError>),
-    /// Write the group's current state, then call [`NativeGroup::durable_version`] with this version.
+    /// Write the group's current state, then call [`NativeGroup::on_written`] with this version.
     Write(u64),
 }
 
 /// The state machine of one native group. See the module documentation.
 #[derive(Clone, Debug)]
-pub struct NativeGroup {
+pub(crate) struct NativeGroup {
     options: GroupOptions,
     /// Increases when the members, their subscriptions or the topics change. 0 if the group has never had a member.
     epoch: i32,
@@ -167,7 +167,7 @@ pub struct NativeGroup {
 
 impl NativeGroup {
     /// Creates an empty group.
-    pub fn new(options: GroupOptions) -> Self {
+    pub(crate) fn new(options: GroupOptions) -> Self {
         Self {
             options,
             epoch: 0,
@@ -182,22 +182,22 @@ impl NativeGroup {
     }
 
     /// Whether the group has no members.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
     /// Returns the group epoch, which is 0 if the group has never had a member.
-    pub fn epoch(&self) -> i32 {
+    pub(crate) fn epoch(&self) -> i32 {
         self.epoch
     }
 
     /// Returns the topics that the members subscribe to, with duplicates.
-    pub fn topics(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
         self.members.values().flat_map(|member| &member.profile.topics)
     }
 
     /// Handles a heartbeat. The response is always an effect, from this call or a later one.
-    pub fn heartbeat(
+    pub(crate) fn heartbeat(
         &mut self,
         heartbeat: NativeHeartbeat,
         lookup: Lookup<'_>,
@@ -323,7 +323,11 @@ impl NativeGroup {
     ///
     /// # Errors
     /// The member is unknown.
-    pub fn leave(&mut self, member_id: &str, now: Monotonic) -> Result<Vec<NativeEffect>, NativeError> {
+    pub(crate) fn leave(
+        &mut self,
+        member_id: &str,
+        now: Monotonic,
+    ) -> Result<Vec<NativeEffect>, NativeError> {
         let effects = self.remove(member_id).ok_or(NativeError::UnknownMember)?;
         Ok(self.after_removal(effects, now))
     }

@@ -138,14 +138,14 @@ impl NativeGroup {
     }
 
     /// Discards the unwritten changes of an empty group that is being deleted, so that no write follows its tombstone.
-    pub fn drop_changes(&mut self) {
+    pub(crate) fn drop_changes(&mut self) {
         if self.is_empty() {
             self.version = self.writing.unwrap_or(self.durable_version);
         }
     }
 
     /// Reports the result of a [`NativeEffect::Write`].
-    pub fn on_written(&mut self, version: u64, outcome: Result<(), String>) -> Vec<NativeEffect> {
+    pub(crate) fn on_written(&mut self, version: u64, outcome: Result<(), String>) -> Vec<NativeEffect> {
         if self.writing != Some(version) {
             return Vec::new();
         }

@@ -6,12 +6,12 @@ use cairn_base::clock::Monotonic;
 
 impl NativeGroup {
     /// Returns when [`NativeGroup::tick`] must be called next, unless another event comes first.
-    pub fn next_deadline(&self) -> Option<Monotonic> {
+    pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
         self.members.values().map(|member| member.deadline()).min()
     }
 
     /// Removes members that have timed out, and responds to heartbeats whose wait time has elapsed.
-    pub fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
+    pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
         let mut effects = Vec::new();
         let is_late = |member: &super::NativeMember| {
             member.expires <= now || (!member.is_confirmed && member.confirm_by <= now)
@@ -49,7 +49,7 @@ impl NativeGroup {
     }
 
     /// Restarts every member's session timer and confirmation deadline.
-    pub fn begin_sessions(&mut self, now: Monotonic) {
+    pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
         for member in self.members.values_mut() {
             member.refresh(now);
             member.confirm_by = super::after(now, member.profile.rebalance_timeout);

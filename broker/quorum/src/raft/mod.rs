@@ -2,10 +2,10 @@
 //! openraft directly.
 //!
 //! ```text
-//!  proposals ─► courier ─► (another broker's serve) ─► commit ─► the library's core ─► log_store ─► journal, synced
-//!                                                                      │ network ─► the other voters' serve
-//!  image, answers ◄─ machine ◄─ state_machine ◄── committed ───────────┘
-//!                        ▲───── follow ◄─ a voter's feed               (brokers outside the quorum)
+//!  proposals ─► forwarder ─► (the leader's serve) ─► commit ─► openraft's core ─► log_store ─► journal, synced
+//!                                                                    │ network ─► the other voters' serve
+//!  image, responses ◄─ applier ◄─ state_machine ◄── committed ───────┘
+//!                         ▲───── observer ◄─ a voter's observer_sender   (brokers outside the quorum)
 //! ```
 //!
 //! Invariants:
@@ -38,9 +38,9 @@ mod view;
 pub(crate) use codec::position::LogPosition;
 pub(crate) use contact::{diagnose_loss, time_without_contact};
 pub use health::{QuorumHealth, VoterHealth};
-pub(crate) use health::{awaits_vote, check_health as roll_call, unresponsive};
+pub(crate) use health::{awaits_vote, check_health, unresponsive};
 pub(crate) use membership::{add as add_voter, confirm_leadership, remove as remove_voter};
-pub(crate) use observer_sender::serve_observer as feed;
+pub(crate) use observer_sender::serve_observer;
 pub(crate) use proposals::Proposal;
 pub(crate) use reachability::step_down_if_unreachable;
 pub(crate) use runtime::{Started, start};

@@ -56,7 +56,7 @@ pub(crate) struct Network {
     saw_newer_log: Arc<AtomicBool>,
 }
 
-/// The last time that this broker stepped aside as the leader (`reach.rs`).
+/// The last time that this broker stepped down as the leader (`reachability.rs`).
 #[derive(Default)]
 struct StepDown {
     term: u64,

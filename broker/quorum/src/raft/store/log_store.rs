@@ -2,7 +2,7 @@
 //! is the term. Votes and entries become durable in the order in which they are written. An append's callback runs
 //! after the journal has synced it.
 
-#![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
+#![expect(clippy::result_large_err, reason = "the Raft library's storage traits return this error")]
 
 mod purge;
 

@@ -1,7 +1,7 @@
 //! A voter's state machine. It applies committed entries, writes snapshots and installs the leader's snapshots. Both
 //! copies of a snapshot are durable before the entries that it covers are purged.
 
-#![expect(clippy::result_large_err, reason = "the library's storage traits return this error")]
+#![expect(clippy::result_large_err, reason = "the Raft library's storage traits return this error")]
 
 use super::{
     applier::{AppliedState, StatePublisher},
