@@ -30,7 +30,7 @@ pub const META_FILE: &str = "cairn.meta";
 /// Exists after a clean shutdown, until a later startup has registered the broker.
 pub const CLEAN_SHUTDOWN_FILE: &str = "clean-shutdown";
 /// Holds the epoch of the broker's last registration.
-pub const BROKER_EPOCH_FILE: &str = "broker-epoch";
+const BROKER_EPOCH_FILE: &str = "broker-epoch";
 
 /// The newest data-directory format that this build reads. The format of `cairn.meta` is the directory's feature level.
 pub const FORMAT: u32 = FeatureLevel::LATEST.get();

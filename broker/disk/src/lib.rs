@@ -187,7 +187,7 @@ pub trait DiskFile: Send + Sync + 'static {
 }
 
 /// The file in a directory through which its lock is taken.
-pub const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 
 /// Rejects a direct access whose position, length or address is not block-aligned. Every disk implementation checks
 /// this, so that code that works without direct I/O also works with it.
@@ -230,7 +230,7 @@ pub fn replace_file(disk: &dyn Disk, directory: &Path, name: &str, content: &[u8
 ///
 /// # Errors
 /// An I/O error. Some files may already be replaced.
-pub fn replace_files(disk: &dyn Disk, directory: &Path, files: &[(&str, &[u8])]) -> DiskResult<()> {
+pub(crate) fn replace_files(disk: &dyn Disk, directory: &Path, files: &[(&str, &[u8])]) -> DiskResult<()> {
     let temporary = |name: &str| directory.join(format!("{name}.tmp"));
     let mut written = Vec::with_capacity(files.len());
     for (name, content) in files {

@@ -1,7 +1,9 @@
 //! For tests: a disk that calls a hook before it opens, changes or removes a file. The hook can count the operation,
 //! fail it, or run other code at exactly that point.
 
-use crate::{Caching, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk};
+use crate::{
+    Caching, CopyOnWrite, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk,
+};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -27,12 +29,32 @@ pub enum DiskOp {
     SyncDir,
 }
 
-type Hook = dyn Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync;
+/// Decides what a [`HookedDisk`] does with an operation.
+pub(crate) trait Hook: Send + Sync + 'static {
+    /// Runs before the operation. An error fails the operation.
+    fn before(&self, _operation: DiskOp, _path: &Path) -> DiskResult<()> {
+        Ok(())
+    }
+
+    /// Returns whether a file's write or sync reports success without running. Write-back is skipped if syncs are.
+    fn skips(&self, _operation: DiskOp, _path: &Path) -> bool {
+        false
+    }
+}
+
+impl<F: Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync + 'static> Hook for F {
+    fn before(&self, operation: DiskOp, path: &Path) -> DiskResult<()> {
+        self(operation, path)
+    }
+}
 
 /// A disk with a hook. If the hook returns an error, the call returns it and does nothing.
+///
+/// [`Disk::together`] runs its calls in order, so that the hook sees a deterministic sequence.
+/// [`DiskFile::write_uncached`] becomes an ordinary write.
 pub struct HookedDisk {
     inner: SharedDisk,
-    hook: Arc<Hook>,
+    hook: Arc<dyn Hook>,
 }
 
 impl HookedDisk {
@@ -41,6 +63,10 @@ impl HookedDisk {
         inner: SharedDisk,
         hook: impl Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync + 'static,
     ) -> SharedDisk {
+        Self::with_hook(inner, hook)
+    }
+
+    pub(crate) fn with_hook(inner: SharedDisk, hook: impl Hook) -> SharedDisk {
         Arc::new(Self { inner, hook: Arc::new(hook) })
     }
 }
@@ -56,7 +82,7 @@ impl Disk for HookedDisk {
         self.inner.exists(path)
     }
     fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
-        (self.hook)(DiskOp::Open(mode), path)?;
+        self.hook.before(DiskOp::Open(mode), path)?;
         let inner = self.inner.open(path, mode, caching)?;
         Ok(Arc::new(HookedFile { inner, hook: Arc::clone(&self.hook) }))
     }
@@ -64,14 +90,14 @@ impl Disk for HookedDisk {
         self.inner.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> DiskResult<()> {
-        (self.hook)(DiskOp::Remove, path)?;
+        self.hook.before(DiskOp::Remove, path)?;
         self.inner.remove_file(path)
     }
     fn remove_dir(&self, path: &Path) -> DiskResult<()> {
         self.inner.remove_dir(path)
     }
     fn sync_dir(&self, path: &Path) -> DiskResult<()> {
-        (self.hook)(DiskOp::SyncDir, path)?;
+        self.hook.before(DiskOp::SyncDir, path)?;
         self.inner.sync_dir(path)
     }
     fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
@@ -86,11 +112,23 @@ impl Disk for HookedDisk {
     fn boot_id(&self) -> Option<String> {
         self.inner.boot_id()
     }
+    fn disable_copy_on_write(&self, directory: &Path) -> DiskResult<CopyOnWrite> {
+        self.inner.disable_copy_on_write(directory)
+    }
+    fn is_copy_on_write(&self, file: &Path) -> bool {
+        self.inner.is_copy_on_write(file)
+    }
+    fn shares_blocks(&self, directory: &Path) -> bool {
+        self.inner.shares_blocks(directory)
+    }
+    fn reclaim_space(&self, directory: &Path) {
+        self.inner.reclaim_space(directory);
+    }
 }
 
 struct HookedFile {
     inner: Arc<dyn DiskFile>,
-    hook: Arc<Hook>,
+    hook: Arc<dyn Hook>,
 }
 
 impl DiskFile for HookedFile {
@@ -104,22 +142,30 @@ impl DiskFile for HookedFile {
         self.inner.read_at(position, buffer)
     }
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        (self.hook)(DiskOp::Write, self.path())?;
-        self.inner.write_at(position, parts)
+        self.hook.before(DiskOp::Write, self.path())?;
+        if self.hook.skips(DiskOp::Write, self.path()) {
+            Ok(())
+        } else {
+            self.inner.write_at(position, parts)
+        }
     }
     fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
-        (self.hook)(DiskOp::Allocate, self.path())?;
+        self.hook.before(DiskOp::Allocate, self.path())?;
         self.inner.allocate(position, length)
     }
     fn set_len(&self, length: u64) -> DiskResult<()> {
         self.inner.set_len(length)
     }
     fn sync_data(&self) -> DiskResult<()> {
-        (self.hook)(DiskOp::Sync, self.path())?;
-        self.inner.sync_data()
+        self.hook.before(DiskOp::Sync, self.path())?;
+        if self.hook.skips(DiskOp::Sync, self.path()) { Ok(()) } else { self.inner.sync_data() }
     }
     fn start_writeback(&self, position: u64, length: u64) -> DiskResult<()> {
-        self.inner.start_writeback(position, length)
+        if self.hook.skips(DiskOp::Sync, self.path()) {
+            Ok(())
+        } else {
+            self.inner.start_writeback(position, length)
+        }
     }
     fn block_bytes(&self) -> usize {
         self.inner.block_bytes()
@@ -132,6 +178,9 @@ impl DiskFile for HookedFile {
     }
     fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
         self.inner.prefault(position, length)
+    }
+    fn release(&self, position: u64, length: u64) {
+        self.inner.release(position, length);
     }
 }
 

@@ -39,6 +39,7 @@ pub use log::{Log, MissingRange, Repair, Residency, Urgency};
 pub use options::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
     WriteBufferOptions,
+    setup::{CommitDriver, StoreSetup},
 };
 pub use state::cleaning::Cleaning;
 pub use state::producers::ProducerInfo;
@@ -46,7 +47,7 @@ pub use status::{
     CompactionStatus, DamagedRange, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage, VerifyProgress,
     VerifyReport,
 };
-pub use store::{CommitDriver, Store, StoreSetup};
+pub use store::Store;
 pub use verify::verify;
 
 use bytes::Bytes;
@@ -98,6 +99,24 @@ pub enum DeletionCause {
     Snapshot,
     /// The partition was reassigned to other brokers, or the records no longer belong to the partition.
     Moved,
+}
+
+impl DeletionCause {
+    /// Returns the code that journal frames and checkpoints store.
+    fn code(self) -> u8 {
+        match self {
+            Self::Retention => 1,
+            Self::DeleteRecords => 2,
+            Self::TopicDelete => 3,
+            Self::Snapshot => 4,
+            Self::Moved => 5,
+        }
+    }
+
+    fn from_code(code: u8) -> Option<Self> {
+        let all = [Self::Retention, Self::DeleteRecords, Self::TopicDelete, Self::Snapshot, Self::Moved];
+        all.into_iter().find(|cause| cause.code() == code)
+    }
 }
 
 /// Receives store events. The journal's writer thread calls it after a write or a sync, so methods must be short, must

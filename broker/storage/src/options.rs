@@ -1,6 +1,12 @@
 //! The storage engine's sizes and intervals, with their defaults. Tests shrink them so that segment rolls, journal file
 //! reuse and checkpoints happen in every test.
 
+mod planted;
+pub(crate) mod setup;
+
+pub(crate) use planted::Planted;
+pub use planted::StoreBug;
+
 use cairn_base::levels::FeatureLevel;
 use std::time::Duration;
 
@@ -112,7 +118,7 @@ impl Default for WriteBufferOptions {
 }
 
 /// The largest window that an append fills with zeros.
-pub const WINDOW_BYTES_MAX: usize = 32 << 10;
+pub(crate) const WINDOW_BYTES_MAX: usize = 32 << 10;
 
 /// Options for a store: the logs, journal and checkpoint of one directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,34 +156,6 @@ pub struct StoreOptions {
     /// The planted bug to enable.
     #[cfg(feature = "planted-bugs")]
     pub planted_bug: Option<StoreBug>,
-}
-
-/// Planted bugs, which show that the checkers detect them. Never part of a release build.
-#[cfg(feature = "planted-bugs")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StoreBug {
-    /// A truncation queues a frame that has no effect.
-    TruncateNotJournaled,
-    /// Compaction removes replaced segments immediately instead of after a checkpoint records the swap.
-    ReplacedRemovedEarly,
-    /// Compaction swaps in its output without syncing it.
-    CompactedNotSynced,
-    /// A repair accepts the supplied batches whatever their offsets.
-    RepairUnchecked,
-    /// Compaction occasionally drops the last record of a key.
-    LastOfKeyDropped,
-    /// The segment of an in-place batch is not synced.
-    InPlaceNotSynced,
-    /// The directory entry of an in-place batch's segment is not synced.
-    InPlaceDirNotSynced,
-    /// A batch is kept in place at a position where recovery may rewrite an older batch.
-    InPlaceReused,
-    /// A follower's backlog is treated as durable in its segment without a sync.
-    BacklogNotSynced,
-    /// Syncing a segment does not flush its direct I/O write buffer.
-    WriteBufferNotSynced,
-    /// The log caches four batches per idempotent producer instead of five.
-    FourBatchesKnown,
 }
 
 impl Default for StoreOptions {

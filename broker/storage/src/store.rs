@@ -1,55 +1,26 @@
 //! The public handle of a store, which holds all logs of one directory.
 
 use crate::{
-    AppendError, ClockErrors, DeletionCause, Log, LogOptions, OpenError, RecoveryReport, StoreFailure,
-    StoreListener, StoreOptions, StoreStatus, TruncateError,
-    engine::{Engine, LogCore, PendingDeletion},
+    AppendError, ClockErrors, CommitDriver, DeletionCause, Log, LogOptions, OpenError, RecoveryReport,
+    StoreFailure, StoreSetup, StoreStatus, TruncateError,
+    engine::{Engine, LogCore},
     journal::frame::FrameBody,
+    maintenance::Maintenance,
     state::LogState,
 };
 use cairn_base::{
-    clock::{Monotonic, SharedClock},
+    clock::Monotonic,
     ids::{LogId, Offset},
     levels::FeatureLevel,
 };
-use cairn_disk::{DiskResult, SharedDisk};
-use std::{
-    path::PathBuf,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
-
-/// Determines which thread commits the journal's groups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitDriver {
-    /// The store's own writer thread.
-    Thread,
-    /// The caller of [`Store::step`], for tests and simulations. An append that would wait for journal space steps by
-    /// itself.
-    Stepped,
-}
-
-/// The arguments of [`Store::open`].
-#[derive(Clone)]
-pub struct StoreSetup {
-    /// The file system.
-    pub disk: SharedDisk,
-    /// The store's directory; created if it is missing (its parent must exist).
-    pub path: PathBuf,
-    /// Sizes and intervals.
-    pub options: StoreOptions,
-    /// The source of wall-clock and monotonic time.
-    pub clock: SharedClock,
-    /// Which thread commits the journal's groups.
-    pub driver: CommitDriver,
-    /// Receives notifications of durable ends and of a failure.
-    pub listener: Arc<dyn StoreListener>,
-}
+use cairn_disk::DiskResult;
+use std::{sync::Arc, time::Duration};
 
 /// All logs of one directory. Cheap to clone.
 #[derive(Clone)]
 pub struct Store {
     engine: Arc<Engine>,
+    maintenance: Arc<Maintenance>,
 }
 
 impl std::fmt::Debug for Store {
@@ -66,12 +37,18 @@ impl Store {
     /// An I/O operation failed, a file's format is newer than this build, or corruption makes the logs unrecoverable.
     pub fn open(setup: StoreSetup) -> Result<(Store, RecoveryReport), OpenError> {
         let (engine, report) = crate::recovery::open(setup)?;
-        Ok((Store { engine }, report))
+        let maintenance = Arc::new(Maintenance::new(&engine));
+        Ok((Store { engine, maintenance }, report))
     }
 
     #[cfg(test)]
     pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.engine
+    }
+
+    #[cfg(test)]
+    pub(crate) fn maintenance(&self) -> &Maintenance {
+        &self.maintenance
     }
 
     /// The level whose file formats the store may write.
@@ -111,7 +88,7 @@ impl Store {
         if engine.is_closed() {
             return Err(AppendError::Closed("the store is closed"));
         }
-        if engine.deleted.lock().contains_key(&id) {
+        if engine.is_being_deleted(id) {
             return Err(AppendError::Closed("the log of this id is still being deleted"));
         }
         let core = LogCore::new(id, LogState::new(start, options));
@@ -146,13 +123,13 @@ impl Store {
         for open in state.segments.iter().filter_map(|segment| segment.open.upgrade()) {
             engine.files.evict(&open);
         }
-        // Checkpoints rely on this order: a log is in `deleted` before one can cover its delete frame, and before it
+        // Checkpoints rely on this order: a log is marked deleted before one can cover its delete frame, and before it
         // leaves the table.
-        engine.deleted.lock().insert(id, cause);
+        engine.mark_deleted(id, cause);
         drop(state);
         engine.logs.write().remove(&id);
         engine.commits.remove(id);
-        engine.pending_deletions.lock().push(PendingDeletion { sequence, log: id, file: None });
+        engine.schedule_log_deletion(id, sequence);
         Ok(())
     }
 
@@ -176,7 +153,7 @@ impl Store {
     /// recycling, and removal of deleted files. If another thread is already removing files, waits for it. Returns the
     /// maximum delay until the next call, or `None` if none is needed before the next append.
     pub fn maintain(&self) -> Option<Duration> {
-        self.engine.maintain()
+        self.maintenance.maintain(&self.engine)
     }
 
     /// Writes a checkpoint now, if anything changed since the last one.
@@ -195,7 +172,7 @@ impl Store {
         let mut state = core.state.lock();
         if std::mem::take(&mut state.suspect) {
             engine.mark_dirty(log, &mut state);
-            engine.checkpoint_wanted.store(true, Ordering::Release);
+            engine.work.request_checkpoint();
         }
     }
 
@@ -225,17 +202,17 @@ impl Store {
 
     /// Returns the wall clock's errors before its jumps, for correcting a timestamp before computing an age.
     pub fn clock_errors(&self) -> ClockErrors {
-        self.engine.clock_watch.lock().errors()
+        self.engine.clock_errors()
     }
 
     /// Returns a message for operators if the wall clock is not trusted.
     pub fn clock_problem(&self) -> Option<String> {
-        self.engine.clock_watch.lock().problem()
+        self.engine.clock_problem()
     }
 
     /// Returns when an append was last rejected for lack of space.
     pub fn last_rejected_at(&self) -> Option<Monotonic> {
-        self.engine.disk_full.last_rejection()
+        self.engine.last_rejected_at()
     }
 
     /// Returns whether the disk has room for a segment's largest allocation step, on top of a full reserve. Queries the
@@ -254,10 +231,10 @@ impl Store {
             logs: cores.len(),
             journal_bytes_uncheckpointed: engine.journal.uncheckpointed_bytes(),
             open_segments: engine.files.open_count(),
-            checkpoints: engine.checkpoints_written.load(Ordering::Relaxed),
+            checkpoints: engine.checkpoints_written(),
             reserve_present: engine.reserve.is_present(),
-            compaction: engine.compactor.status(),
-            scrub: engine.scrubber.status(),
+            compaction: self.maintenance.compactor.status(engine),
+            scrub: self.maintenance.scrubber.status(),
             ..StoreStatus::default()
         };
         for core in cores {
@@ -276,8 +253,8 @@ impl Store {
     /// The directory was fenced before or during the call.
     pub fn close(&self) -> Result<(), StoreFailure> {
         let engine = &self.engine;
-        engine.closed.store(true, Ordering::Release);
-        // A writer that saw the store open queues its frame before it releases the log's `write_lock` lock.
+        engine.mark_closed();
+        // A writer that saw the store open queues its frame before it releases the log's `write_lock`.
         let cores: Vec<_> = engine.logs.read().values().cloned().collect();
         for core in cores {
             drop(core.write_lock.lock());

@@ -1,6 +1,6 @@
 //! State shared by all logs of a store.
 //!
-//! Lock order: a log's `write_lock` lock, the file removal lock, the checkpoint, the table of logs, a log's state, then
+//! Lock order: a log's `write_lock`, the file removal lock, the checkpoint, the table of logs, a log's state, then
 //! any of the small locks (changed logs, files pending deletion, open files, the journal's locks). A thread never locks
 //! the states of two logs at once.
 
@@ -8,28 +8,34 @@ pub(crate) mod checkpointer;
 pub(crate) mod clock_errors;
 pub(crate) mod clock_watch;
 pub(crate) mod copy_on_write;
-pub(crate) mod full_disk_warnings;
+pub(crate) mod deletions;
+mod full_disk_warnings;
+mod log_core;
 pub(crate) mod reserve;
-pub(crate) mod try_lock;
+pub(crate) mod work;
+
+pub(crate) use log_core::LogCore;
 
 use crate::{
     AppendError, CommitDriver, DeletionCause, StoreFailure, StoreOptions, TruncateError,
     journal::{
         BatchLocation, Journal, Queued, Room,
-        commits::{Commits, JournaledEnds},
+        commits::Commits,
         frame::{Frame, FrameBody},
     },
-    maintenance::{Maintenance, compact::Compactor, scrub::Scrubber},
-    segment::{files::SegmentFiles, layout::LogFile},
-    state::{LogState, checkpoint::Checkpoint, cleaning::CleaningOffsets},
+    options::StoreBug,
+    segment::files::SegmentFiles,
+    state::{LogState, checkpoint::Checkpoint},
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
-    ids::{LogId, Offset},
+    ids::LogId,
     levels::AtomicLevel,
 };
 use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
+use clock_errors::ClockErrors;
 use clock_watch::ClockWatch;
+use deletions::PendingDeletion;
 use full_disk_warnings::DiskFullTracker;
 use parking_lot::{Mutex, RwLock};
 use reserve::Reserve;
@@ -37,10 +43,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
+use work::PendingWork;
 
 /// Poll interval while waiting for a sync.
 const SYNC_POLL: Duration = Duration::from_micros(200);
@@ -48,64 +55,6 @@ const SYNC_POLL: Duration = Duration::from_micros(200);
 /// Back-off after a checkpoint finds no space. During it, retries are left to other threads or the next maintenance
 /// round.
 pub(crate) const NO_SPACE_BACKOFF: Duration = Duration::from_secs(1);
-
-/// One log, shared by its handles.
-pub(crate) struct LogCore {
-    pub(crate) id: LogId,
-    /// Copies of the state's start and end offsets, for lock-free reads.
-    pub(crate) start: AtomicI64,
-    pub(crate) end: AtomicI64,
-    /// The first corrupt offset, or `i64::MAX` if there is none.
-    pub(crate) first_damaged: AtomicI64,
-    pub(crate) journaled: Arc<JournaledEnds>,
-    pub(crate) cleaning: CleaningOffsets,
-    /// The high watermark recovered when the store was opened.
-    pub(crate) stored_high_watermark: AtomicI64,
-    /// Serializes changes to the log. Taken before the state lock, which a writer may release midway: a truncation does
-    /// so while its frame is being synced, so that a checkpoint can proceed, and an append while it writes, so that
-    /// reads can.
-    pub(crate) write_lock: Mutex<()>,
-    pub(crate) state: Mutex<LogState>,
-    /// Set when a non-blocking caller timed out on the state lock, and cleared when such a caller next acquires it.
-    pub(crate) is_blocked: AtomicBool,
-}
-
-impl LogCore {
-    pub(crate) fn new(id: LogId, mut state: LogState) -> Arc<Self> {
-        Arc::new(Self {
-            id,
-            start: AtomicI64::new(state.start.get()),
-            end: AtomicI64::new(state.end.get()),
-            first_damaged: AtomicI64::new(state.first_damaged().get()),
-            journaled: JournaledEnds::new(state.end),
-            stored_high_watermark: AtomicI64::new(state.high_watermark.get()),
-            cleaning: CleaningOffsets::new(&mut state),
-            write_lock: Mutex::new(()),
-            state: Mutex::new(state),
-            is_blocked: AtomicBool::new(false),
-        })
-    }
-
-    /// Publishes the state's start, end and first corrupt offset to lock-free readers. Returns whether corruption went
-    /// away.
-    fn publish(&self, state: &LogState) -> bool {
-        self.start.store(state.start.get(), Ordering::Release);
-        self.end.store(state.end.get(), Ordering::Release);
-        let (before, first_damaged) = (load(&self.first_damaged), state.first_damaged());
-        self.first_damaged.store(first_damaged.get(), Ordering::Release);
-        self.cleaning.publish(state);
-        before < first_damaged
-    }
-}
-
-/// Files to remove once a frame is durable.
-pub(crate) struct PendingDeletion {
-    /// Sequence of the frame that makes the files obsolete.
-    pub(crate) sequence: u64,
-    pub(crate) log: LogId,
-    /// The file to remove, or `None` for all files of the log.
-    pub(crate) file: Option<LogFile>,
-}
 
 /// State shared by a store's handles and logs.
 pub(crate) struct Engine {
@@ -118,33 +67,78 @@ pub(crate) struct Engine {
     pub(crate) journal: Journal,
     pub(crate) commits: Arc<Commits>,
     pub(crate) reserve: Reserve,
-    pub(crate) compactor: Compactor,
-    pub(crate) scrubber: Scrubber,
+    pub(crate) work: PendingWork,
     pub(crate) logs: RwLock<BTreeMap<LogId, Arc<LogCore>>>,
     /// The latest checkpoint. Its lock serializes checkpoint writes.
     pub(crate) checkpoint: Mutex<Checkpoint>,
-    pub(crate) checkpoints_written: AtomicU64,
+    checkpoints_written: AtomicU64,
     /// Logs that changed since a checkpoint last captured their state.
-    pub(crate) dirty_logs: Mutex<BTreeSet<LogId>>,
+    dirty_logs: Mutex<BTreeSet<LogId>>,
     /// Deleted logs whose files may still exist.
-    pub(crate) deleted: Mutex<BTreeMap<LogId, DeletionCause>>,
-    pub(crate) pending_deletions: Mutex<Vec<PendingDeletion>>,
-    pub(crate) maintenance: Maintenance,
-    pub(crate) clock_watch: Mutex<ClockWatch>,
-    pub(crate) closed: AtomicBool,
+    deleted: Mutex<BTreeMap<LogId, DeletionCause>>,
+    pending_deletions: Mutex<Vec<PendingDeletion>>,
+    clock_watch: Mutex<ClockWatch>,
+    closed: AtomicBool,
     /// Cached batch size limit of the journal. Refreshed when a batch exceeds it.
-    pub(crate) batch_bytes_max: AtomicUsize,
+    batch_bytes_max: AtomicUsize,
     /// The largest batch that fits in an existing journal file, as last reported by the journal.
-    pub(crate) batch_bytes_now: AtomicUsize,
+    batch_bytes_now: AtomicUsize,
     /// When the last checkpoint attempt failed for lack of space, if it did.
-    pub(crate) checkpoint_failed_at: Mutex<Option<Monotonic>>,
-    pub(crate) disk_full: DiskFullTracker,
-    /// Requests a checkpoint in the next maintenance round, so that the next startup need not repeat work. Set when
-    /// recovery replayed frames or a log is no longer suspect.
-    pub(crate) checkpoint_wanted: AtomicBool,
+    checkpoint_failed_at: Mutex<Option<Monotonic>>,
+    disk_full: DiskFullTracker,
+}
+
+/// The components that recovery opens before it can build an [`Engine`].
+pub(crate) struct EngineParts {
+    pub(crate) files: SegmentFiles,
+    pub(crate) options: StoreOptions,
+    pub(crate) clock: SharedClock,
+    pub(crate) driver: CommitDriver,
+    pub(crate) journal: Journal,
+    pub(crate) commits: Arc<Commits>,
+    pub(crate) reserve: Reserve,
+    pub(crate) checkpoint: Checkpoint,
 }
 
 impl Engine {
+    /// Creates an engine without logs.
+    pub(crate) fn new(parts: EngineParts) -> Self {
+        let EngineParts { files, options, clock, driver, journal, commits, reserve, checkpoint } = parts;
+        Self {
+            files,
+            clock_watch: Mutex::new(ClockWatch::new(&*clock)),
+            level: AtomicLevel::new(options.feature_level),
+            options,
+            clock,
+            driver,
+            journal,
+            commits,
+            reserve,
+            work: PendingWork::default(),
+            logs: RwLock::default(),
+            deleted: Mutex::new(checkpoint.deleted.clone()),
+            checkpoint: Mutex::new(checkpoint),
+            checkpoints_written: AtomicU64::new(0),
+            dirty_logs: Mutex::default(),
+            pending_deletions: Mutex::default(),
+            closed: AtomicBool::new(false),
+            batch_bytes_max: AtomicUsize::new(0),
+            batch_bytes_now: AtomicUsize::new(0),
+            checkpoint_failed_at: Mutex::new(None),
+            disk_full: DiskFullTracker::default(),
+        }
+    }
+
+    /// Returns whether a planted bug is enabled. Always `false` without the feature `planted-bugs`.
+    pub(crate) fn has_bug(&self, bug: StoreBug) -> bool {
+        self.options.planted().is(bug)
+    }
+
+    /// Rejects all later appends.
+    pub(crate) fn mark_closed(&self) {
+        self.closed.store(true, Ordering::Release);
+    }
+
     /// Returns whether the store is closed and rejects appends.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
@@ -169,6 +163,11 @@ impl Engine {
             tracing::warn!("rejecting appends until disk space is available: {cause}");
         }
         AppendError::NoSpace(Arc::new(cause))
+    }
+
+    /// Returns when an append was last rejected for lack of space.
+    pub(crate) fn last_rejected_at(&self) -> Option<Monotonic> {
+        self.disk_full.last_rejection()
     }
 
     /// Records that an append was able to allocate disk space.
@@ -239,9 +238,7 @@ impl Engine {
     /// Ensures that a journal file can hold the batch, creating one if needed. A queued batch that fits no file would
     /// block every frame after it.
     fn wait_for_file(&self, batch_bytes: usize) -> Result<(), AppendError> {
-        if batch_bytes <= self.batch_bytes_now.load(Ordering::Relaxed)
-            || self.exceeded_batch_limit(batch_bytes).is_some()
-        {
+        if batch_bytes <= self.batch_bytes_now() || self.exceeded_batch_limit(batch_bytes).is_some() {
             return Ok(());
         }
         loop {
@@ -255,6 +252,17 @@ impl Engine {
                 return Err(self.reject_append(cause));
             }
         }
+    }
+
+    /// Returns whether the ring is full or the journal holds too much data that no checkpoint covers.
+    pub(crate) fn checkpoint_is_urgent(&self) -> bool {
+        self.journal.is_ring_full()
+            || self.journal.uncheckpointed_bytes() >= self.options.checkpoint_after_bytes
+    }
+
+    /// Returns the number of checkpoints written since the store was opened.
+    pub(crate) fn checkpoints_written(&self) -> u64 {
+        self.checkpoints_written.load(Ordering::Relaxed)
     }
 
     /// Returns whether a checkpoint recently failed for lack of space. The next maintenance round retries it.
@@ -311,11 +319,8 @@ impl Engine {
         state: &mut LogState,
         (body, location): (FrameBody, BatchLocation),
     ) -> Result<u64, StoreFailure> {
-        self.schedule_write_back(log, state);
-        let in_place_allowed = state.reused_by.is_none();
-        #[cfg(feature = "planted-bugs")]
-        let in_place_allowed =
-            in_place_allowed || self.options.planted_bug == Some(crate::options::StoreBug::InPlaceReused);
+        self.work.schedule_write_back(log, state);
+        let in_place_allowed = state.reused_by.is_none() || self.has_bug(StoreBug::InPlaceReused);
         self.enqueue_frame(
             log,
             state,
@@ -348,6 +353,21 @@ impl Engine {
         is_trusted.then(|| self.clock.wall_ms())
     }
 
+    /// Returns the wall clock's errors before its jumps.
+    pub(crate) fn clock_errors(&self) -> ClockErrors {
+        self.clock_watch.lock().errors()
+    }
+
+    /// Returns a message for operators if the wall clock is not trusted.
+    pub(crate) fn clock_problem(&self) -> Option<String> {
+        self.clock_watch.lock().problem()
+    }
+
+    /// Returns the size of the largest batch that is known to fit in an existing journal file.
+    pub(crate) fn batch_bytes_now(&self) -> usize {
+        self.batch_bytes_now.load(Ordering::Relaxed)
+    }
+
     /// Returns the journal's batch size limit if `bytes` exceeds it.
     pub(crate) fn exceeded_batch_limit(&self, bytes: usize) -> Option<usize> {
         if bytes <= self.batch_bytes_max.load(Ordering::Relaxed) {
@@ -363,21 +383,4 @@ impl Engine {
         self.commits.insert(core.id, Arc::clone(&core.journaled));
         logs.insert(core.id, Arc::clone(core));
     }
-
-    /// Schedules the files of segments removed from a log for deletion once frame `sequence` is durable.
-    pub(crate) fn schedule_deletion(&self, log: LogId, segments: &[crate::segment::Segment], sequence: u64) {
-        let mut pending_deletions = self.pending_deletions.lock();
-        for segment in segments {
-            if let Some(open) = segment.open.upgrade() {
-                self.files.evict(&open);
-            }
-            pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.name()) });
-            pending_deletions.push(PendingDeletion { sequence, log, file: Some(segment.index_name()) });
-        }
-    }
-}
-
-/// Loads an atomic offset.
-pub(crate) fn load(offset: &AtomicI64) -> Offset {
-    Offset(offset.load(Ordering::Acquire))
 }

@@ -95,11 +95,9 @@ pub(super) fn encode(frame: &Frame, frame_position: FramePosition, out: &mut [u8
             writer.put(&position.to_le_bytes());
             writer.put(&header.encode());
         }
-        FrameBody::LogStart { cause, .. } | FrameBody::Delete { cause } => {
-            writer.put(&[encode_cause(*cause)])
-        }
+        FrameBody::LogStart { cause, .. } | FrameBody::Delete { cause } => writer.put(&[cause.code()]),
         FrameBody::Reset { cause, producers, .. } => {
-            writer.put(&[encode_cause(*cause)]);
+            writer.put(&[cause.code()]);
             writer.put(producers);
         }
         FrameBody::Truncate { position, producers, .. } => {
@@ -334,23 +332,7 @@ fn check_location(head: &FrameHead, segment_base: Offset, header: &BatchHeader) 
     Ok(())
 }
 
-fn encode_cause(cause: DeletionCause) -> u8 {
-    match cause {
-        DeletionCause::Retention => 1,
-        DeletionCause::DeleteRecords => 2,
-        DeletionCause::TopicDelete => 3,
-        DeletionCause::Snapshot => 4,
-        DeletionCause::Moved => 5,
-    }
-}
-
 fn decode_cause(payload: &[u8]) -> Result<DeletionCause, FrameError> {
-    match payload {
-        [1] => Ok(DeletionCause::Retention),
-        [2] => Ok(DeletionCause::DeleteRecords),
-        [3] => Ok(DeletionCause::TopicDelete),
-        [4] => Ok(DeletionCause::Snapshot),
-        [5] => Ok(DeletionCause::Moved),
-        _ => Err(FrameError::Malformed("its deletion cause is unknown")),
-    }
+    let cause = if let [code] = payload { DeletionCause::from_code(*code) } else { None };
+    cause.ok_or(FrameError::Malformed("its deletion cause is unknown"))
 }

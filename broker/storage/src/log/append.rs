@@ -6,6 +6,7 @@ use crate::{
     AppendError, Appended, StoreFailure,
     engine::Engine,
     journal::{BatchLocation, frame::FrameBody},
+    options::StoreBug,
     segment::{Segment, files::OpenSegment, write_buffer::BufferLease},
     state::{LogState, producers::SequenceCheck},
 };
@@ -19,6 +20,16 @@ use std::sync::Arc;
 const SEGMENT_BYTES_LIMIT: u64 = u32::MAX as u64;
 
 impl Log {
+    /// Appends as the leader: checks the producer sequence, stamps the batch, writes it to the segment and queues its
+    /// frame. The caller must have validated the batch ([`Batch::validate_produced`]). Blocks while the journal's queue
+    /// is full.
+    ///
+    /// # Errors
+    /// Nothing was appended, except after [`AppendError::Failed`], when the outcome is unknown.
+    pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
+        self.append_checked(batch, epoch, false)
+    }
+
     /// Like [`Log::append`], but a producer that the log does not know may continue at any sequence. The caller must have made
     /// sure that no earlier batch of that producer is missing.
     ///
@@ -33,7 +44,7 @@ impl Log {
         self.core.state.lock().producers.may_have_forgotten(producer_id)
     }
 
-    pub(super) fn append_checked(
+    fn append_checked(
         &self,
         batch: &Batch,
         epoch: LeaderEpoch,
@@ -50,8 +61,7 @@ impl Log {
             return Err(AppendError::NotContiguous { base_offset: end, leader_epoch: epoch, log_end: end });
         }
         let header = batch.header();
-        #[cfg(feature = "planted-bugs")]
-        if self.engine.options.planted_bug == Some(crate::options::StoreBug::FourBatchesKnown) {
+        if self.engine.has_bug(StoreBug::FourBatchesKnown) {
             state.producers.forget_fifth_batches();
         }
         if let SequenceCheck::Duplicate { base_offset, end_offset, append_time_ms } =
@@ -68,7 +78,12 @@ impl Log {
         Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
     }
 
-    pub(super) fn allocate_for(&self, bytes: usize) -> Result<(), AppendError> {
+    /// Allocates `bytes` at the log end, so that an append of that size will not be rejected for lack of space. Blocks
+    /// while the journal's queue is full.
+    ///
+    /// # Errors
+    /// As [`Log::append`]; nothing changed.
+    pub fn preallocate(&self, bytes: usize) -> Result<(), AppendError> {
         self.engine.wait_for_room(bytes)?;
         let now_ms = self.engine.clock.wall_ms();
         let _write_guard = self.core.write_lock.lock();
@@ -216,9 +231,9 @@ impl Log {
         state.snapshot_producers();
         state.segments.push(segment);
         state.roll_due = false;
-        engine.scrubber.record_data(false);
+        engine.work.record_data_to_scrub(false);
         if state.options.compaction.is_some() {
-            engine.compactor.schedule(log);
+            engine.work.schedule_compaction(log);
         }
         Ok((open, 0))
     }

@@ -31,7 +31,7 @@ impl Log {
     pub fn set_cleaning(&self, cleaning: Cleaning) -> bool {
         let is_changed = self.core.cleaning.set(cleaning);
         if is_changed {
-            self.engine.compactor.schedule(self.core.id);
+            self.engine.work.schedule_compaction(self.core.id);
         }
         is_changed
     }

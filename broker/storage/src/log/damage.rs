@@ -98,7 +98,7 @@ impl Log {
         // Compaction may have skipped the segment.
         let compacted_to = state.compacted_to;
         state.rewind_compaction(compacted_to);
-        self.engine.compactor.schedule(self.core.id);
+        self.engine.work.schedule_compaction(self.core.id);
         self.engine.mark_dirty(self.core.id, &mut state);
         self.engine.publish(&self.core, &state);
         tracing::info!(log = %self.core.id, segment = %source.id.base, "damaged batches can be read again");

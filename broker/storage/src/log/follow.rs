@@ -8,11 +8,11 @@ use super::{
     Log,
     append::{check_open, segment_room_bytes},
 };
-use crate::{AppendError, journal::BatchLocation, state::LogState};
+use crate::{AppendError, Appended, journal::BatchLocation, options::StoreBug, state::LogState};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::Batch;
 use parking_lot::MutexGuard;
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 /// Maximum number of batches per write. The log is locked while they are added to its state.
 const RUN_BATCHES_MAX: usize = 512;
@@ -29,7 +29,23 @@ pub enum Urgency {
 }
 
 impl Log {
-    pub(super) fn append_replicated(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
+    /// Appends as a follower. The batch keeps the offsets and epoch that the leader assigned, and gaps are allowed.
+    /// Updates the epoch cache and producer state from the batch.
+    ///
+    /// # Errors
+    /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
+    pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
+        self.append_all_as_follower(std::slice::from_ref(batch), Urgency::Awaited)?;
+        let (base_offset, end_offset) =
+            (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
+        Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
+    }
+
+    /// Appends several batches as a follower, in as few writes as segment boundaries allow.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
+    pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
         let mut rest = batches;
         while let Some(first) = rest.first() {
             self.engine.wait_for_room(first.total_bytes())?;
@@ -38,7 +54,7 @@ impl Log {
             let mut state = self.core.state.lock();
             self.check_follows(&state, first)?;
             // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
-            let journal_bytes = self.engine.batch_bytes_now.load(Ordering::Relaxed) as u64;
+            let journal_bytes = self.engine.batch_bytes_now() as u64;
             let bytes_max = segment_room_bytes(&state, first.total_bytes() as u64, now_ms).min(journal_bytes);
             let (run, remaining) = rest.split_at(run_length(rest, bytes_max));
             self.write_run(&mut state, run, urgency, now_ms)?;
@@ -79,10 +95,11 @@ impl Log {
         // Write without the state lock, as the leader's append does.
         let written = MutexGuard::unlocked(state, || {
             open.append(lease, position, &parts)?;
-            #[cfg(feature = "planted-bugs")]
-            let syncs =
-                syncs && engine.options.planted_bug != Some(crate::options::StoreBug::BacklogNotSynced);
-            if syncs { open.sync_with_directory(&*engine.files.disk) } else { Ok(()) }
+            if syncs && !engine.has_bug(StoreBug::BacklogNotSynced) {
+                open.sync_with_directory(&*engine.files.disk)
+            } else {
+                Ok(())
+            }
         });
         written.map_err(|error| engine.fail(error))?;
         for batch in run {

@@ -13,13 +13,11 @@ mod timestamps;
 mod truncate;
 
 use crate::{
-    AppendError, Appended, DamagedRange, DeletionCause, LogOptions, ProducerInfo, ReadError, ReadRun,
-    TimestampedOffset, TruncateError,
-    engine::{Engine, LogCore, load},
+    DamagedRange, LogOptions, ProducerInfo,
+    engine::{Engine, LogCore},
+    state::load,
 };
-use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
-use cairn_record::Batch;
 use std::sync::Arc;
 
 pub use follow::Urgency;
@@ -31,7 +29,7 @@ pub(crate) use truncate::{rebuild_producers, truncate_index, truncation_point};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Residency {
     /// The data must be in memory. Otherwise, or if the log is blocked on disk I/O, the read returns
-    /// [`ReadError::WouldBlock`].
+    /// [`ReadError::WouldBlock`](crate::ReadError::WouldBlock).
     Required,
     /// The calling thread may block on disk I/O.
     MayBlock,
@@ -72,7 +70,7 @@ impl Log {
         self.core.journaled.set_sync_immediately(options.syncs_immediately);
         state.options = options;
         if is_compacted {
-            self.engine.compactor.schedule(self.core.id);
+            self.engine.work.schedule_compaction(self.core.id);
         }
     }
 
@@ -127,80 +125,6 @@ impl Log {
         }
     }
 
-    /// Appends as the leader: checks the producer sequence, stamps the batch, writes it to the segment and queues its
-    /// frame. The caller must have validated the batch ([`Batch::validate_produced`]). Blocks while the journal's queue
-    /// is full.
-    ///
-    /// # Errors
-    /// Nothing was appended, except after [`AppendError::Failed`], when the outcome is unknown.
-    pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
-        self.append_checked(batch, epoch, false)
-    }
-
-    /// Allocates `bytes` at the log end, so that an append of that size will not be rejected for lack of space. Blocks
-    /// while the journal's queue is full.
-    ///
-    /// # Errors
-    /// As [`Log::append`]; nothing changed.
-    pub fn preallocate(&self, bytes: usize) -> Result<(), AppendError> {
-        self.allocate_for(bytes)
-    }
-
-    /// Appends as a follower. The batch keeps the offsets and epoch that the leader assigned, and gaps are allowed.
-    /// Updates the epoch cache and producer state from the batch.
-    ///
-    /// # Errors
-    /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
-    pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
-        self.append_replicated(std::slice::from_ref(batch), Urgency::Awaited)?;
-        let (base_offset, end_offset) =
-            (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
-        Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
-    }
-
-    /// Appends several batches as a follower, in as few writes as segment boundaries allow.
-    ///
-    /// # Errors
-    /// As [`Log::append_as_follower`]. The batches before the rejected one are appended, up to [`Log::end`].
-    pub fn append_all_as_follower(&self, batches: &[Batch], urgency: Urgency) -> Result<(), AppendError> {
-        self.append_replicated(batches, urgency)
-    }
-
-    /// Reads whole batches, from the one that contains `offset` up to `bound` (exclusive, clamped to the log end).
-    /// Returns at most `bytes_max` bytes, but at least one batch.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn read(
-        &self,
-        offset: Offset,
-        bound: Offset,
-        bytes_max: usize,
-        residency: Residency,
-    ) -> Result<ReadRun, ReadError> {
-        self.read_run(read::ReadRequest { offset, bound, bytes_max }, residency)
-    }
-
-    /// Returns the first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn offset_for_timestamp(
-        &self,
-        timestamp_ms: i64,
-        bound: Offset,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.first_at_or_after(timestamp_ms, bound)
-    }
-
-    /// Returns the record below `bound` with the greatest timestamp, or the first such record on a tie. May block.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn max_timestamp(&self, bound: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.greatest_timestamp(bound)
-    }
-
     /// Returns whether the holder of the log's lock appears to be blocked on disk I/O (a space allocation or a file
     /// copy). Any method that takes the lock would then block too, so callers that must not block check this first.
     pub fn is_blocked(&self) -> bool {
@@ -229,49 +153,6 @@ impl Log {
     /// Returns the latest leader epoch that has begun.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.core.state.lock().latest_epoch()
-    }
-
-    /// Removes everything at or above `end`. The truncation is durable on return.
-    ///
-    /// `end` is lowered to the start of the batch or corrupt range that contains it, or to the base of a segment in
-    /// which compaction has left nothing below it, but never below the log start.
-    ///
-    /// # Errors
-    /// Nothing changed, except after `Failed`.
-    pub fn truncate(&self, end: Offset) -> Result<(), TruncateError> {
-        self.truncate_to(end)
-    }
-
-    /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
-    /// synced.
-    ///
-    /// # Errors
-    /// Nothing changed, except after `Failed`.
-    pub fn advance_start(&self, start: Offset, cause: DeletionCause) -> Result<(), TruncateError> {
-        self.raise_start(start, cause)
-    }
-
-    /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
-    /// records it needs next. `producers` comes from the leader's [`Log::start_snapshot`]. The reset is durable on return.
-    ///
-    /// # Errors
-    /// Except after `Failed`, either nothing changed or only the records at or above `start` were removed.
-    pub fn reset(&self, start: Offset, cause: DeletionCause, producers: Bytes) -> Result<(), TruncateError> {
-        self.reset_to(start, cause, producers)
-    }
-
-    /// Returns the log start offset and the state of producers whose batches were below it. A replica that starts there
-    /// cannot derive this state from the records, and without it would treat a retry as a new batch.
-    pub fn start_snapshot(&self) -> (Offset, Bytes) {
-        self.start_with_producers()
-    }
-
-    /// Deletes whole segments below `high_watermark` by size and age. Returns the new start if it moved.
-    ///
-    /// # Errors
-    /// Nothing changed, except after `Failed`.
-    pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
-        self.enforce_retention(high_watermark)
     }
 
     /// Records the high watermark for the next checkpoint to store.

@@ -4,7 +4,6 @@
 use super::{Log, damage::ReadFailure};
 use crate::{
     ReadError, ReadRun, Residency,
-    engine::load,
     segment::{
         Segment,
         files::OpenSegment,
@@ -12,7 +11,7 @@ use crate::{
         layout::SegmentId,
         scan::{ByteRange, Paging, Walk, WalkError},
     },
-    state::LogState,
+    state::{LogState, load},
 };
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
@@ -52,12 +51,23 @@ pub(crate) struct ReadRequest {
 }
 
 impl Log {
-    pub(super) fn read_run(&self, request: ReadRequest, residency: Residency) -> Result<ReadRun, ReadError> {
+    /// Reads whole batches, from the one that contains `offset` up to `bound` (exclusive, clamped to the log end).
+    /// Returns at most `bytes_max` bytes, but at least one batch.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn read(
+        &self,
+        offset: Offset,
+        bound: Offset,
+        bytes_max: usize,
+        residency: Residency,
+    ) -> Result<ReadRun, ReadError> {
         let paging = match residency {
             Residency::Required => Paging::Resident,
             Residency::MayBlock => Paging::Read,
         };
-        let mut request = request;
+        let mut request = ReadRequest { offset, bound, bytes_max };
         for _ in 0..ATTEMPTS_MAX {
             let bound = request.bound.min(load(&self.core.end));
             request = ReadRequest { bound, ..request };

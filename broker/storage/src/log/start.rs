@@ -21,28 +21,34 @@ use cairn_disk::DiskResult;
 pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
 
 impl Log {
-    pub(super) fn raise_start(&self, start: Offset, cause: DeletionCause) -> Result<(), TruncateError> {
+    /// Advances the log start offset and queues a frame. Files below the new start are removed once that frame is
+    /// synced.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn advance_start(&self, start: Offset, cause: DeletionCause) -> Result<(), TruncateError> {
         let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         self.raise_locked(&mut state, start, cause)
     }
 
-    /// Returns the log start offset and a snapshot of the producers that wrote below it.
-    pub(super) fn start_with_producers(&self) -> (Offset, Bytes) {
+    /// Returns the log start offset and the state of producers whose batches were below it. A replica that starts there
+    /// cannot derive this state from the records, and without it would treat a retry as a new batch.
+    pub fn start_snapshot(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
         let mut producer_state = state.producers.for_replica_starting_at(state.start, PRODUCERS_SENT_MAX);
         producer_state.limit_to(self.engine.level.get());
         (state.start, producer_state.encode_snapshot(state.start).into())
     }
 
-    pub(super) fn reset_to(
-        &self,
-        start: Offset,
-        cause: DeletionCause,
-        producers: Bytes,
-    ) -> Result<(), TruncateError> {
+    /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
+    /// records it needs next. `producers` comes from the leader's [`Log::start_snapshot`]. The reset is durable on return.
+    ///
+    /// # Errors
+    /// Except after `Failed`, either nothing changed or only the records at or above `start` were removed.
+    pub fn reset(&self, start: Offset, cause: DeletionCause, producers: Bytes) -> Result<(), TruncateError> {
         if start < self.end() {
-            self.truncate_to(start)?;
+            self.truncate(start)?;
         }
         let (engine, log) = (&*self.engine, self.core.id);
         let mut producer_state = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
@@ -123,12 +129,16 @@ impl Log {
         Ok(())
     }
 
-    pub(super) fn enforce_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
+    /// Deletes whole segments below `high_watermark` by size and age. Returns the new start if it moved.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
         let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         let by_age = state.options.retention_ms.is_some();
         let now_ms = if by_age { self.engine.trusted_wall_ms() } else { None };
-        let errors = self.engine.clock_watch.lock().errors();
+        let errors = self.engine.clock_errors();
         let infos: Vec<SegmentInfo> = state
             .segments
             .iter()

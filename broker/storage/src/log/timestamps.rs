@@ -3,8 +3,8 @@
 use super::{Log, damage::ReadFailure, read::ReadPlan};
 use crate::{
     ReadError, TimestampedOffset,
-    engine::load,
     segment::scan::{Paging, Walk, WalkError},
+    state::load,
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::{Batch, DecompressLimit, Record};
@@ -22,7 +22,11 @@ struct Search {
 }
 
 impl Log {
-    pub(super) fn first_at_or_after(
+    /// Returns the first record below `bound` whose timestamp is at least `timestamp_ms`. May block.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn offset_for_timestamp(
         &self,
         timestamp_ms: i64,
         bound: Offset,
@@ -35,7 +39,7 @@ impl Log {
                 Ok(Some(found)) => return Ok(Some(found)),
                 Ok(None) => from = plan.full_range().end,
                 Err(error) => match self.diagnose(&plan, error) {
-                    ReadFailure::Stale => return self.first_at_or_after(timestamp_ms, bound),
+                    ReadFailure::Stale => return self.offset_for_timestamp(timestamp_ms, bound),
                     ReadFailure::Error(error) => return Err(error),
                 },
             }
@@ -77,7 +81,11 @@ impl Log {
         })
     }
 
-    pub(super) fn greatest_timestamp(&self, bound: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
+    /// Returns the record below `bound` with the greatest timestamp, or the first such record on a tie. May block.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn max_timestamp(&self, bound: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
         let bound = bound.min(load(&self.core.end));
         let start = load(&self.core.start);
         let mut greatest = -1;
@@ -88,13 +96,13 @@ impl Log {
             match self.greatest_in(&plan, start, bound) {
                 Ok(found) => greatest = greatest.max(found),
                 Err(error) => match self.diagnose(&plan, error) {
-                    ReadFailure::Stale => return self.greatest_timestamp(bound),
+                    ReadFailure::Stale => return self.max_timestamp(bound),
                     ReadFailure::Error(error) => return Err(error),
                 },
             }
             from = plan.full_range().end;
         }
-        if greatest < 0 { Ok(None) } else { self.first_at_or_after(greatest, bound) }
+        if greatest < 0 { Ok(None) } else { self.offset_for_timestamp(greatest, bound) }
     }
 
     /// The greatest timestamp of a segment's records between two offsets, negative if there is none.

@@ -6,11 +6,10 @@
 mod prefix;
 
 use super::{Log, start::PRODUCERS_SENT_MAX};
-#[cfg(feature = "planted-bugs")]
-use crate::{DeletionCause, options::StoreBug};
 use crate::{
-    TruncateError,
+    DeletionCause, TruncateError,
     journal::frame::FrameBody,
+    options::StoreBug,
     segment::{
         Segment,
         files::{OpenSegment, SegmentFiles},
@@ -31,7 +30,14 @@ use std::path::PathBuf;
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
 impl Log {
-    pub(super) fn truncate_to(&self, end: Offset) -> Result<(), TruncateError> {
+    /// Removes everything at or above `end`. The truncation is durable on return.
+    ///
+    /// `end` is lowered to the start of the batch or corrupt range that contains it, or to the base of a segment in
+    /// which compaction has left nothing below it, but never below the log start.
+    ///
+    /// # Errors
+    /// Nothing changed, except after `Failed`.
+    pub fn truncate(&self, end: Offset) -> Result<(), TruncateError> {
         let (engine, log) = (&*self.engine, self.core.id);
         let _write_guard = self.core.write_lock.lock();
         self.checkpoint_replaced()?;
@@ -64,12 +70,10 @@ impl Log {
             position,
             producers: encode_frame_producers(producers.as_ref(), end, &state),
         };
-        #[cfg(feature = "planted-bugs")]
-        let body = match engine.options.planted_bug {
-            Some(StoreBug::TruncateNotJournaled) => {
-                FrameBody::LogStart { start: state.start, cause: DeletionCause::Retention }
-            }
-            _ => body,
+        let body = if engine.has_bug(StoreBug::TruncateNotJournaled) {
+            FrameBody::LogStart { start: state.start, cause: DeletionCause::Retention }
+        } else {
+            body
         };
         let sequence = engine.enqueue(log, &mut state, body)?;
         self.core.journaled.truncate(sequence, end);

@@ -2,47 +2,47 @@
 //! is due, removes files made obsolete by durable frames, and runs one step each of compaction and scrubbing. If
 //! nothing changed, a round does nothing and schedules no further round.
 
-pub(crate) mod compact;
-pub(crate) mod rate_limiter;
-pub(crate) mod scrub;
+mod compact;
+mod rate_limiter;
+mod scrub;
 
 use crate::{
     CommitDriver, StoreFailure,
-    engine::{Engine, NO_SPACE_BACKOFF, PendingDeletion},
-    segment::{
-        Segment,
-        layout::{LOGS_DIRECTORY, LogFile},
-    },
-    state::LogState,
+    engine::{Engine, NO_SPACE_BACKOFF, deletions::PendingDeletion, work::WRITE_BACK_BYTES},
+    segment::layout::{LOGS_DIRECTORY, LogFile},
 };
 use cairn_base::ids::LogId;
 use cairn_disk::{Caching, DiskResult, OpenMode};
+use compact::Compactor;
 use parking_lot::Mutex;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use scrub::Scrubber;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Write-back of a segment starts when this many bytes are pending.
-const WRITE_BACK_BYTES: u64 = 1 << 20;
 /// Interval between rounds while appends continue.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// State shared between maintenance rounds.
-#[derive(Default)]
+/// The state that a store keeps between maintenance rounds.
 pub(crate) struct Maintenance {
+    pub(crate) compactor: Compactor,
+    pub(crate) scrubber: Scrubber,
     /// Held while removing files.
     pub(crate) removing: Mutex<()>,
-    /// Logs with enough new data to start write-back.
-    written: Mutex<Vec<LogId>>,
 }
 
-impl Engine {
+impl Maintenance {
+    pub(crate) fn new(engine: &Engine) -> Self {
+        let now = engine.clock.now();
+        Self {
+            compactor: Compactor::new(&engine.options.compaction, now),
+            scrubber: Scrubber::new(&engine.options.scrub, now),
+            removing: Mutex::default(),
+        }
+    }
+
     /// Runs one round. Returns the maximum delay until the next one, or `None` if none is needed before the next
     /// append.
-    pub(crate) fn maintain(self: &Arc<Self>) -> Option<Duration> {
-        match self.round() {
+    pub(crate) fn maintain(&self, engine: &Arc<Engine>) -> Option<Duration> {
+        match self.round(engine) {
             Ok(next) => next,
             Err(failure) => {
                 tracing::debug!(%failure, "skipping maintenance: the directory is fenced");
@@ -51,135 +51,114 @@ impl Engine {
         }
     }
 
-    fn round(self: &Arc<Self>) -> Result<Option<Duration>, StoreFailure> {
-        if let Some(failure) = self.journal.failure() {
+    fn round(&self, engine: &Arc<Engine>) -> Result<Option<Duration>, StoreFailure> {
+        if let Some(failure) = engine.journal.failure() {
             return Err(failure);
         }
-        let mut busy = self.write_back().map_err(|error| self.fail(error))?;
-        busy |= self.files.write_buffers.maintain(self.clock.now()).map_err(|error| self.fail(error))?;
+        let mut busy = write_back(engine).map_err(|error| engine.fail(error))?;
+        busy |=
+            engine.files.write_buffers.maintain(engine.clock.now()).map_err(|error| engine.fail(error))?;
         let mut out_of_space = false;
-        if self.checkpoint_is_due() {
-            let written = self.write_checkpoint()?;
+        if engine.work.take_checkpoint_request() || engine.checkpoint_is_urgent() {
+            let written = engine.write_checkpoint()?;
             (busy, out_of_space) = (busy || written, !written);
         }
-        let mut chunks = self.journal.chunks_due();
+        let mut chunks = engine.journal.chunks_due();
         let mut more = true;
-        while more && self.journal.wants_prepare() && chunks > 0 {
+        while more && engine.journal.wants_prepare() && chunks > 0 {
             chunks -= 1;
-            more = self.prepare()?;
+            more = engine.prepare()?;
         }
         // If the journal still needs a file and preparation cannot continue, the disk is full.
-        busy |= more && self.journal.wants_prepare();
-        out_of_space |= !more && self.journal.wants_prepare();
-        busy |= self.run_pending_deletions().map_err(|error| self.fail(error))?;
+        busy |= more && engine.journal.wants_prepare();
+        out_of_space |= !more && engine.journal.wants_prepare();
+        busy |= self.run_pending_deletions(engine).map_err(|error| engine.fail(error))?;
         // The journal's writer does not report a frame that found no room. It has tried all frames only once none is in
         // flight.
-        busy |= self.driver == CommitDriver::Thread && self.journal.synced() < self.journal.next_sequence();
-        self.reserve.restore().map_err(|error| self.fail(error))?;
-        let (compaction, scrub) = (self.compact()?, self.scrub());
+        busy |=
+            engine.driver == CommitDriver::Thread && engine.journal.synced() < engine.journal.next_sequence();
+        engine.reserve.restore().map_err(|error| engine.fail(error))?;
+        let (compaction, scrub) = (self.compactor.step(engine)?, self.scrubber.step(engine));
         let own_delay = if busy { Some(BUSY_INTERVAL) } else { out_of_space.then_some(NO_SPACE_BACKOFF) };
         Ok([own_delay, compaction, scrub].into_iter().flatten().min())
     }
 
-    fn checkpoint_is_due(&self) -> bool {
-        self.checkpoint_wanted.swap(false, Ordering::AcqRel) || self.checkpoint_is_urgent()
-    }
-
-    /// Returns whether the ring is full or the journal holds too much data that no checkpoint covers.
-    pub(crate) fn checkpoint_is_urgent(&self) -> bool {
-        self.journal.is_ring_full()
-            || self.journal.uncheckpointed_bytes() >= self.options.checkpoint_after_bytes
-    }
-
-    /// Called after an append, with the log's state locked. Queues the log for write-back once enough data is pending,
-    /// so that the frequent rounds need not scan all logs.
-    pub(crate) fn schedule_write_back(&self, log: LogId, state: &mut LogState) {
-        let needs_write_back = |active: &Segment| active.bytes - active.written_back >= WRITE_BACK_BYTES;
-        if !state.write_back_due && state.segments.last().is_some_and(needs_write_back) {
-            state.write_back_due = true;
-            self.maintenance.written.lock().push(log);
-        }
-    }
-
-    /// Starts write-back of recently appended data. Returns whether there was any.
-    fn write_back(&self) -> DiskResult<bool> {
-        let written = std::mem::take(&mut *self.maintenance.written.lock());
-        let mut any = false;
-        for log in written {
-            let Some(core) = self.logs.read().get(&log).cloned() else { continue };
-            let mut waiting = Vec::new();
-            let mut state = core.state.lock();
-            state.write_back_due = false;
-            for segment in &mut state.segments {
-                let (from, bytes) = (segment.written_back, segment.bytes - segment.written_back);
-                if bytes >= WRITE_BACK_BYTES
-                    && let Some(open) = segment.open.upgrade()
-                {
-                    segment.written_back = segment.bytes;
-                    waiting.push((open, from, bytes));
-                }
-            }
-            drop(state);
-            for (open, from, bytes) in waiting {
-                any = true;
-                open.file.start_writeback(from, bytes)?;
-            }
-        }
-        Ok(any)
-    }
-
     /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.
-    fn run_pending_deletions(&self) -> DiskResult<bool> {
+    fn run_pending_deletions(&self, engine: &Engine) -> DiskResult<bool> {
         // Another thread may be removing a deleted log. Wait for it, so that the log can be created again after this
         // call.
-        if self.pending_deletions.lock().is_empty() && self.deleted.lock().is_empty() {
+        if !engine.has_pending_deletions() && !engine.has_deleted_logs() {
             return Ok(false);
         }
-        let _removing = self.maintenance.removing.lock();
-        let synced = self.journal.synced();
-        let ready: Vec<PendingDeletion> =
-            self.pending_deletions.lock().extract_if(.., |deletion| deletion.sequence < synced).collect();
+        let _removing = self.removing.lock();
+        let ready = engine.take_deletions_below(engine.journal.synced());
         let mut removed = BTreeSet::new();
         for PendingDeletion { log, file, .. } in ready {
             // Keep checkpoints away from these files, but release the lock after each removal: producers may be waiting
             // for a checkpoint.
-            let _checkpoint_guard = self.checkpoint.lock();
+            let _checkpoint_guard = engine.checkpoint.lock();
             match file {
-                Some(file) => self.remove_unused(log, file)?,
+                Some(file) => remove_unused(engine, log, file)?,
                 None => {
-                    self.files.remove_log(log)?;
+                    engine.files.remove_log(log)?;
                     removed.insert(log);
                 }
             }
         }
         if !removed.is_empty() {
             // One directory sync covers all removed logs, however many partitions a topic had.
-            self.files.disk.sync_dir(&self.files.path.join(LOGS_DIRECTORY))?;
-            self.deleted.lock().retain(|log, _| !removed.contains(log));
+            engine.files.disk.sync_dir(&engine.files.path.join(LOGS_DIRECTORY))?;
+            engine.forget_deleted_logs(|log| removed.contains(log));
         }
-        Ok(!self.pending_deletions.lock().is_empty())
+        Ok(engine.has_pending_deletions())
     }
+}
 
-    /// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created
-    /// concurrently.
-    fn remove_unused(&self, log: LogId, file: LogFile) -> DiskResult<()> {
-        let Some(core) = self.logs.read().get(&log).cloned() else { return self.files.remove(log, file) };
-        // The last close frees the file's space, which is slow. Keep a handle so that this happens after the log is
-        // unlocked.
-        let _closed_later =
-            self.files.disk.open(&self.files.file(log, file), OpenMode::Read, Caching::Buffered);
+/// Starts write-back of recently appended data. Returns whether there was any.
+fn write_back(engine: &Engine) -> DiskResult<bool> {
+    let mut any = false;
+    for log in engine.work.take_write_backs() {
+        let Some(core) = engine.logs.read().get(&log).cloned() else { continue };
+        let mut waiting = Vec::new();
         let mut state = core.state.lock();
-        let is_used = match file {
-            LogFile::Segment(id) | LogFile::Index(id) => {
-                state.segment_of_base(id.base).is_some_and(|found| found.id() == id)
+        state.write_back_due = false;
+        for segment in &mut state.segments {
+            let (from, bytes) = (segment.written_back, segment.bytes - segment.written_back);
+            if bytes >= WRITE_BACK_BYTES
+                && let Some(open) = segment.open.upgrade()
+            {
+                segment.written_back = segment.bytes;
+                waiting.push((open, from, bytes));
             }
-            LogFile::Producers(_) => false,
-        };
-        if !is_used {
-            self.files.remove(log, file)?;
-            state.dir_changes += 1;
-            self.mark_dirty(log, &mut state);
         }
-        Ok(())
+        drop(state);
+        for (open, from, bytes) in waiting {
+            any = true;
+            open.file.start_writeback(from, bytes)?;
+        }
     }
+    Ok(any)
+}
+
+/// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created
+/// concurrently.
+fn remove_unused(engine: &Engine, log: LogId, file: LogFile) -> DiskResult<()> {
+    let Some(core) = engine.logs.read().get(&log).cloned() else { return engine.files.remove(log, file) };
+    // The last close frees the file's space, which is slow. Keep a handle so that this happens after the log is
+    // unlocked.
+    let _closed_later =
+        engine.files.disk.open(&engine.files.file(log, file), OpenMode::Read, Caching::Buffered);
+    let mut state = core.state.lock();
+    let is_used = match file {
+        LogFile::Segment(id) | LogFile::Index(id) => {
+            state.segment_of_base(id.base).is_some_and(|found| found.id() == id)
+        }
+        LogFile::Producers(_) => false,
+    };
+    if !is_used {
+        engine.files.remove(log, file)?;
+        state.dir_changes += 1;
+        engine.mark_dirty(log, &mut state);
+    }
+    Ok(())
 }

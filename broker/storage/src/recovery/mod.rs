@@ -9,13 +9,9 @@ pub(crate) mod sweep;
 pub(crate) mod truncations;
 
 use crate::{
-    OpenError, RecoveryReport, StoreFailure, StoreSetup,
-    engine::{
-        Engine, LogCore, clock_watch::ClockWatch, copy_on_write, full_disk_warnings::DiskFullTracker,
-        reserve::Reserve,
-    },
+    CommitDriver, OpenError, RecoveryReport, StoreFailure, StoreSetup,
+    engine::{Engine, EngineParts, LogCore, copy_on_write, reserve::Reserve},
     journal::{Journal, JournalSetup, Scan, commits::Commits, frame::FrameBody},
-    maintenance::{compact::Compactor, scrub::Scrubber},
     options::LogOptions,
     segment::{
         files::SegmentFiles,
@@ -25,23 +21,15 @@ use crate::{
         LogState,
         checkpoint::{CHECKPOINT_FILE, Checkpoint, LoadedCheckpoint},
     },
-    store::CommitDriver,
 };
-use cairn_base::{
-    ids::{LogId, Offset},
-    levels::AtomicLevel,
-};
+use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{Disk, DiskError, DiskErrorKind, read_file};
 use missing::MissingFrames;
-use parking_lot::{Mutex, RwLock};
 use replay::{Replay, rebuild_at_startup};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize},
-    },
+    sync::Arc,
 };
 use sweep::Sweep;
 use truncations::PendingRemovals;
@@ -89,33 +77,12 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     report.logs = logs.len();
     let commits = Arc::new(Commits::new(listener));
     let is_new = journal.next_sequence() == 0;
-    let engine = Arc::new(Engine {
-        files,
-        compactor: Compactor::new(&options.compaction, clock.now()),
-        scrubber: Scrubber::new(&options.scrub, clock.now()),
-        clock_watch: Mutex::new(ClockWatch::new(&*clock)),
-        level: AtomicLevel::new(options.feature_level),
-        options,
-        clock,
-        driver,
-        journal,
-        commits: Arc::clone(&commits),
-        reserve,
-        logs: RwLock::default(),
-        deleted: Mutex::new(checkpoint.deleted.clone()),
-        checkpoint: Mutex::new(checkpoint),
-        checkpoints_written: AtomicU64::new(0),
-        dirty_logs: Mutex::default(),
-        pending_deletions: Mutex::default(),
-        maintenance: Default::default(),
-        closed: AtomicBool::new(false),
-        batch_bytes_max: AtomicUsize::new(0),
-        batch_bytes_now: AtomicUsize::new(0),
-        checkpoint_failed_at: Mutex::new(None),
-        disk_full: DiskFullTracker::default(),
-        checkpoint_wanted: AtomicBool::new(report.frames_replayed > 0),
-    });
-    engine.deleted.lock().retain(|log, _| !deleted.contains(log) && !logs.contains_key(log));
+    let parts = EngineParts { files, options, clock, driver, journal, commits, reserve, checkpoint };
+    let engine = Arc::new(Engine::new(parts));
+    if report.frames_replayed > 0 {
+        engine.work.request_checkpoint();
+    }
+    engine.forget_deleted_logs(|log| deleted.contains(log) || logs.contains_key(log));
     let next_sequence = engine.journal.next_sequence();
     let ahead = install(&engine, logs, next_sequence);
     if !engine.journal.has_begun() {
@@ -134,6 +101,7 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
             return Err(OpenError::Disk(no_space_after_salvage(&path)));
         }
     }
+    let commits = Arc::clone(&engine.commits);
     match driver {
         CommitDriver::Thread => engine.journal.start_thread(commits)?,
         CommitDriver::Stepped => engine.journal.start_stepped(commits),
@@ -180,18 +148,18 @@ fn make_directories(disk: &dyn Disk, path: &Path) -> Result<(), OpenError> {
 /// Adds the logs to the tables. Returns whether any log includes frames that the journal lacks.
 fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64) -> bool {
     let mut table = engine.logs.write();
-    let mut touched = engine.dirty_logs.lock();
     let mut any_ahead = false;
     for (log, mut state) in logs {
         copy_on_write::roll_if_copy_on_write(&engine.files, log, &mut state);
         if state.covers > next_sequence {
             (state.covers, state.dirty, any_ahead) = (next_sequence, true, true);
         }
-        if state.dirty {
-            touched.insert(log);
+        // Recovery only set the flag. `mark_dirty` sets it again and lists the log for the next checkpoint.
+        if std::mem::take(&mut state.dirty) {
+            engine.mark_dirty(log, &mut state);
         }
         if !state.segments.is_empty() {
-            engine.scrubber.record_data(!state.damaged.is_empty());
+            engine.work.record_data_to_scrub(!state.damaged.is_empty());
         }
         engine.insert(&mut table, &LogCore::new(log, state));
     }

@@ -7,9 +7,7 @@ use super::{
     layout::{LogFile, SegmentId, log_directory},
     write_buffer::{BufferLease, DirectWriteFile, WriteBuffers},
 };
-use crate::StoreOptions;
-#[cfg(feature = "planted-bugs")]
-use crate::options::StoreBug;
+use crate::options::{Planted, StoreBug, StoreOptions};
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{
     Caching, DirectoryEntry, Disk, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk,
@@ -36,8 +34,7 @@ pub(crate) struct OpenSegment {
     is_dir_synced: AtomicBool,
     /// Whether a sync has failed. Locked during a sync.
     sync_failed: Mutex<bool>,
-    #[cfg(feature = "planted-bugs")]
-    planted_bug: Option<StoreBug>,
+    planted: Planted,
 }
 
 /// The files of all logs of one store.
@@ -54,8 +51,7 @@ pub(crate) struct SegmentFiles {
     open_max: usize,
     generations: AtomicU32,
     open: Mutex<VecDeque<Arc<OpenSegment>>>,
-    #[cfg(feature = "planted-bugs")]
-    planted_bug: Option<StoreBug>,
+    planted: Planted,
 }
 
 impl SegmentFiles {
@@ -71,8 +67,7 @@ impl SegmentFiles {
             open_max: options.open_segments_max.max(1),
             generations: AtomicU32::new(0),
             open: Mutex::new(VecDeque::new()),
-            #[cfg(feature = "planted-bugs")]
-            planted_bug: options.planted_bug,
+            planted: options.planted(),
         }
     }
 
@@ -169,10 +164,7 @@ impl SegmentFiles {
 
     /// Adds a file to the cache. Eviction is second-chance: it removes the oldest file not used since its last check.
     fn cache(&self, file: Arc<dyn DiskFile>) -> Arc<OpenSegment> {
-        let direct = DirectWriteFile::new(file);
-        #[cfg(feature = "planted-bugs")]
-        let direct = direct.planted(self.planted_bug == Some(StoreBug::WriteBufferNotSynced));
-        let direct = Arc::new(direct);
+        let direct = Arc::new(DirectWriteFile::new(file, self.planted));
         let opened = Arc::new(OpenSegment {
             file: Arc::clone(&direct) as _,
             direct,
@@ -180,8 +172,7 @@ impl SegmentFiles {
             used: AtomicBool::new(true),
             is_dir_synced: AtomicBool::new(false),
             sync_failed: Mutex::new(false),
-            #[cfg(feature = "planted-bugs")]
-            planted_bug: self.planted_bug,
+            planted: self.planted,
         });
         let mut open = self.open.lock();
         while open.len() >= self.open_max {
@@ -232,14 +223,11 @@ impl OpenSegment {
     /// # Errors
     /// As [`OpenSegment::sync`].
     pub(crate) fn sync_with_directory(&self, disk: &dyn Disk) -> DiskResult<()> {
-        #[cfg(feature = "planted-bugs")]
-        match self.planted_bug {
-            Some(StoreBug::InPlaceNotSynced) => return Ok(()),
-            Some(StoreBug::InPlaceDirNotSynced) => return self.sync(),
-            _ => {}
+        if self.planted.is(StoreBug::InPlaceNotSynced) {
+            return Ok(());
         }
         self.sync()?;
-        if !self.is_dir_synced.load(Ordering::Acquire) {
+        if !self.is_dir_synced.load(Ordering::Acquire) && !self.planted.is(StoreBug::InPlaceDirNotSynced) {
             self.file
                 .path()
                 .ancestors()

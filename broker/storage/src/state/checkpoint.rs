@@ -38,23 +38,6 @@ pub(crate) struct LoadedCheckpoint {
     pub(crate) damaged_copy: Option<(u64, String)>,
 }
 
-/// Returns the on-disk code of a deletion cause.
-fn encode_cause(cause: DeletionCause) -> u8 {
-    match cause {
-        DeletionCause::Retention => 1,
-        DeletionCause::DeleteRecords => 2,
-        DeletionCause::TopicDelete => 3,
-        DeletionCause::Snapshot => 4,
-        DeletionCause::Moved => 5,
-    }
-}
-
-fn decode_cause(number: u8) -> Option<DeletionCause> {
-    use DeletionCause::{DeleteRecords, Moved, Retention, Snapshot, TopicDelete};
-    let all = [Retention, DeleteRecords, TopicDelete, Snapshot, Moved];
-    all.into_iter().find(|cause| encode_cause(*cause) == number)
-}
-
 impl Checkpoint {
     /// Encodes the complete file, with both copies.
     pub(crate) fn encode_file(&self) -> Vec<u8> {
@@ -103,7 +86,7 @@ impl Checkpoint {
         out.extend_from_slice(&encode_count(self.deleted.len()));
         for (log, cause) in &self.deleted {
             out.extend_from_slice(&log.get().to_le_bytes());
-            out.push(encode_cause(*cause));
+            out.push(cause.code());
         }
         out.extend_from_slice(&encode_count(self.logs.len()));
         for (log, entry) in &self.logs {
@@ -120,7 +103,8 @@ impl Checkpoint {
         for _ in 0..bytes.count(9)? {
             let before = bytes;
             let (log, cause) = (LogId(bytes.u64()?), bytes.u8()?);
-            let cause = decode_cause(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
+            let cause =
+                DeletionCause::from_code(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
             found.deleted.insert(log, cause);
         }
         for _ in 0..bytes.count(12)? {

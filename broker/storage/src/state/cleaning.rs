@@ -6,8 +6,7 @@
 //!   brings back a record that a tombstone below `reported` deletes.
 //! * Compaction drops a tombstone only below both the floor and `compacted_to`. The floor is 0 until the caller sets it.
 
-use super::LogState;
-use crate::{engine::load, maintenance::compact::Tombstones};
+use super::{LogState, load, tombstones::Tombstones};
 use cairn_base::ids::Offset;
 use std::sync::atomic::{AtomicI64, Ordering};
 

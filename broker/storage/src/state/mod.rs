@@ -7,6 +7,7 @@ pub(crate) mod codec;
 pub(crate) mod epochs;
 pub(crate) mod producers;
 pub(crate) mod retention;
+pub(crate) mod tombstones;
 
 use crate::{
     DamagedRange, LogOptions,
@@ -18,6 +19,7 @@ use cairn_record::BatchHeader;
 use cleaning::CleaningState;
 use epochs::EpochCache;
 use producers::Producers;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The state of one log.
 pub(crate) struct LogState {
@@ -287,4 +289,9 @@ impl LogState {
     pub(crate) fn damage_at(&self, offset: Offset) -> Option<&DamagedRange> {
         self.damaged.iter().find(|range| range.from <= offset && offset < range.to)
     }
+}
+
+/// Loads an atomic offset.
+pub(crate) fn load(offset: &AtomicI64) -> Offset {
+    Offset(offset.load(Ordering::Acquire))
 }

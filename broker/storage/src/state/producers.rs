@@ -246,7 +246,6 @@ impl Producers {
     }
 
     /// A planted bug: caches only four batches per producer.
-    #[cfg(feature = "planted-bugs")]
     pub(crate) fn forget_fifth_batches(&mut self) {
         for producer in self.by_id.values_mut().filter(|producer| producer.batches.len() == BATCHES_MAX) {
             producer.batches.pop_front();

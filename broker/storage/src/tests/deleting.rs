@@ -147,8 +147,8 @@ fn log_can_be_recreated_while_another_thread_removes_its_files() {
     store.sync().expect("synced");
     let engine = store.engine();
     // Simulate another thread in the middle of a removal.
-    let removing = engine.maintenance.removing.lock();
-    let taken = std::mem::take(&mut *engine.pending_deletions.lock());
+    let removing = store.maintenance().removing.lock();
+    let taken = engine.take_deletions_below(u64::MAX);
     let (done, is_done) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -157,7 +157,10 @@ fn log_can_be_recreated_while_another_thread_removes_its_files() {
         });
         let early = is_done.recv_timeout(Duration::from_millis(500));
         assert!(early.is_err(), "it did not wait: {early:?}");
-        engine.pending_deletions.lock().extend(taken);
+        for deletion in taken {
+            assert!(deletion.file.is_none(), "only the whole log is pending deletion");
+            engine.schedule_log_deletion(deletion.log, deletion.sequence);
+        }
         drop(removing);
         is_done.recv().expect("it goes on").expect("created");
     });

@@ -18,8 +18,6 @@ mod swap;
 mod validate;
 
 use super::Log;
-#[cfg(feature = "planted-bugs")]
-use crate::options::StoreBug;
 use crate::{
     RepairError,
     segment::layout::SegmentId,
@@ -185,8 +183,7 @@ impl Repair {
                 missing_range.from
             },
             epoch_before: self.epoch_before,
-            #[cfg(feature = "planted-bugs")]
-            skips_validation: self.log.engine.options.planted_bug == Some(StoreBug::RepairUnchecked),
+            planted: self.log.engine.options.planted(),
         };
         for batch in validate_batches(batches, to, missing_range, rules)? {
             let epoch_start = EpochStart {

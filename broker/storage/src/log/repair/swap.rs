@@ -74,7 +74,7 @@ impl Repair {
         // Compaction may have skipped the corrupt part.
         let compacted_to = state.compacted_to;
         state.rewind_compaction(compacted_to);
-        log.engine.compactor.schedule(log.core.id);
+        log.engine.work.schedule_compaction(log.core.id);
         for epoch_start in &self.epochs_found {
             state.epochs.refine(*epoch_start);
         }

@@ -1,7 +1,12 @@
 //! Validates that the batches from another replica are exactly the missing ones. Does no I/O.
 
 use super::MissingRange;
-use crate::{RepairError, segment::scan::checked_batch, state::epochs::EpochCache};
+use crate::{
+    RepairError,
+    options::{Planted, StoreBug},
+    segment::scan::checked_batch,
+    state::epochs::EpochCache,
+};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::Batch;
@@ -20,9 +25,7 @@ pub(super) struct Rules<'a> {
     pub(super) first_base_min: Offset,
     /// The epoch of the last batch supplied before these.
     pub(super) epoch_before: Option<LeaderEpoch>,
-    /// A planted bug: the supplied batches are accepted without validation.
-    #[cfg(feature = "planted-bugs")]
-    pub(super) skips_validation: bool,
+    pub(super) planted: Planted,
 }
 
 impl Rules<'_> {
@@ -62,8 +65,7 @@ pub(super) fn validate_batches(
         let header = batch.header();
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         let epoch = LeaderEpoch(header.leader_epoch);
-        #[cfg(feature = "planted-bugs")]
-        if rules.skips_validation {
+        if rules.planted.is(StoreBug::RepairUnchecked) {
             batches.push(batch);
             continue;
         }
@@ -83,11 +85,7 @@ pub(super) fn validate_batches(
         (next, epoch_before) = (end, Some(epoch));
         batches.push(batch);
     }
-    #[cfg(feature = "planted-bugs")]
-    if rules.skips_validation {
-        return Ok(batches);
-    }
-    if next < to && !rules.may_have_gaps {
+    if next < to && !rules.may_have_gaps && !rules.planted.is(StoreBug::RepairUnchecked) {
         return Err(reject(next, format!("the batches end at {next} and not at {to}")));
     }
     Ok(batches)

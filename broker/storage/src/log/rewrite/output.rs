@@ -2,6 +2,7 @@
 
 use crate::{
     engine::{Engine, LogCore},
+    options::StoreBug,
     segment::{
         Segment,
         files::OpenSegment,
@@ -132,11 +133,7 @@ impl Output {
         }
         self.flush(engine)?;
         self.open.file.set_len(self.written)?;
-        #[cfg(feature = "planted-bugs")]
-        let is_synced = engine.options.planted_bug != Some(crate::options::StoreBug::CompactedNotSynced);
-        #[cfg(not(feature = "planted-bugs"))]
-        let is_synced = true;
-        if is_synced { self.open.file.sync_data() } else { Ok(()) }
+        if engine.has_bug(StoreBug::CompactedNotSynced) { Ok(()) } else { self.open.file.sync_data() }
     }
 
     fn no_space_error(&self, operation: &'static str, detail: &str) -> DiskError {

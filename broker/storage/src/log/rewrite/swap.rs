@@ -4,7 +4,8 @@
 use super::Source;
 use crate::{
     engine::{Engine, LogCore},
-    segment::Segment,
+    options::StoreBug,
+    segment::{Segment, layout::LogFile},
     state::LogState,
 };
 use std::ops::Range;
@@ -27,11 +28,10 @@ impl Engine {
             }
             state.replaced.push(old.id());
         }
-        #[cfg(feature = "planted-bugs")]
-        if self.options.planted_bug == Some(crate::options::StoreBug::ReplacedRemovedEarly) {
+        if self.has_bug(StoreBug::ReplacedRemovedEarly) {
             for id in std::mem::take(&mut state.replaced) {
                 // The planted bug ignores errors.
-                let _ = self.files.remove(core.id, crate::segment::layout::LogFile::Segment(id));
+                let _ = self.files.remove(core.id, LogFile::Segment(id));
             }
         }
         state.dir_changes += 1;

@@ -1,7 +1,7 @@
 //! Decides which part of a log may be compacted, whether compaction is due, and which segments are merged. Reads no
 //! clock and does no I/O.
 
-use super::Tombstones;
+use crate::state::tombstones::Tombstones;
 use crate::{Cleaning, CompactionOptions, state::LogState};
 use cairn_base::ids::Offset;
 

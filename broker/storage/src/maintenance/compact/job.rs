@@ -7,7 +7,7 @@ mod reader;
 mod survey;
 
 use super::{
-    Tombstones,
+    Counters,
     choose::can_merge,
     filter::{DECOMPRESS_LIMIT, Round},
     offset_map::InsertResult,
@@ -17,8 +17,10 @@ use crate::{
     StoreFailure,
     engine::{Engine, LogCore},
     log::rewrite::{Output, Source},
+    options::StoreBug,
+    state::tombstones::Tombstones,
 };
-use cairn_base::ids::Offset;
+use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskError, DiskErrorKind};
 use cairn_record::{Batch, Retained};
 use reader::SourceReader;
@@ -35,8 +37,10 @@ pub(super) enum Progress {
     Finished,
     /// A survey has found the log's tombstones.
     Surveyed,
-    /// The round stopped early: the log changed or was deleted, or there is no space.
+    /// The round stopped early: the log changed or was deleted, or a read failed.
     Aborted,
+    /// The round stopped early for lack of space, and has released the space it used.
+    OutOfSpace,
 }
 
 /// The reason why a step was interrupted.
@@ -64,6 +68,7 @@ struct RewriteGroup {
 /// One compaction round or survey.
 pub(super) struct Job {
     core: Arc<LogCore>,
+    counters: Arc<Counters>,
     sources: Vec<Source>,
     /// Where the keys are collected from: the beginning of the uncompacted part, unless `is_resumed`.
     keys_from: Offset,
@@ -88,6 +93,10 @@ pub(super) struct Job {
 }
 
 impl Job {
+    pub(super) fn log(&self) -> LogId {
+        self.core.id
+    }
+
     /// Processes `budget_bytes`, rounded up to the end of a batch. Returns the bytes read and written, and the round's
     /// state.
     ///
@@ -134,7 +143,7 @@ impl Job {
         match interruption {
             Interruption::Damaged(detail) => {
                 tracing::error!(%log, detail, "compaction is skipping a damaged segment");
-                engine.compactor.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
+                self.counters.segments_left_alone.fetch_add(1, Ordering::Relaxed);
                 match &mut self.collecting {
                     // The keys of a skipped segment supersede nothing.
                     Some(at) => {
@@ -151,10 +160,11 @@ impl Job {
             }
             Interruption::Postponed(error) => {
                 tracing::warn!(%log, %error, "compaction is postponed");
-                if error.kind == DiskErrorKind::NoSpace {
-                    engine.start_backoff(log);
-                }
-                Ok(Progress::Aborted)
+                Ok(if error.kind == DiskErrorKind::NoSpace {
+                    Progress::OutOfSpace
+                } else {
+                    Progress::Aborted
+                })
             }
             Interruption::Stale => Ok(Progress::Aborted),
             Interruption::Failed(error) => Err(engine.fail(error)),
@@ -184,7 +194,7 @@ impl Job {
             return Ok(());
         };
         *used_bytes += batch.total_bytes() as u64;
-        engine.compactor.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
+        self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         if self.has_known_producer(&batch) {
             self.recent.record(batch.header());
         }
@@ -255,7 +265,7 @@ impl Job {
             return Ok(Progress::Working);
         };
         *used_bytes += batch.total_bytes() as u64;
-        engine.compactor.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
+        self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         *used_bytes += self.rewrite_batch(engine, &source, &batch)?;
         Ok(Progress::Working)
     }
@@ -295,12 +305,10 @@ impl Job {
                 batch.header().base_offset
             ))
         })?;
-        #[cfg(feature = "planted-bugs")]
-        let retained = match engine.options.planted_bug {
-            Some(crate::options::StoreBug::LastOfKeyDropped) if batch.header().base_offset % 11 == 0 => {
-                Retained::Nothing
-            }
-            _ => retained,
+        let retained = if engine.has_bug(StoreBug::LastOfKeyDropped) && batch.header().base_offset % 11 == 0 {
+            Retained::Nothing
+        } else {
+            retained
         };
         // A later tombstone may delete a record of this transaction, which is kept.
         self.round.keeps_tombstones |= !Round::is_compactable(batch);
@@ -316,7 +324,7 @@ impl Job {
             Retained::Nothing => None,
         };
         if let Some(kept) = kept.as_ref().filter(|kept| self.round.may_drop_later(kept)) {
-            let added = self.tombstones.add_batch(kept);
+            let added = self.tombstones.add_batch(kept, DECOMPRESS_LIMIT);
             added.map_err(|error| Interruption::Damaged(format!("segment {}: {error}", source.id.base)))?;
         }
         let RewriteGroup { output: Some(output), is_changed, .. } = &mut self.rewriting else { return Ok(0) };
@@ -357,7 +365,7 @@ impl Job {
             engine.files.remove(self.core.id, name).map_err(Interruption::Failed)?;
         }
         let after = installed.map_err(classify_error)?.ok_or(Interruption::Stale)?;
-        let counters = &engine.compactor.counters;
+        let counters = &self.counters;
         counters.bytes_written.fetch_add(after, Ordering::Relaxed);
         counters.bytes_freed.fetch_add(before.saturating_sub(after), Ordering::Relaxed);
         self.next_group(at);

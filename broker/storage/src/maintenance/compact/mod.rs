@@ -11,7 +11,7 @@
 //!   exist; afterwards nothing refers to them. Both give the same value for every key, and the journal records neither.
 //! * A file is never modified, so the bytes that readers hold stay valid.
 //! * Segments are replaced oldest first, so a tombstone is never removed before the records it deletes.
-//! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor (`storage/cleaning.rs`).
+//! * A tombstone is dropped only after its delete horizon, and only below the cleaning floor ([`crate::state::cleaning`]).
 //! * Records at or above the high watermark or the start of an open transaction are not compacted. Neither is the
 //!   active segment, unless the cleaning target lies in it: then the round closes it.
 //! * Some batches are kept even if they become empty: the last five of each known producer; the first of every leader
@@ -29,9 +29,6 @@ mod filter;
 mod job;
 mod offset_map;
 mod recent;
-mod tombstones;
-
-pub(crate) use tombstones::Tombstones;
 
 use super::rate_limiter::RateLimiter;
 use crate::{
@@ -44,7 +41,7 @@ use choose::{Candidate, Decision, decide, floor_wanted};
 use job::{Job, Progress};
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -54,12 +51,10 @@ use std::{
 
 /// The compaction state of one store.
 pub(crate) struct Compactor {
-    /// Logs that may be due. A log that cannot become due without a call to [`Compactor::schedule`] is not listed.
-    waiting: Mutex<BTreeSet<LogId>>,
     /// Logs whose last round found no space.
     backoffs: Mutex<BTreeMap<LogId, Backoff>>,
     state: Mutex<CompactorState>,
-    counters: Counters,
+    counters: Arc<Counters>,
 }
 
 struct CompactorState {
@@ -83,49 +78,45 @@ impl Compactor {
     pub(crate) fn new(options: &CompactorOptions, now: Monotonic) -> Self {
         let limiter = RateLimiter::new(options.bytes_per_second, now);
         let state = Mutex::new(CompactorState { job: None, limiter, next_check_at: now });
-        Self { waiting: Mutex::default(), backoffs: Mutex::default(), state, counters: Counters::default() }
+        Self { backoffs: Mutex::default(), state, counters: Arc::default() }
     }
 
-    /// Marks a compacted log as possibly due. Call it after adding a segment or changing the log's options, floor or
-    /// target.
-    pub(crate) fn schedule(&self, log: LogId) {
-        self.waiting.lock().insert(log);
-    }
-
-    pub(crate) fn status(&self) -> CompactionStatus {
-        let Counters { rounds, bytes_read, bytes_written, bytes_freed, segments_left_alone } = &self.counters;
+    pub(crate) fn status(&self, engine: &Engine) -> CompactionStatus {
+        let Counters { rounds, bytes_read, bytes_written, bytes_freed, segments_left_alone } =
+            &*self.counters;
         CompactionStatus {
             rounds: rounds.load(Ordering::Relaxed),
             bytes_read: bytes_read.load(Ordering::Relaxed),
             bytes_written: bytes_written.load(Ordering::Relaxed),
             bytes_freed: bytes_freed.load(Ordering::Relaxed),
             segments_left_alone: segments_left_alone.load(Ordering::Relaxed),
-            logs_waiting: self.waiting.lock().len(),
+            logs_waiting: engine.work.compaction_candidates().len(),
         }
     }
-}
 
-impl Engine {
     /// Runs one compaction step, if one is due. Returns the maximum delay until the next call, or `None` if none is
     /// needed before the next append.
-    pub(crate) fn compact(&self) -> Result<Option<Duration>, StoreFailure> {
-        let Some(mut state) = self.compactor.state.try_lock() else { return Ok(None) };
-        if self.is_closed() {
+    pub(crate) fn step(&self, engine: &Engine) -> Result<Option<Duration>, StoreFailure> {
+        let Some(mut state) = self.state.try_lock() else { return Ok(None) };
+        if engine.is_closed() {
             return Ok(None);
         }
-        let now = self.clock.now();
+        let now = engine.clock.now();
         if state.job.is_none() && now >= state.next_check_at {
-            state.job = self.start_next_job();
-            state.next_check_at = Monotonic(now.0.saturating_add(self.options.compaction.interval));
+            state.job = self.start_next_job(engine);
+            state.next_check_at = Monotonic(now.0.saturating_add(engine.options.compaction.interval));
         }
         let CompactorState { job: running, limiter, next_check_at } = &mut *state;
         let Some(job) = running else {
-            return Ok((!self.compactor.waiting.lock().is_empty()).then(|| next_check_at.since(now)));
+            return Ok((!engine.work.compaction_candidates().is_empty()).then(|| next_check_at.since(now)));
         };
         let budget_bytes = limiter.budget_bytes(now);
         if budget_bytes > 0 {
-            let (used_bytes, progress) = job.step(self, budget_bytes)?;
+            let (used_bytes, progress) = job.step(engine, budget_bytes)?;
             limiter.consume(used_bytes);
+            if progress == Progress::OutOfSpace {
+                self.start_backoff(engine, job.log());
+            }
             if progress != Progress::Working {
                 *running = None;
             }
@@ -133,53 +124,53 @@ impl Engine {
                 *next_check_at = now;
             }
             if progress == Progress::Finished {
-                self.compactor.counters.rounds.fetch_add(1, Ordering::Relaxed);
+                self.counters.rounds.fetch_add(1, Ordering::Relaxed);
                 // Another log may be due, or the rest of this one.
                 *next_check_at = now;
                 // The next checkpoint removes the replaced files.
-                self.checkpoint_wanted.store(true, Ordering::Release);
+                engine.work.request_checkpoint();
             }
         }
         Ok(Some(limiter.delay()))
     }
 
     /// Starts a job for the log that has exceeded its maximum lag, or else for the one with the highest dirty ratio.
-    fn start_next_job(&self) -> Option<Job> {
-        let waiting: Vec<LogId> = self.compactor.waiting.lock().iter().copied().collect();
+    fn start_next_job(&self, engine: &Engine) -> Option<Job> {
+        let waiting: Vec<LogId> = engine.work.compaction_candidates().iter().copied().collect();
         if waiting.is_empty() {
             return None;
         }
-        let now_ms = self.trusted_wall_ms();
+        let now_ms = engine.trusted_wall_ms();
         let mut best: Option<(Candidate, Arc<LogCore>)> = None;
         for log in waiting {
-            let Some(core) = self.logs.read().get(&log).cloned() else {
-                self.compactor.waiting.lock().remove(&log);
-                self.compactor.backoffs.lock().remove(&log);
+            let Some(core) = engine.logs.read().get(&log).cloned() else {
+                engine.work.compaction_candidates().remove(&log);
+                self.backoffs.lock().remove(&log);
                 continue;
             };
-            if self.is_backing_off(log) {
+            if self.is_backing_off(engine, log) {
                 continue;
             }
-            if let Decision::Due(due) = self.examine(&core, now_ms)
+            if let Decision::Due(due) = Self::examine(engine, &core, now_ms)
                 && best.as_ref().is_none_or(|(best, _)| *best < due)
             {
                 best = Some((due, core));
             }
         }
         let (due, core) = best?;
-        if let Err(error) = self.check_reserve() {
+        if let Err(error) = engine.check_reserve() {
             tracing::debug!(log = %core.id, %error, "compaction is postponed");
             return None;
         }
-        self.compactor.backoffs.lock().remove(&core.id);
-        Job::begin(self, core, due, now_ms)
+        self.backoffs.lock().remove(&core.id);
+        Job::begin(engine, &self.counters, core, due, now_ms)
     }
 
     /// Decides whether a log is due and stays among the waiting ones, and publishes the floor that it needs.
-    fn examine(&self, core: &LogCore, now_ms: Option<i64>) -> Decision {
+    fn examine(engine: &Engine, core: &LogCore, now_ms: Option<i64>) -> Decision {
         let state = core.state.lock();
-        // The marks change without the log's lock. Holding this one, no concurrent [`Compactor::schedule`] is lost.
-        let mut waiting = self.compactor.waiting.lock();
+        // The cleaning offsets change without the log's lock. Holding this one, no concurrent `schedule_compaction` is lost.
+        let mut waiting = engine.work.compaction_candidates();
         let decision = decide(&state, core.cleaning.get(), now_ms);
         if decision == Decision::Idle {
             waiting.remove(&core.id);
@@ -187,23 +178,23 @@ impl Engine {
         let is_changed = core.cleaning.set_wanted(floor_wanted(&state, now_ms));
         drop((waiting, state));
         if is_changed {
-            self.commits.notify_cleaning(core.id);
+            engine.commits.notify_cleaning(core.id);
         }
         decision
     }
 
-    /// Records that a round ran out of space. The round has already released the space it used.
-    fn start_backoff(&self, log: LogId) {
-        let backoff = Backoff { at: self.clock.now(), free_bytes: self.free_bytes() };
-        self.compactor.backoffs.lock().insert(log, backoff);
+    /// Records that a round ran out of space.
+    fn start_backoff(&self, engine: &Engine, log: LogId) {
+        let backoff = Backoff { at: engine.clock.now(), free_bytes: Self::free_bytes(engine) };
+        self.backoffs.lock().insert(log, backoff);
     }
 
-    fn is_backing_off(&self, log: LogId) -> bool {
-        let backoff = self.compactor.backoffs.lock().get(&log).copied();
-        backoff.is_some_and(|backoff| !backoff.may_retry(self.clock.now(), self.free_bytes()))
+    fn is_backing_off(&self, engine: &Engine, log: LogId) -> bool {
+        let backoff = self.backoffs.lock().get(&log).copied();
+        backoff.is_some_and(|backoff| !backoff.may_retry(engine.clock.now(), Self::free_bytes(engine)))
     }
 
-    fn free_bytes(&self) -> u64 {
-        self.files.disk.free_bytes(&self.files.path).unwrap_or(0)
+    fn free_bytes(engine: &Engine) -> u64 {
+        engine.files.disk.free_bytes(&engine.files.path).unwrap_or(0)
     }
 }

@@ -2,7 +2,7 @@
 //! repair it.
 //!
 //! Invariants:
-//! * Corruption is quarantined exactly as a read would do it, and rechecked every few minutes ([`second_look`]).
+//! * Corruption is quarantined exactly as a read would do it, and rechecked every few minutes ([`recheck`]).
 //! * Each maintenance round reads at most 1 MiB. The scrubber pauses for a long interval after a pass, and does not run
 //!   while there is no data.
 //! * Pages that were not in memory are released again, so a pass does not evict what clients read.
@@ -13,10 +13,7 @@ mod recheck;
 mod uncached;
 
 use super::rate_limiter::RateLimiter;
-use crate::{
-    ScrubOptions, ScrubStatus,
-    engine::{Engine, load},
-};
+use crate::{ScrubOptions, ScrubStatus, engine::Engine, state::load};
 use cairn_base::{
     clock::Monotonic,
     ids::{LogId, Offset},
@@ -28,7 +25,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -40,10 +37,6 @@ const STEP_BYTES: u64 = 1 << 20;
 
 /// The scrubber state of one store.
 pub(crate) struct Scrubber {
-    /// Whether any log has a segment.
-    has_data: AtomicBool,
-    /// Whether recovery found recorded corruption. If so, a pass starts immediately to check whether it is still there.
-    is_urgent: AtomicBool,
     state: Mutex<ScrubberState>,
     passes: AtomicU64,
     bytes_read: AtomicU64,
@@ -72,8 +65,6 @@ impl Scrubber {
     pub(crate) fn new(options: &ScrubOptions, now: Monotonic) -> Self {
         let first = FIRST_PASS_AFTER.min(options.interval);
         Self {
-            has_data: AtomicBool::new(false),
-            is_urgent: AtomicBool::new(false),
             state: Mutex::new(ScrubberState {
                 limiter: RateLimiter::new(options.bytes_per_second, now),
                 pass: None,
@@ -86,14 +77,6 @@ impl Scrubber {
         }
     }
 
-    /// Records that a log has a segment. `is_damaged` is set if recovery found recorded corruption in that log.
-    pub(crate) fn record_data(&self, is_damaged: bool) {
-        self.has_data.store(true, Ordering::Relaxed);
-        if is_damaged {
-            self.is_urgent.store(true, Ordering::Relaxed);
-        }
-    }
-
     pub(crate) fn status(&self) -> ScrubStatus {
         ScrubStatus {
             passes: self.passes.load(Ordering::Relaxed),
@@ -101,57 +84,55 @@ impl Scrubber {
             damage_found: self.damage_found.load(Ordering::Relaxed),
         }
     }
-}
 
-impl Engine {
     /// Runs one step of a pass, if one is due. Returns the maximum delay until the next call, or `None` if none is
     /// needed before the next append.
-    pub(crate) fn scrub(self: &Arc<Self>) -> Option<Duration> {
-        let scrubber = &self.scrubber;
-        if self.options.scrub.bytes_per_second == 0
-            || !scrubber.has_data.load(Ordering::Relaxed)
-            || self.is_closed()
+    pub(crate) fn step(&self, engine: &Arc<Engine>) -> Option<Duration> {
+        if engine.options.scrub.bytes_per_second == 0
+            || !engine.work.has_data_to_scrub()
+            || engine.is_closed()
         {
             return None;
         }
-        let mut state = scrubber.state.try_lock()?;
-        let now = self.clock.now();
+        let mut state = self.state.try_lock()?;
+        let now = engine.clock.now();
         let ScrubberState { limiter, pass, next_pass_at, recheck } = &mut *state;
         let budget_bytes = limiter.budget_bytes(now).min(STEP_BYTES);
         // Recheck known corruption first, because a pass may take days.
         if budget_bytes > 0
-            && let Some(read_bytes) = recheck.step(self, now, budget_bytes)
+            && let Some(read_bytes) = recheck.step(engine, now, budget_bytes)
         {
             limiter.consume(read_bytes);
-            scrubber.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
+            self.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
             return Some(limiter.delay());
         }
         if pass.is_none() {
-            if now < *next_pass_at && !scrubber.is_urgent.swap(false, Ordering::Relaxed) {
+            if now < *next_pass_at && !engine.work.take_scrub_request() {
                 let next_at = recheck.due_at().map_or(*next_pass_at, |at| at.min(*next_pass_at));
                 return Some(next_at.since(now).max(limiter.delay()));
             }
             *pass = Some(Pass::default());
         }
         let Some(running) = pass.as_mut().filter(|_| budget_bytes > 0) else { return Some(limiter.delay()) };
-        let (read_bytes, is_done) = running.step(self, budget_bytes);
+        let (read_bytes, is_done) = running.step(engine, budget_bytes, &self.damage_found);
         limiter.consume(read_bytes);
-        scrubber.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
+        self.bytes_read.fetch_add(read_bytes, Ordering::Relaxed);
         if !is_done {
             return Some(limiter.delay());
         }
         *pass = None;
-        let interval = self.options.scrub.interval;
+        let interval = engine.options.scrub.interval;
         *next_pass_at = Monotonic(now.0.saturating_add(interval));
-        scrubber.passes.fetch_add(1, Ordering::Relaxed);
+        self.passes.fetch_add(1, Ordering::Relaxed);
         // Return in time to recheck any corruption that the pass found.
         Some(interval.min(recheck::RECHECK_INTERVAL))
     }
 }
 
 impl Pass {
-    /// Continues the pass. Returns the bytes read and whether the pass is complete.
-    fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64) -> (u64, bool) {
+    /// Continues the pass and counts corrupt ranges in `damage_found`. Returns the bytes read and whether the pass is
+    /// complete.
+    fn step(&mut self, engine: &Arc<Engine>, budget_bytes: u64, damage_found: &AtomicU64) -> (u64, bool) {
         let mut read_bytes = 0;
         while read_bytes < budget_bytes {
             if self.reader.is_none() {
@@ -160,7 +141,7 @@ impl Pass {
             let Some(reader) = &mut self.reader else { return (read_bytes, true) };
             let result = reader.step(engine, budget_bytes - read_bytes);
             read_bytes += result.bytes;
-            engine.scrubber.damage_found.fetch_add(result.damage_found, Ordering::Relaxed);
+            damage_found.fetch_add(result.damage_found, Ordering::Relaxed);
             if result.is_done {
                 self.reader = None;
             }

@@ -7,7 +7,7 @@
 //! * Each maintenance round reads at most one range, because a failing disk may be slow to return an error.
 
 use super::reader::ScrubReader;
-use crate::engine::{Engine, load};
+use crate::{engine::Engine, state::load};
 use cairn_base::{
     clock::Monotonic,
     ids::{LogId, Offset},

@@ -6,6 +6,7 @@
 //! memory.
 
 use super::buffer::{BufferPool, Chunk, WriteBuffer};
+use crate::options::{Planted, StoreBug};
 use bytes::Bytes;
 use cairn_disk::{DiskError, DiskErrorKind, DiskFile, DiskResult};
 use parking_lot::Mutex;
@@ -28,8 +29,7 @@ pub(crate) struct DirectWriteFile {
     write_buffer: Mutex<Option<WriteBuffer>>,
     /// Bytes below this position are in the file and will not be rewritten. Changed only under `writing`.
     buffered_from: AtomicU64,
-    #[cfg(feature = "planted-bugs")]
-    sync_skips_buffer: bool,
+    planted: Planted,
 }
 
 struct Failure {
@@ -39,20 +39,14 @@ struct Failure {
 }
 
 impl DirectWriteFile {
-    pub(crate) fn new(file: Arc<dyn DiskFile>) -> Self {
+    pub(crate) fn new(file: Arc<dyn DiskFile>, planted: Planted) -> Self {
         Self {
             file,
             writing: Mutex::new(None),
             write_buffer: Mutex::new(None),
             buffered_from: AtomicU64::new(NO_BUFFER),
-            #[cfg(feature = "planted-bugs")]
-            sync_skips_buffer: false,
+            planted,
         }
-    }
-
-    #[cfg(feature = "planted-bugs")]
-    pub(crate) fn planted(self, sync_skips_buffer: bool) -> Self {
-        Self { sync_skips_buffer, ..self }
     }
 
     pub(super) fn has_buffer(&self) -> bool {
@@ -218,11 +212,9 @@ impl DiskFile for DirectWriteFile {
     }
 
     fn sync_data(&self) -> DiskResult<()> {
-        #[cfg(feature = "planted-bugs")]
-        if self.sync_skips_buffer {
-            return self.file.sync_data();
+        if !self.planted.is(StoreBug::WriteBufferNotSynced) {
+            self.flush_buffer()?;
         }
-        self.flush_buffer()?;
         self.file.sync_data()
     }
 

@@ -43,7 +43,7 @@ fn report_rises_only_with_a_checkpoint_and_falls_with_a_truncation() {
     store.sync().expect("synced");
     log.record_high_watermark(log.durable());
     while log.compacted_to() == Offset::ZERO {
-        store.engine().compact().expect("a step");
+        store.maintenance().compactor.step(store.engine()).expect("a step");
     }
     assert_eq!(log.checkpointed_compacted_to(), Offset::ZERO, "a crash would undo the round");
     store.checkpoint().expect("a checkpoint");

@@ -24,8 +24,7 @@ fn validate(batches: &[Vec<u8>], to: i64, change: impl FnOnce(&mut Rules<'_>)) -
         may_have_gaps: false,
         first_base_min: Offset(10),
         epoch_before: None,
-        #[cfg(feature = "planted-bugs")]
-        skips_validation: false,
+        planted: Planted::default(),
     };
     change(&mut rules);
     let mut epochs_from_start = epochs.clone();

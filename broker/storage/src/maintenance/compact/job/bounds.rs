@@ -5,13 +5,14 @@ use crate::{
     engine::{Engine, LogCore},
     log::rewrite::Source,
     maintenance::compact::{
-        Tombstones,
+        Counters,
         choose::{Candidate, drop_limit},
         filter::Round,
         offset_map::OffsetMap,
         recent::RecentBatches,
     },
     segment::Segment,
+    state::tombstones::Tombstones,
 };
 use cairn_base::ids::Offset;
 use std::{collections::BTreeSet, sync::Arc};
@@ -20,6 +21,7 @@ impl Job {
     /// Begins a job over the segments up to `due.end`. Returns `None` if the log has changed in the meantime.
     pub(in crate::maintenance::compact) fn begin(
         engine: &Engine,
+        counters: &Arc<Counters>,
         core: Arc<LogCore>,
         due: Candidate,
         now_ms: Option<i64>,
@@ -50,6 +52,7 @@ impl Job {
             is_survey,
             rewinds,
             tombstones: Tombstones::default(),
+            counters: Arc::clone(counters),
             segment_bytes_max,
             round: Round { newest, mapped_to, now_ms, delete_retention_ms, keeps_tombstones: false, floor },
             recent: RecentBatches::default(),

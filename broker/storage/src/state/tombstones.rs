@@ -1,9 +1,8 @@
 //! A summary of the tombstones in a log's compacted part, so that the compactor knows without reading when one can be
 //! dropped. Does no I/O.
 
-use super::filter::DECOMPRESS_LIMIT;
 use cairn_base::ids::Offset;
-use cairn_record::{Batch, BatchError};
+use cairn_record::{Batch, BatchError, DecompressLimit};
 
 /// The first tombstone, and each later one that expires before all earlier ones. Usually that is a single entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,20 +16,20 @@ impl Tombstones {
     ///
     /// # Errors
     /// The batch's records cannot be read.
-    pub(super) fn add_batch(&mut self, batch: &Batch) -> Result<(), BatchError> {
+    pub(crate) fn add_batch(&mut self, batch: &Batch, limit: DecompressLimit) -> Result<(), BatchError> {
         let header = batch.header();
         let horizon_ms = if header.has_delete_horizon() { header.base_timestamp_ms } else { i64::MIN };
         if !self.is_earliest(horizon_ms) {
             return Ok(());
         }
-        batch.visit_records(DECOMPRESS_LIMIT, |record| {
+        batch.visit_records(limit, |record| {
             if record.is_tombstone && record.key.is_some() {
                 self.add(Offset(record.offset), horizon_ms);
             }
         })
     }
 
-    pub(super) fn add(&mut self, offset: Offset, horizon_ms: i64) {
+    pub(crate) fn add(&mut self, offset: Offset, horizon_ms: i64) {
         if self.is_earliest(horizon_ms) {
             self.front.push((offset, horizon_ms));
         }
@@ -41,13 +40,13 @@ impl Tombstones {
     }
 
     /// Returns the lowest offset of a tombstone whose horizon has passed. Nothing expires without a trusted clock.
-    pub(super) fn first_expired(&self, now_ms: Option<i64>) -> Option<Offset> {
+    pub(crate) fn first_expired(&self, now_ms: Option<i64>) -> Option<Offset> {
         let now_ms = now_ms?;
         self.front.iter().find(|(_, horizon_ms)| *horizon_ms <= now_ms).map(|(offset, _)| *offset)
     }
 
     /// Returns whether time alone will lower [`Tombstones::first_expired`].
-    pub(super) fn has_pending_expiry(&self, now_ms: Option<i64>) -> bool {
+    pub(crate) fn has_pending_expiry(&self, now_ms: Option<i64>) -> bool {
         self.front.first().is_some_and(|(_, horizon_ms)| now_ms.is_none_or(|now_ms| now_ms < *horizon_ms))
     }
 }

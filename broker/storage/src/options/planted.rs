@@ -1,0 +1,62 @@
+//! Planted bugs, which show that the checkers detect them. Without the feature `planted-bugs`, [`Planted`] is empty and
+//! every check is constant `false`, so the compiler removes the faulty code.
+
+use super::StoreOptions;
+
+/// A deliberate bug. Only a build with the feature `planted-bugs` can enable one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreBug {
+    /// A truncation queues a frame that has no effect.
+    TruncateNotJournaled,
+    /// Compaction removes replaced segments immediately instead of after a checkpoint records the swap.
+    ReplacedRemovedEarly,
+    /// Compaction swaps in its output without syncing it.
+    CompactedNotSynced,
+    /// A repair accepts the supplied batches whatever their offsets.
+    RepairUnchecked,
+    /// Compaction occasionally drops the last record of a key.
+    LastOfKeyDropped,
+    /// The segment of an in-place batch is not synced.
+    InPlaceNotSynced,
+    /// The directory entry of an in-place batch's segment is not synced.
+    InPlaceDirNotSynced,
+    /// A batch is kept in place at a position where recovery may rewrite an older batch.
+    InPlaceReused,
+    /// A follower's backlog is treated as durable in its segment without a sync.
+    BacklogNotSynced,
+    /// Syncing a segment does not flush its direct I/O write buffer.
+    WriteBufferNotSynced,
+    /// The log caches four batches per idempotent producer instead of five.
+    FourBatchesKnown,
+}
+
+/// The planted bug that a store has enabled, if any.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Planted {
+    #[cfg(feature = "planted-bugs")]
+    bug: Option<StoreBug>,
+}
+
+impl Planted {
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn is(self, bug: StoreBug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    #[cfg(not(feature = "planted-bugs"))]
+    pub(crate) const fn is(self, _bug: StoreBug) -> bool {
+        false
+    }
+}
+
+#[cfg(not(feature = "planted-bugs"))]
+const _: () = assert!(size_of::<Planted>() == 0);
+
+impl StoreOptions {
+    pub(crate) fn planted(&self) -> Planted {
+        Planted {
+            #[cfg(feature = "planted-bugs")]
+            bug: self.planted_bug,
+        }
+    }
+}
