@@ -203,7 +203,7 @@ pub struct LevelFile {
 }
 
 impl LevelFile {
-    /// Durably replaces `cairn.meta` with one of this level. Builds of a lower level then refuse the directory.
+    /// Durably replaces `cairn.meta` with one of this level. Builds of a lower level then reject the directory.
     ///
     /// # Errors
     /// Fails on a disk error. The file then has either its old or its new content.

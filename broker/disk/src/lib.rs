@@ -12,10 +12,10 @@
 //!    holds the name. A rename is atomic: the target name leads to the old or to the new file, never to neither.
 //!
 //! `sync_data` makes the file's bytes, size and allocation durable, **not** its name. `sync_dir` makes the names in one
-//! directory durable, **not** the bytes behind them. A successful sync covers what was written before it was called.
+//! directory durable, **not** the files' contents. A successful sync covers what was written before it was called.
 //!
 //! A *failed* sync is final: pages written since the last success may be dropped while reads still show them, and a
-//! second sync would report success without them. The caller never retries (design: failure or refusal).
+//! second sync would report success without them. The caller never retries.
 //!
 //! A process crash (`kill -9`) without a power cut loses nothing that a call reported as done.
 //!

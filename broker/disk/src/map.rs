@@ -177,7 +177,7 @@ impl AsRef<[u8]> for MapSlice {
         let start = self.map.map.as_ptr().wrapping_add(self.range.start);
         // SAFETY: `FileMap::slice` checked that the range lies within the map, which `self.map` keeps alive as long as the
         // reference; a map's address is not null and bytes need no alignment. The range lies below the file's length, and
-        // its bytes neither change nor are cut off while the slice lives (the contract of `DiskFile::slice`).
+        // its bytes neither change nor are truncated while the slice lives (the contract of `DiskFile::slice`).
         unsafe { std::slice::from_raw_parts(start, self.range.len()) }
     }
 }

@@ -125,7 +125,7 @@ impl Disk for OsDisk {
         let (opened, direct) = match caching {
             Caching::Buffered => (open_file(path, flags), false),
             Caching::Direct => match open_file(path, flags | OFlags::DIRECT) {
-                // A file system without direct access may have created the name before it refused.
+                // A file system without direct access may have created the name before it rejected the flag.
                 Err(Errno::INVAL) => (open_file(path, flags.difference(OFlags::EXCL)), false),
                 other => (other, true),
             },
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_many_open_files_are_a_refusal() {
+    fn too_many_open_files_is_a_rejection() {
         let path = Path::new("a segment");
         for (error, kind) in [
             (Errno::MFILE, DiskErrorKind::NoSpace),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn no_space_to_sync_a_directory_is_no_refusal() {
+    fn no_space_to_sync_a_directory_is_not_a_rejection() {
         let path = Path::new("logs");
         assert_eq!(os_error("create", path, Errno::NOSPC).kind, DiskErrorKind::NoSpace);
         for error in [Errno::NOSPC, Errno::DQUOT, Errno::IO] {

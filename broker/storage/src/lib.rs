@@ -1,7 +1,7 @@
 //! The storage engine of one directory: many logs, one journal, one checkpoint. Plain blocking code without a runtime.
 //!
 //! ```text
-//!  Log::append ─► segment file (positioned write, or through its tail; readers use its map)
+//!  Log::append ─► segment file (positioned write, or through its write buffer; readers use its map)
 //!        └──────► Journal::enqueue ─► writer thread: gather ─► one aligned write ─► one sync ─► durable ends advance
 //!  Store::maintain ─► checkpoint: segments fdatasync'd ─► checkpoint file ─► journal files recycled; retention; files prepared
 //!  Store::open ─► checkpoint ─► journal tail replayed ─► new journal file generation started
@@ -123,7 +123,7 @@ impl DeletionCause {
 /// not block, and may take only partition locks.
 pub trait StoreListener: Send + Sync + 'static {
     /// Reports lower bounds for written offsets, one entry per log. Covers only logs that track them
-    /// ([`Log::count_written`]).
+    /// ([`Log::track_written`]).
     fn written_advanced(&self, _advances: &[(LogId, Offset)]) {}
     /// Reports lower bounds for durable offsets, one entry per log.
     fn durable_advanced(&self, advances: &[(LogId, Offset)]);

@@ -82,16 +82,17 @@ impl Default for ScrubOptions {
     }
 }
 
-/// Options for appends that bypass the page cache. They collect in a direct I/O write buffer, the segment's tail.
+/// Options for appends that bypass the page cache. They collect in a direct I/O write buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteBufferOptions {
-    /// Maximum number of segments with a tail at a time, each with at most two buffers. 0 disables tails.
+    /// Maximum number of segments with a write buffer at a time, each of which allocates at most twice
+    /// `buffer_bytes`. 0 disables write buffers.
     pub files_max: usize,
     /// Size of one buffer.
     pub buffer_bytes: usize,
-    /// A log with a lower append rate gets no tail.
+    /// A log with a lower append rate gets no write buffer.
     pub bytes_per_second_min: u64,
-    /// A log that was read within this time gets no tail.
+    /// A log that was read within this time gets no write buffer.
     pub unread_for: Duration,
     /// Whether a leader's appends also bypass the page cache, not only a follower's. Later consumers then read them
     /// from disk.
@@ -135,7 +136,7 @@ pub struct StoreOptions {
     pub allocate_bytes_max: u64,
     /// An append that enters a new window of this size fills the window with zeros, once the segment is at least that
     /// large. The page cache then allocates the window as one unit, which halves its cost for the following appends
-    /// compared with single pages. At most [`WINDOW_BYTES_MAX`]; 0 disables this.
+    /// compared with single pages. At most 32 KiB; 0 disables this.
     pub window_bytes: usize,
     /// Options for appends that bypass the page cache.
     pub write_buffer: WriteBufferOptions,
@@ -212,7 +213,7 @@ pub struct LogOptions {
     /// Whether the broker stamps batches with its own time (message.timestamp.type=LogAppendTime).
     pub stamp_append_time: bool,
     /// Whether appends are synced as soon as they are written, even if no caller waits for the sync
-    /// ([`Log::count_written`](crate::Log::count_written)).
+    /// ([`Log::track_written`](crate::Log::track_written)).
     pub syncs_immediately: bool,
 }
 

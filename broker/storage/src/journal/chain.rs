@@ -1,4 +1,4 @@
-//! Determines which ring files recovery must read, and in which order. Starts at the highest lap and follows the
+//! Determines which ring files recovery must read, and in which order. Starts at the highest generation and follows the
 //! predecessors in the file headers, until the checkpoint covers everything earlier.
 
 use super::{
@@ -18,9 +18,9 @@ pub(super) struct FileWithHeader {
 /// All files of a ring.
 #[derive(Default)]
 pub(super) struct RingFiles {
-    /// Files that hold a lap, in lap order.
+    /// Files that hold a generation, in generation order.
     pub(super) with_header: Vec<FileWithHeader>,
-    /// Files that have never held a lap.
+    /// Files that have never held a generation.
     pub(super) blank: Vec<RingFile>,
     pub(super) minor_damage: Vec<(PathBuf, u64, String)>,
 }
@@ -78,8 +78,8 @@ impl RingFiles {
         Ok(())
     }
 
-    /// Returns indexes into `headed`, oldest first, of the files that may hold a frame with a sequence of at least
-    /// `from`. The chain ends early if a predecessor is missing.
+    /// Returns indexes into `self.with_header`, oldest first, of the files that may hold a frame with a sequence of at
+    /// least `from`. The chain ends early if a predecessor is missing.
     pub(super) fn chain(&self, from: u64) -> Vec<usize> {
         let mut chain = Vec::new();
         let mut next = self.with_header.len().checked_sub(1);

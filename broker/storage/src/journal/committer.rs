@@ -32,7 +32,8 @@ enum Gathered {
     Group(GroupBytes),
     /// The queue is empty, or the first frame does not fit and waits for a checkpoint or a prepared file.
     Nothing,
-    /// The next lap must begin. A sync comes first, because the new header declares everything before it durable.
+    /// The next generation must begin. A sync comes first, because the new header declares everything before it
+    /// durable.
     GenerationEnded,
 }
 

@@ -1,4 +1,5 @@
-//! A file of the ring. It is filled with zeros and synced before it gets its name, and is then reused lap after lap.
+//! A file of the ring. It is filled with zeros and synced before it gets its name, and is then reused for each new
+//! generation.
 
 use super::header::{FileHeader, HEADER_PAGES_BYTES, data_start};
 use crate::segment::layout::{TEMPORARY_SUFFIX, journal_file_name};
@@ -41,7 +42,7 @@ impl RingFile {
         self.bytes.saturating_sub(self.data_start())
     }
 
-    /// Writes and syncs the header of a new lap.
+    /// Writes and syncs the header of a new generation.
     pub(super) fn begin(&self, header: &FileHeader) -> DiskResult<()> {
         write_header(&*self.file, header)?;
         self.file.sync_data()
@@ -90,7 +91,7 @@ impl UnfinishedFile {
         Ok(self.written < self.bytes)
     }
 
-    /// Writes the header of the file's first lap over the leading zeros.
+    /// Writes the header of the file's first generation over the leading zeros.
     pub(super) fn write_header(&self, header: &FileHeader) -> DiskResult<()> {
         assert!(self.written == self.bytes, "zero-filling would overwrite the journal file's header");
         write_header(&*self.file, header)

@@ -9,12 +9,12 @@
 //!       10      flags: 1 first, 2 last of group  52..56  zero
 //!       11      zero                             56..64  every frame below this sequence was synced when it was written
 //!       12..16  CRC-32 of the frame before       64..    payload
-//!       16..24  lap of the file
+//!       16..24  generation of the file
 //! ```
 //!
 //! All numbers are little-endian. The payload depends on the kind. An append has the segment's base offset, the
 //! position in the segment and the batch. An in-place append has the same, with only the batch's header. Log start and
-//! delete have one byte, the cause. Begin anew has the cause and a producer snapshot. Truncate has a position and an
+//! delete have one byte, the cause. Reset has the cause and a producer snapshot. Truncate has a position and an
 //! optional producer snapshot. The other kinds have none. The CRC covers the whole frame, except that for an append it
 //! stops at the end of the batch header. That header has the CRC-32C of the rest, which the producer computed and every
 //! append has verified.

@@ -1,13 +1,15 @@
-//! The header of a journal file: which lap (file generation) it holds, and where the previous lap ended. It is stored
+//! The header of a journal file: which generation it holds, and where the previous generation ended. It is stored
 //! twice, on two pages that persist independently, so that neither a torn write nor one corrupt page makes the file
-//! unreadable. It is written and synced before the lap's first group.
+//! unreadable. It is written and synced before the generation's first group.
 //!
 //! ```text
-//! bytes  0..4   CRC-32 of 4..96      32..36  block size of the lap's groups   56..64  lap of the predecessor, 0: none
-//!        4..12  "CAIRNJNL"           36..40  zero                             64..72  where its groups ended, in bytes
-//!       12..16  format, 1            40..48  sequence of the first frame      72..80  the sequence it had come to
-//!       16..24  lap                  48..56  CRC-32 of the frame before, 0    80..96  zero
-//!       24..32  bytes of the file
+//! bytes  0..4   CRC-32 of 4..96      40..48  sequence of the first frame
+//!        4..12  "CAIRNJNL"           48..56  CRC-32 of the frame before, 0
+//!       12..16  format, 1            56..64  generation of the predecessor, 0: none
+//!       16..24  generation           64..72  where the predecessor's groups ended, in bytes
+//!       24..32  bytes of the file    72..80  the sequence that the predecessor had reached
+//!       32..36  block size of groups 80..96  zero
+//!       36..40  zero
 //! ```
 //!
 //! A first sequence beyond the predecessor's means that a recovery found the frames in between corrupt, and reported
@@ -24,10 +26,10 @@ pub(super) const JOURNAL_FORMAT: u32 = 1;
 const MAGIC: &[u8; 8] = b"CAIRNJNL";
 const COVERED_BYTES: usize = 96;
 
-/// Where a lap ended.
+/// Where a generation ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct GenerationEnd {
-    /// The lap, or 0 for none.
+    /// The generation, or 0 for none.
     pub(super) generation: u64,
     /// The file position after its last group.
     pub(super) position: u64,
@@ -145,8 +147,8 @@ pub(super) fn data_start(block_bytes: u64) -> u64 {
     (HEADER_PAGES_BYTES as u64).next_multiple_of(block_bytes)
 }
 
-/// Combines the two pages. Returns the valid one with the higher lap, and the byte position of a corrupt page. A blank
-/// page next to a corrupt one means that the file was never used, because a header in use is on both pages.
+/// Combines the two pages. Returns the valid one with the higher generation, and the byte position of a corrupt page. A
+/// blank page next to a corrupt one means that the file was never used, because a header in use is on both pages.
 pub(super) fn choose_header(pages: [HeaderPage; 2]) -> (HeaderPage, Option<u64>) {
     let damaged = pages.iter().position(|page| *page == HeaderPage::Damaged);
     let damaged_at = damaged.map(|page| (page * PAGE_BYTES) as u64);

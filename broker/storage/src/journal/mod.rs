@@ -1,11 +1,11 @@
 //! The journal of one directory. It records every change of every log as a frame, in one order, in a ring of prewritten
-//! files. A commit group of frames takes one aligned write and one sync, and is durable after that sync. A *lap* is one
-//! generation of a ring file: it increases each time the journal starts writing a file from its beginning. A *witness*
-//! is a sync marker: a later frame that proves that earlier ones were synced.
+//! files. A commit group of frames takes one aligned write and one sync, and is durable after that sync. A file's
+//! *generation* increases each time the journal starts writing a file from its beginning. A *sync marker* is a later
+//! frame that proves that earlier ones were synced.
 //!
 //! Invariants:
 //! * A frame's sequence number is its position among all frames in the store's lifetime. Numbers are never reused.
-//! * Every group begins on a new block. A synced block is not rewritten within its lap.
+//! * Every group begins on a new block. A synced block is not rewritten within its generation.
 //! * Nothing is reported durable before the sync that covers it has succeeded. The first failed write or sync of a
 //!   group is permanent: nothing is written, synced or reported after it.
 
@@ -31,12 +31,10 @@ mod shared;
 mod tests;
 mod walk;
 
-#[allow(unused_imports, reason = "the store's verification uses it next")]
-pub(crate) use check::{JournalCheck, check};
+pub(crate) use check::check;
 pub use fuzz::fuzz_journal_frame;
 pub(crate) use queue::{BatchLocation, Queued};
-#[allow(unused_imports, reason = "the store's recovery uses it next")]
-pub(crate) use scan::{JournalDamage, Scan};
+pub(crate) use scan::Scan;
 
 use crate::{JournalOptions, OpenError, StoreFailure};
 use cairn_base::{

@@ -1,5 +1,5 @@
-//! Opens the journal for writing. Syncs what recovery accepted, then begins a lap higher than any before in a fresh
-//! file, and syncs its header before anything else. This ensures that frames discarded by this recovery are not
+//! Opens the journal for writing. Syncs what recovery accepted, then begins a generation higher than any before in a
+//! fresh file, and syncs its header before anything else. This ensures that frames discarded by this recovery are not
 //! accepted by the next one.
 
 use super::{
@@ -30,9 +30,9 @@ use std::{
 const FREE_SPACE_DIVISOR: u64 = 8;
 
 impl Journal {
-    /// Begins a new lap after what the scan found. If there is no free file and no space for one, the caller must begin
-    /// the lap later ([`Journal::has_begun`], [`Journal::begin`]). Nothing is committed until `start_thread` or
-    /// `start_stepped` is called.
+    /// Begins a new generation after what the scan found. If there is no free file and no space for one, the caller
+    /// must begin the generation later ([`Journal::has_begun`], [`Journal::begin`]). Nothing is committed until
+    /// `start_thread` or `start_stepped` is called.
     ///
     /// # Errors
     /// A disk operation failed. `NoSpace` occurs only if the journal had no file at all: free some space and call
@@ -102,13 +102,13 @@ impl Journal {
         Ok(Journal(Arc::new(Handle::new(shared))))
     }
 
-    /// Whether this startup's lap has begun. If not, a checkpoint that covers everything, followed by
+    /// Whether this startup's generation has begun. If not, a checkpoint that covers everything, followed by
     /// [`Journal::recycle`], frees a file for [`Journal::begin`].
     pub(crate) fn has_begun(&self) -> bool {
         self.0.shared.has_begun.load(Ordering::Acquire)
     }
 
-    /// Begins this startup's lap in a file that a checkpoint covers, or in a new one.
+    /// Begins this startup's generation in a file that a checkpoint covers, or in a new one.
     ///
     /// # Errors
     /// As [`Journal::open`]: there is still no free file, and no space for one.
@@ -154,7 +154,7 @@ fn first_header(scan: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHeade
     }
 }
 
-/// Creates a file and begins a lap in it. The zeros and the header are synced before the file gets its name.
+/// Creates a file and begins a generation in it. The zeros and the header are synced before the file gets its name.
 fn create_first_file(
     disk: &dyn Disk,
     directory: &Path,

@@ -10,7 +10,7 @@ use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Maximum pieces per round, enough for the largest file.
 const CHUNKS_MAX: u64 = 64;
-/// Free files to keep ready: one for the next lap, and one for control frames and the next startup.
+/// Free files to keep ready: one for the next generation, and one for control frames and the next startup.
 const FREE_FILES: usize = 2;
 
 /// The state of preparing the next file.

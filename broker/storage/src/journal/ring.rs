@@ -5,7 +5,8 @@
 //! * Appends are admitted only while one free file remains for control frames and the next startup. A ring that has not
 //!   grown yet reserves the end of its file instead. An admitted append may use the last free file, but never that
 //!   reserved end.
-//! * If no free file is large enough and a checkpoint covers the whole current file, the next lap reuses that file.
+//! * If no free file is large enough and a checkpoint covers the whole current file, the next generation reuses that
+//!   file.
 
 use super::{
     file::RingFile,
@@ -21,7 +22,7 @@ const MARK_BYTES: u64 = 256 << 10;
 /// indexes stay in memory until a checkpoint.
 const IN_PLACE_WEIGHT: u64 = 8;
 
-/// A file whose lap is over and whose frames are not all covered yet.
+/// A file whose generation is over and whose frames are not all covered yet.
 pub(super) struct UsedFile {
     pub(super) file: RingFile,
     /// A checkpoint that covers all frames below this sequence frees the file.
@@ -34,7 +35,7 @@ pub(super) struct UsedFile {
 pub(super) struct Ring {
     used: VecDeque<UsedFile>,
     current: RingFile,
-    /// The lap, position and sequence of the next group, and the previous frame's checksum.
+    /// The generation, position and sequence of the next group, and the previous frame's checksum.
     end: GenerationEnd,
     free: VecDeque<RingFile>,
     /// A checkpoint covers all frames below this sequence.
@@ -45,7 +46,7 @@ pub(super) struct Ring {
     marks: VecDeque<(u64, u64)>,
     /// The size of a waiting frame that fits in no free file.
     needed_bytes: Option<u64>,
-    /// The last free file was started before the previous lap was covered. It is reserved for control frames and
+    /// The last free file was started before the previous generation was covered. It is reserved for control frames and
     /// appends that were already admitted.
     in_reserve: bool,
 }
@@ -73,12 +74,12 @@ impl Ring {
         }
     }
 
-    /// Returns a file whose frames are all covered by a checkpoint, for the first lap after startup.
+    /// Returns a file whose frames are all covered by a checkpoint, for the first generation after startup.
     pub(super) fn take_covered(&mut self) -> Option<RingFile> {
         self.free.pop_front().or_else(|| self.all_covered().then(|| self.current.clone()))
     }
 
-    /// Starts the first lap after startup, once its header is durable.
+    /// Starts the first generation after startup, once its header is durable.
     pub(super) fn begin_first(&mut self, file: RingFile, header: &FileHeader) {
         self.begin(file, header);
         self.in_reserve = false;
@@ -123,14 +124,14 @@ impl Ring {
         self.covered >= self.end.sequence
     }
 
-    /// Whether to end a lap early because it is fully covered and more than half used. With few files, that is the only
-    /// way to reclaim space.
+    /// Whether to end a generation early because it is fully covered and more than half used. With few files, that is
+    /// the only way to reclaim space.
     pub(super) fn wants_next_generation(&self) -> bool {
         let used = self.end.position.saturating_sub(self.current.data_start());
         self.all_covered() && used > self.current.capacity() / 2
     }
 
-    /// Returns the file and header for the next lap, or `None` if no file has space for a group of this size.
+    /// Returns the file and header for the next generation, or `None` if no file has space for a group of this size.
     pub(super) fn next_generation(&mut self, group_bytes: u64) -> Option<(RingFile, FileHeader)> {
         let free = self.free.iter().position(|file| file.capacity() >= group_bytes);
         let file = match free {
@@ -152,7 +153,7 @@ impl Ring {
         Some((file, header))
     }
 
-    /// Starts the next lap, once its header is durable.
+    /// Starts the next generation, once its header is durable.
     pub(super) fn begin(&mut self, file: RingFile, header: &FileHeader) {
         let reuses_current = file.number == self.current.number;
         let before = std::mem::replace(&mut self.current, file);
@@ -236,7 +237,7 @@ impl Ring {
     }
 }
 
-/// Where a lap begins.
+/// Where a generation begins.
 pub(super) fn generation_start(file: &RingFile, header: &FileHeader) -> GenerationEnd {
     GenerationEnd {
         generation: header.generation,

@@ -2,10 +2,10 @@
 //! end in a torn write, which is safe to discard, or in corruption.
 //!
 //! Invariants:
-//! * Frames are replayed in sequence order, and never with a wrong checksum or lap. No frame after a torn write is
-//!   replayed. Frames after corruption are, and the sequence skips the missing ones.
-//! * Corruption is reported at every startup until a checkpoint covers it. The lap that begins after it leaves a gap in
-//!   the sequence, which its header records.
+//! * Frames are replayed in sequence order, and never with a wrong checksum or generation. No frame after a torn write
+//!   is replayed. Frames after corruption are, and the sequence skips the missing ones.
+//! * Corruption is reported at every startup until a checkpoint covers it. The generation that begins after it leaves a
+//!   gap in the sequence, which its header records.
 
 use super::{
     chain::{FileWithHeader, RingFiles},
@@ -61,12 +61,12 @@ pub(crate) struct Scan {
     /// Sequence of the first frame in the oldest file that recovery needs.
     pub(crate) first_sequence: Option<u64>,
     from: u64,
-    /// In lap order.
+    /// In generation order.
     pub(super) live: Vec<LiveFile>,
     pub(super) free: Vec<RingFile>,
     /// Where the accepted frames end.
     pub(super) end: GenerationEnd,
-    /// The highest lap of any file.
+    /// The highest generation of any file.
     pub(super) generation_max: u64,
 }
 
@@ -76,7 +76,7 @@ impl std::fmt::Debug for Scan {
         f.debug_struct("Scan")
             .field("damage", &self.damage)
             .field("torn_tail", &self.torn_tail)
-            .field("blemishes", &self.minor_damage)
+            .field("minor_damage", &self.minor_damage)
             .field("next_sequence", &self.next_sequence)
             .field("live", &live)
             .finish_non_exhaustive()
@@ -130,7 +130,8 @@ impl Scan {
         }
         scan.free.sort_by_key(|file| file.number);
         scan.read_chain(in_chain, directory)?;
-        // Laps that corruption cut out of the chain are kept until a checkpoint covers the lap that followed.
+        // Generations that corruption separated from the chain are kept until a checkpoint covers the generation that
+        // followed.
         for entry in off_chain {
             scan.keep_live(entry, None, Vec::new());
         }
@@ -240,7 +241,7 @@ impl Scan {
         Ok(false)
     }
 
-    /// Records a sequence gap before the next lap, which means that an earlier startup found corruption here.
+    /// Records a sequence gap before the next generation, which means that an earlier startup found corruption here.
     fn record_known_gap(
         &mut self,
         bytes: &mut FileBytes,

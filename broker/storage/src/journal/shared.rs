@@ -38,7 +38,7 @@ pub(super) struct Shared {
     pub(super) failure: OnceLock<StoreFailure>,
     pub(super) bytes_uncovered: AtomicU64,
     pub(super) wants_prepare: AtomicBool,
-    /// This startup's lap has begun. Nothing is committed before that.
+    /// This startup's generation has begun. Nothing is committed before that.
     pub(super) has_begun: AtomicBool,
 }
 

@@ -1,6 +1,6 @@
-//! Walks one file frame by frame, while the lap, sequence and checksum chain continue. Then searches beyond that point
-//! for intact groups. Only they can distinguish a torn write from corruption, and they hold what was written after the
-//! corruption.
+//! Walks one file frame by frame, while the generation, sequence and checksum chain continue. Then searches beyond that
+//! point for intact groups. Only they can distinguish a torn write from corruption, and they hold what was written
+//! after the corruption.
 //!
 //! A later group proves corruption only if it records that the missing frame was synced before the group was written.
 //! Groups are written in order, but the blocks of unsynced groups may persist in any order.
@@ -21,9 +21,9 @@ pub(super) struct Span {
 /// Why the walk ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// It reached the end that the next lap's header records.
+    /// It reached the end that the next generation's header records.
     Bound,
-    /// No frame of this lap follows.
+    /// No frame of this generation follows.
     Clean,
     /// A write was torn at this position.
     Torn(String),
@@ -72,7 +72,8 @@ struct FirstLaterFrame {
 /// The expected end of a walk, and the checkpoint's coverage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// The position, sequence and last checksum at which this lap ended, according to the next lap's header.
+    /// The position, sequence and last checksum at which this generation ended, according to the next generation's
+    /// header.
     pub(super) bound: Option<(usize, u64, u32)>,
     /// The checkpoint covers the frames below this sequence, so corruption there loses nothing.
     pub(super) from: u64,
@@ -103,7 +104,7 @@ fn find(bytes: &mut FileBytes, position: usize, generation: u64) -> FrameLookup 
 struct Walker<'a> {
     bytes: &'a mut FileBytes,
     generation: u64,
-    /// The file's size when the lap began.
+    /// The file's size when the generation began.
     file_bytes: u64,
     block: usize,
     limits: Limits,
@@ -245,8 +246,8 @@ impl Walker<'_> {
     }
 }
 
-/// Searches `[range.0, range.1)` for intact groups of this lap whose frames have a sequence of at least `missing`. If a
-/// corrupt frame's length leads to the next frame, the rest of its group is searched too.
+/// Searches `[range.0, range.1)` for intact groups of this generation whose frames have a sequence of at least
+/// `missing`. If a corrupt frame's length leads to the next frame, the rest of its group is searched too.
 pub(super) fn search(
     bytes: &mut FileBytes,
     generation: u64,

@@ -58,7 +58,7 @@ impl Log {
             && let Some(segment) = state.segments.get_mut(at).filter(|segment| !segment.index_complete)
             && !segment.load_index(&engine.files, log)
         {
-            tracing::debug!(%log, segment = %segment.base, "its place is looked for from the first batch on");
+            tracing::debug!(%log, segment = %segment.base, "searching for the truncation point from the first batch");
         }
         let point = truncation_point(&engine.files, log, &mut state, end);
         let (end, position) = point.map_err(|error| engine.truncate_error(error))?;
@@ -147,7 +147,7 @@ impl Log {
             Err(error) => {
                 // A partial copy has a temporary name, so the next startup removes it at the latest.
                 if let Err(error) = engine.files.disk.remove_file(&copy) {
-                    tracing::debug!(%error, "a refused copy stays for now");
+                    tracing::debug!(%error, "cannot remove the copy made for a rejected truncation");
                 }
                 Err(engine.truncate_error(error))
             }
@@ -390,7 +390,7 @@ fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Of
         match decoded {
             Ok(producers) => return (producers, *end),
             Err(problem) => {
-                tracing::warn!(file = %path.display(), problem, "a producer snapshot is passed over")
+                tracing::warn!(file = %path.display(), problem, "skipping an unusable producer snapshot")
             }
         }
     }

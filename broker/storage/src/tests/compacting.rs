@@ -404,7 +404,7 @@ fn repairing_a_compacted_segment_does_not_resurrect_a_deleted_record() {
     ));
     assert!(super::repair::repair_from(&log, &replica) > 0);
     let found = read_all(&log);
-    assert!(found.contains_key(&32), "it was damaged and is healed");
+    assert!(found.contains_key(&32), "it was damaged and is repaired");
     assert!(!found.contains_key(&31) || found.contains_key(&33), "a deleted record came back: {found:?}");
     drop(store);
 }

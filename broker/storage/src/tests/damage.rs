@@ -214,7 +214,7 @@ fn one_intact_checkpoint_copy_suffices_and_none_fails_startup() {
     flip(&file, 40);
     flip(&file, length / 2 + 40);
     let setup = setup_on(OsDisk::shared(), &path, small_options());
-    let error = Store::open(setup).expect_err("refused");
+    let error = Store::open(setup).expect_err("rejected");
     assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
 }
 

@@ -200,7 +200,7 @@ fn truncation_remembers_producers(closes: bool) {
     drop((log, store));
     let (store, _) = open(&path);
     let log = store.log(LOG).expect("there");
-    log.truncate(Offset(10)).expect("cut");
+    log.truncate(Offset(10)).expect("truncated");
     assert!(send(&log, 9).expect("known").duplicate, "closes: {closes}");
     assert!(!send(&log, 10).expect("the next one").duplicate);
 }

@@ -96,7 +96,7 @@ fn journal_holds_whole_batches_after_a_truncation_until_a_checkpoint() {
     let path = directory.path().join("data");
     let (store, log) = bulk_log(&path);
     journal_bytes(&store, &log, 500);
-    log.truncate(Offset(300)).expect("cut");
+    log.truncate(Offset(300)).expect("truncated");
     assert!(journal_bytes(&store, &log, 500) >= bytes_of(500), "recovery may write the old batches again");
     drop((log, store));
     let store = bulk_store(&path);

@@ -99,7 +99,7 @@ fn corruption_in_unread_data_is_found_reported_and_remembered() {
     assert_eq!(*recorder.1.lock(), [LOG], "the listener learns that corruption is gone");
     log.advance_start(damaged[1].to, DeletionCause::Retention).expect("deleted");
     assert_eq!((log.first_damaged(), recorder.1.lock().len()), (Some(damaged[2].from), 2));
-    log.truncate(damaged[2].from).expect("cut off");
+    log.truncate(damaged[2].from).expect("truncated");
     assert_eq!((log.first_damaged(), recorder.1.lock().len()), (None, 3));
 }
 

@@ -1,4 +1,4 @@
-//! Appends through the direct I/O write buffer (the tail) are read, truncated and recovered like any others, on a real
+//! Appends through the direct I/O write buffer are read, truncated and recovered like any others, on a real
 //! file system.
 
 use super::{damage::segments, *};
@@ -38,7 +38,7 @@ fn is_in_file(path: &Path, log: &Log) -> bool {
 }
 
 #[test]
-fn tail_survives_a_kill_with_and_without_a_checkpoint() {
+fn write_buffer_survives_a_kill_with_and_without_a_checkpoint() {
     for checkpoints in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
         let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
@@ -56,7 +56,7 @@ fn tail_survives_a_kill_with_and_without_a_checkpoint() {
 }
 
 #[test]
-fn reader_waits_for_a_tail_once_and_then_reads_from_the_page_cache() {
+fn reader_waits_for_a_write_buffer_once_and_then_reads_from_the_page_cache() {
     let directory = tempfile::tempdir().expect("a directory");
     let write_buffer = WriteBufferOptions { unread_for: Duration::from_secs(3600), ..buffer_options() };
     let (_store, log) = open_log(OsDisk::shared(), directory.path(), write_buffer);
@@ -69,7 +69,7 @@ fn reader_waits_for_a_tail_once_and_then_reads_from_the_page_cache() {
 }
 
 #[test]
-fn leader_has_no_tail_unless_configured() {
+fn leader_has_no_write_buffer_unless_configured() {
     let directory = tempfile::tempdir().expect("a directory");
     let (_store, log) = open_log(
         OsDisk::shared(),
@@ -84,7 +84,7 @@ fn leader_has_no_tail_unless_configured() {
 }
 
 #[test]
-fn idle_tail_releases_its_buffer_to_another_log() {
+fn idle_write_buffer_releases_its_buffer_to_another_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     let other = store.create_log(LogId(8), Offset::ZERO, LogOptions::default()).expect("created");
@@ -102,7 +102,7 @@ fn idle_tail_releases_its_buffer_to_another_log() {
 }
 
 #[test]
-fn concurrent_reads_checkpoints_and_appends_share_a_tail() {
+fn concurrent_reads_checkpoints_and_appends_share_a_write_buffer() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     thread::scope(|scope| {
@@ -128,7 +128,7 @@ fn concurrent_reads_checkpoints_and_appends_share_a_tail() {
 }
 
 #[test]
-fn failed_tail_write_fences_the_directory_and_stays_readable() {
+fn failed_flush_fences_the_directory_and_stays_readable() {
     let directory = tempfile::tempdir().expect("a directory");
     let (is_full, stall) = (Arc::new(AtomicBool::new(false)), Arc::new(Stall::default()));
     let disk_full = Arc::clone(&is_full);
@@ -145,7 +145,7 @@ fn failed_tail_write_fences_the_directory_and_stays_readable() {
         fill(&log, 50);
         store.sync().expect("synced");
         is_full.store(true, Ordering::SeqCst);
-        assert!(stall.end(), "appends waited for the write of the tail");
+        assert!(stall.end(), "appends waited for the flush of the buffer");
     });
     assert!(matches!(log.append(&batch(350, 100), EPOCH), Err(AppendError::Failed(_))));
     assert_eq!(check_all(&log), 350);
@@ -154,7 +154,7 @@ fn failed_tail_write_fences_the_directory_and_stays_readable() {
 }
 
 #[test]
-fn segment_opened_by_a_reader_during_an_append_keeps_its_tail() {
+fn segment_opened_by_a_reader_during_an_append_keeps_its_write_buffer() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());
     fill(&log, 10);

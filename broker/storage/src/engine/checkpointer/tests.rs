@@ -168,7 +168,7 @@ fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
         fixture.sync();
     }
     assert_eq!(core.state.lock().truncating, Some(sequence));
-    let killed = fixture.open_crash_copy("killed before the cut");
+    let killed = fixture.open_crash_copy("killed before the truncation");
     let log = killed.log(LOG).expect("the log exists");
     assert_eq!(log.end(), Offset(end.get() - 1), "a durably truncated record reappeared");
     check_all(&log);
@@ -177,7 +177,7 @@ fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
     thread.join().expect("the truncation finishes");
     assert!(fixture.engine.write_checkpoint().expect("written"));
     assert!(fixture.engine.checkpoint.lock().covers > sequence);
-    let killed = fixture.open_crash_copy("killed after the cut");
+    let killed = fixture.open_crash_copy("killed after the truncation");
     assert_eq!(killed.log(LOG).expect("the log exists").end(), Offset(end.get() - 1));
 }
 
@@ -249,7 +249,7 @@ fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
     );
     assert!(!result.expect("the directory is not fenced"));
     let end = core.state.lock().segments[0].end;
-    log.truncate(end).expect("cut");
+    log.truncate(end).expect("truncated");
     // With the default segment size, the first segment is no longer full.
     log.set_options(LogOptions::default());
     log.append(&batch(0, 100), EPOCH).expect("appended");

@@ -117,14 +117,14 @@ fn two_corrupt_header_copies_fail_startup_and_name_the_file() {
 }
 
 #[test]
-fn stale_frame_of_an_older_lap_is_neither_data_nor_sync_marker() {
+fn stale_frame_of_an_older_generation_is_neither_data_nor_sync_marker() {
     let fixture = Fixture::new();
     let journal = fixture.start(0);
     for offset in 0..3 {
         commit(&journal, [append(1, offset, 3000)]);
     }
     drop(journal);
-    // The first file is free again, and a shorter lap is written over its old frames.
+    // The first file is free again, and a shorter generation is written over its old frames.
     let journal = fixture.start(3);
     journal.recycle(3);
     commit(&journal, [append(1, 3, 10)]);
@@ -137,7 +137,7 @@ fn stale_frame_of_an_older_lap_is_neither_data_nor_sync_marker() {
     assert_eq!(sequences(&frames_of(&scan)), [4]);
     assert!(scan.damage.is_empty() && scan.torn_tail.is_none(), "{scan:?}");
     let content = content_of(&fixture.path_of(0));
-    assert_eq!(group_at(&content, 1), 12288, "the old lap's frames are still in the file");
+    assert_eq!(group_at(&content, 1), 12288, "the old generation's frames are still in the file");
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn frame_with_valid_checksum_and_wrong_chain_is_rejected() {
     assert_eq!(scan.damage.len(), 1, "the second frame shows that the first was synced: {scan:?}");
 }
 
-/// Fills three files and starts a fourth lap.
+/// Fills three files and starts a fourth generation.
 fn three_files(fixture: &Fixture) -> u64 {
     let journal = fixture.start(0);
     while fixture.scan(0).live.len() < 3 {

@@ -70,7 +70,7 @@ fn awaited_group_also_syncs_earlier_groups() {
 }
 
 #[test]
-fn new_lap_begins_only_after_the_previous_one_is_synced() {
+fn new_generation_begins_only_after_the_previous_one_is_synced() {
     let (fixture, journal) = deferring_journal();
     while journal.prepare().unwrap() {}
     for offset in 0..20 {

@@ -108,7 +108,7 @@ fn golden_bytes_of_a_file_header() {
     assert_eq!(
         choose_header([older, valid]),
         (valid, None),
-        "a torn header belongs to the lap that was starting"
+        "a torn header belongs to the generation that was starting"
     );
     assert_eq!(choose_header([HeaderPage::Damaged, valid]), (valid, Some(0)));
     assert_eq!(choose_header([HeaderPage::Blank, HeaderPage::Damaged]), (HeaderPage::Blank, Some(4096)));

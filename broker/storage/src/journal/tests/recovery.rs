@@ -26,7 +26,7 @@ fn frames_are_replayed_unchanged_with_their_sequences() {
 }
 
 #[test]
-fn sequences_continue_across_restarts_and_each_startup_begins_a_lap() {
+fn sequences_continue_across_restarts_and_each_startup_begins_a_generation() {
     let fixture = Fixture::new();
     for start in 0..4 {
         let journal = fixture.start(0);
@@ -125,6 +125,6 @@ fn startup_without_a_free_file_creates_one() {
     assert_eq!(
         fixture.scan(12).free.len(),
         11,
-        "the checkpoint frees every covered file except the last lap before it"
+        "the checkpoint frees every covered file except the last generation before it"
     );
 }

@@ -55,7 +55,7 @@ fn full_ring_accepts_control_frames_and_resumes_after_a_checkpoint() {
     assert_eq!(journal.synced(), journal.next_sequence());
     journal.recycle(journal.synced());
     assert_eq!(journal.wait_for_room().unwrap(), Room::Free);
-    // Three more rounds: the same files, lap after lap.
+    // Three more rounds: the same files, in new generations.
     let before = files_and_bytes(&fixture);
     for _ in 0..300 {
         if journal.wait_for_room().unwrap() == Room::RingFull {
@@ -87,7 +87,7 @@ fn single_file_is_reused_once_fully_covered() {
         }
         commit(&journal, [append(1, offset, 3000)]);
     }
-    assert!(generations >= 3, "{generations} laps");
+    assert!(generations >= 3, "{generations} generations");
     assert_eq!(files_and_bytes(&fixture).0, 1);
     let covered = journal.synced() - 1;
     drop(journal);

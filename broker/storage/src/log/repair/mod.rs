@@ -74,7 +74,10 @@ pub struct Repair {
 impl std::fmt::Debug for Repair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { log, missing_range, .. } = self;
-        f.debug_struct("Healing").field("log", log).field("lacking", missing_range).finish_non_exhaustive()
+        f.debug_struct("Repair")
+            .field("log", log)
+            .field("missing_range", missing_range)
+            .finish_non_exhaustive()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides which logs get a tail: those with a high append rate and no recent reads. Does no I/O.
+//! Decides which logs get a write buffer: those with a high append rate and no recent reads. Does no I/O.
 
 use crate::options::WriteBufferOptions;
 use cairn_base::clock::Monotonic;

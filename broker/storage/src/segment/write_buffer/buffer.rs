@@ -1,5 +1,6 @@
-//! The buffers of tails. Each piece taken from a tail starts on a block boundary and is padded with zeros to the next
-//! one. The next piece therefore rewrites a partial last block with the same leading bytes, as the page cache would.
+//! Write buffers and their memory pool. Each piece taken from a write buffer starts on a block boundary and is padded
+//! with zeros to the next one. The next piece therefore rewrites a partial last block with the same leading bytes, as
+//! the page cache would.
 
 use cairn_disk::{AlignedBuffer, DiskResult};
 use parking_lot::Mutex;
@@ -71,7 +72,7 @@ pub(super) struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    /// Creates an empty tail at `position`, which must be a block boundary.
+    /// Creates an empty write buffer at `position`, which must be a block boundary.
     pub(super) fn at(position: u64, block_bytes: usize) -> Self {
         Self { block_bytes, end: position, partial_block: Vec::new(), filling: None }
     }
@@ -83,7 +84,11 @@ impl WriteBuffer {
         position: u64,
         bytes: &[u8],
     ) -> DiskResult<usize> {
-        assert!(position == self.end, "an append at byte {position} to a tail that ends at {}", self.end);
+        assert!(
+            position == self.end,
+            "an append at byte {position} to a write buffer that ends at {}",
+            self.end
+        );
         let chunk = match &mut self.filling {
             Some(chunk) => chunk,
             None => {

@@ -1,8 +1,8 @@
-//! A segment's file together with its tail. Reading from the tail, or changing the file in any other way, first ends
-//! the tail by writing it to the page cache. Cached and direct writes are therefore never in flight together, and no
-//! byte that a reader holds is rewritten.
+//! A segment's file together with its write buffer. Reading buffered bytes, or changing the file in any other way,
+//! first closes the buffer by writing it to the page cache. Cached and direct writes are therefore never in flight
+//! together, and no byte that a reader holds is rewritten.
 //!
-//! A failed write of a tail is permanent: every later write and sync fails too. The tail's data is then read from
+//! A failed flush of the buffer is permanent: every later write and sync fails too. The buffered data is then read from
 //! memory.
 
 use super::buffer::{BufferPool, Chunk, WriteBuffer};
@@ -20,10 +20,10 @@ use std::{
 
 const NO_BUFFER: u64 = u64::MAX;
 
-/// A file that may have a tail. Without a tail, the overhead is one atomic load.
+/// A file that may have a write buffer. Without one, the overhead is one atomic load.
 pub(crate) struct DirectWriteFile {
     file: Arc<dyn DiskFile>,
-    /// Held while a tail is started, written or ended. Locked before `write_buffer`.
+    /// Held while a write buffer is opened, flushed or closed. Locked before `write_buffer`.
     writing: Mutex<Option<Failure>>,
     /// Never held during disk I/O, so appends continue while a piece is written.
     write_buffer: Mutex<Option<WriteBuffer>>,
@@ -57,7 +57,7 @@ impl DirectWriteFile {
         self.write_buffer.lock().as_ref().is_some_and(WriteBuffer::is_half_full)
     }
 
-    /// Appends to the tail. Calls must not overlap, and `position` must be the end of the data written so far.
+    /// Appends to the write buffer. Calls must not overlap, and `position` must be the end of the data written so far.
     pub(super) fn append(
         &self,
         pool: &Arc<BufferPool>,
@@ -82,8 +82,8 @@ impl DirectWriteFile {
         Ok(())
     }
 
-    /// Starts a tail, which must begin on a block boundary. Writes any bytes before the boundary through the page cache
-    /// instead, and returns their number.
+    /// Opens a write buffer, which must begin on a block boundary. Writes any bytes before the boundary through the
+    /// page cache instead, and returns their number.
     fn start_buffer(&self, position: u64, bytes: &[u8]) -> DiskResult<usize> {
         let failure = self.writing.lock();
         check(&failure)?;
@@ -98,7 +98,7 @@ impl DirectWriteFile {
         Ok(count)
     }
 
-    /// Writes the buffered bytes with direct I/O. The tail stays active.
+    /// Writes the buffered bytes with direct I/O. The write buffer stays open.
     pub(super) fn flush_buffer(&self) -> DiskResult<()> {
         let mut failure = self.writing.lock();
         check(&failure)?;
@@ -112,7 +112,7 @@ impl DirectWriteFile {
         Ok(())
     }
 
-    /// Writes the buffered bytes to the page cache and ends the tail.
+    /// Writes the buffered bytes to the page cache and closes the buffer.
     pub(super) fn close_buffer(&self) -> DiskResult<()> {
         if !self.has_buffer() {
             return Ok(());
@@ -146,13 +146,13 @@ impl DirectWriteFile {
         check(failure)
     }
 
-    /// Returns how many bytes of the range lie before the tail.
+    /// Returns how many bytes of the range lie before the write buffer.
     fn bytes_before_buffer(&self, position: u64, length: usize) -> usize {
         count_below(self.buffered_from.load(Ordering::Acquire), position, length)
     }
 
-    /// Ends the tail if the range overlaps it. Returns how much of the range is in the file: all of it, unless a write
-    /// failed.
+    /// Closes the write buffer if the range overlaps it. Returns how much of the range is in the file: all of it,
+    /// unless a write failed.
     fn make_readable(&self, position: u64, length: usize) -> usize {
         let is_in_file = self.bytes_before_buffer(position, length) == length || self.close_buffer().is_ok();
         if is_in_file { length } else { self.bytes_before_buffer(position, length) }

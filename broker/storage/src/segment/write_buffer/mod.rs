@@ -1,11 +1,11 @@
 //! Appends that bypass the page cache. Filling the cache is the most expensive part of an append, and is useless for a
-//! log without readers, such as a follower's. The end of such a log, its *tail*, collects in a buffer and is written
+//! log without readers, such as a follower's. The end of such a log collects in a *write buffer* and is written
 //! with large direct I/O writes.
 //!
 //! Invariants:
-//! * A tail behaves like dirty pages of its file. A sync writes it first, and a read sees it. A crash loses it, but the
-//!   journal holds whatever part was acknowledged.
-//! * Few files have a tail, and none keeps it for long without appends.
+//! * A write buffer behaves like dirty pages of its file. A sync writes it first, and a read sees it. A crash loses it,
+//!   but the journal holds whatever part was acknowledged.
+//! * Few files have a write buffer, and none keeps it for long without appends.
 
 mod activity;
 mod buffer;
@@ -21,30 +21,32 @@ use cairn_disk::{DiskFile as _, DiskResult};
 use parking_lot::Mutex;
 use std::{path::Path, sync::Arc, time::Duration};
 
-/// A tail ends after this long without an append.
+/// A write buffer is closed after this long without an append.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The files of one store that may have a tail.
+/// The files of one store that may have a write buffer.
 pub(crate) struct WriteBuffers {
     files_max: usize,
     pool: Arc<BufferPool>,
     leases: Mutex<Vec<Arc<BufferLease>>>,
 }
 
-/// A buffer lease: permission for a file to have a tail. It is not revoked while a caller holds a reference to it.
+/// A buffer lease: permission for a file to have a write buffer. It is not revoked while a caller holds a reference to
+/// it.
 pub(crate) struct BufferLease {
     file: Arc<DirectWriteFile>,
-    /// Keeps alive the handle through which other code finds the file. A newly opened handle would not see the tail.
+    /// Keeps alive the handle through which other code finds the file. A newly opened handle would not see the write
+    /// buffer.
     _handle: Arc<dyn Send + Sync>,
     pool: Arc<BufferPool>,
     used_at: Mutex<Monotonic>,
 }
 
 impl BufferLease {
-    /// Appends to the file's tail. The file must have space allocated up to the end of the last block.
+    /// Appends to the file's write buffer. The file must have space allocated up to the end of the last block.
     ///
     /// # Errors
-    /// An I/O operation failed, now or in an earlier write of the tail.
+    /// An I/O operation failed, now or in an earlier flush of the buffer.
     pub(crate) fn append(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
         self.file.append(&self.pool, position, parts)
     }
@@ -86,20 +88,20 @@ impl WriteBuffers {
             .collect()
     }
 
-    /// Ends the tail of the segment at `path`, so that all appended data is in the file. Call before opening a segment
-    /// by name.
+    /// Closes the write buffer of the segment at `path`, so that all appended data is in the file. Call before opening
+    /// a segment by name.
     ///
     /// # Errors
-    /// A write of its tail has failed.
+    /// A flush of its write buffer has failed.
     pub(crate) fn close_buffer_of(&self, path: &Path) -> DiskResult<()> {
         self.files_where(|lease| lease.file.path() == path).iter().try_for_each(|file| file.close_buffer())
     }
 
-    /// Writes half-full tails, so that appends need not wait for that, and ends idle ones. Returns whether any leases
-    /// remain.
+    /// Flushes half-full write buffers, so that appends need not wait for that, and closes idle ones. Returns whether
+    /// any leases remain.
     ///
     /// # Errors
-    /// A write of a tail has failed, now or earlier on behalf of a reader.
+    /// A flush of a write buffer has failed, now or earlier on behalf of a reader.
     pub(crate) fn maintain(&self, now: Monotonic) -> DiskResult<bool> {
         let is_idle = |lease: &BufferLease| now.since(*lease.used_at.lock()) >= IDLE_TIMEOUT;
         self.files_where(|lease| lease.file.is_half_full())
