@@ -1,0 +1,36 @@
+//! One parser for each kind of value that people type into flags, environment variables and configuration files.
+//!
+//! Every parser ignores surrounding spaces and does no I/O. A parser rejects an ambiguous form and says why.
+
+mod address;
+mod size;
+mod time;
+mod words;
+
+pub use address::address;
+pub use size::size;
+pub use time::{duration, timestamp_ms};
+pub use words::{boolean, nearest};
+
+/// Why a parser rejected a text, and what to write instead. The message does not repeat the text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ValueError(String);
+
+impl ValueError {
+    fn new(message: impl Into<String>) -> Self {
+        Self(message.into())
+    }
+}
+
+impl std::fmt::Display for ValueError {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ValueError {}
+
+/// Whether `text` consists of one or more ASCII digits.
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
