@@ -1,6 +1,10 @@
 //! End-to-end tests of the command line against a real broker. They cover what scripts rely on: bytes, exit codes and
 //! JSON.
 
+mod input_forms;
+mod records;
+mod several;
+
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::{CommandLine, CommandOutput, finish},
@@ -29,6 +33,22 @@ fn json(cairn: &CommandLine, args: &str) -> Result<Vec<Value>> {
 
 fn run(cairn: &CommandLine, args: &str) -> Result<CommandOutput> {
     cairn.run(args.split(' '))
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+fn text(cairn: &CommandLine, args: &str) -> Result<String> {
+    Ok(run(cairn, args)?.expect_code(0).context(args.to_owned())?.text()?.to_owned())
+}
+
+fn run_with_input(cairn: &CommandLine, args: &str, input: impl AsRef<[u8]>) -> Result<CommandOutput> {
+    cairn.run_with_input(args.split(' '), input.as_ref())
+}
+
+/// Runs a command that must exit with `code` and print `message` on standard error.
+fn expect_message(cairn: &CommandLine, args: &str, code: i32, message: &str) -> Result<()> {
+    let errors = run(cairn, args)?.expect_code(code).context(args.to_owned())?.errors;
+    ensure!(errors.contains(message), "{args}: {errors}");
+    Ok(())
 }
 
 #[test]

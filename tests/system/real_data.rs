@@ -145,7 +145,8 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
     let broker = command.start_at(&address)?;
     for (partition, input) in inputs.iter().enumerate() {
         let partition = partition.to_string();
-        let args = ["--output", "json", "produce", "text", "--partition", &partition].map(Into::into);
+        let args =
+            ["--output", "json", "produce", "text", "--raw", "--partition", &partition].map(Into::into);
         let args = args.into_iter().chain([input.clone().into_os_string()]);
         children.push(cairn.command(args).stdin(Stdio::null()).spawn()?);
     }

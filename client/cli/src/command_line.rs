@@ -1,8 +1,8 @@
 //! Defines the commands and the global options.
 
 use crate::{
-    bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, duration_arg::DurationArg, exit,
-    group::GroupCommand, output::OutputFormat, produce::ProduceArgs, topic::TopicCommand, verify::VerifyArgs,
+    bench::BenchCommand, cluster::ClusterCommand, consume::ConsumeArgs, exit, group::GroupCommand,
+    output::OutputFormat, produce::ProduceArgs, topic::TopicCommand, values::DurationArg, verify::VerifyArgs,
 };
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -30,16 +30,19 @@ pub(crate) struct CommandLine {
 /// Options that every command accepts.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GlobalArgs {
-    /// Comma-separated gRPC addresses of brokers; one is enough to discover the rest of the cluster
+    /// Comma-separated gRPC addresses of brokers; one is enough to discover the rest of the cluster. The port defaults to 9095
     #[arg(
+        short,
         long,
+        visible_aliases = ["brokers", "bootstrap-server"],
+        alias = "bootstrap-servers",
         global = true,
         help_heading = "Global options",
         value_name = "HOST:PORT",
         env = "CAIRN_BROKER",
         value_delimiter = ',',
         default_value = "127.0.0.1:9095",
-        value_parser = address
+        value_parser = crate::values::address
     )]
     pub(crate) broker: Vec<String>,
     /// Output format for results and errors
@@ -48,6 +51,7 @@ pub(crate) struct GlobalArgs {
         global = true,
         help_heading = "Global options",
         value_enum,
+        ignore_case = true,
         default_value_t,
         value_name = "FORMAT"
     )]
@@ -67,14 +71,14 @@ pub(crate) struct GlobalArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create, list, describe, alter, reassign and delete topics, and delete old records
-    #[command(subcommand, arg_required_else_help = true)]
+    #[command(subcommand, arg_required_else_help = true, alias = "topics")]
     Topic(TopicCommand),
     /// Send each line of a file or of standard input as a record
     Produce(ProduceArgs),
-    /// Print the records of a topic
+    /// Print the records of one or more topics
     Consume(ConsumeArgs),
     /// List, describe and delete consumer groups, and reset their offsets
-    #[command(subcommand, arg_required_else_help = true, after_help = GROUP_EXAMPLES)]
+    #[command(subcommand, arg_required_else_help = true, alias = "groups", after_help = GROUP_EXAMPLES)]
     Group(GroupCommand),
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
@@ -88,18 +92,9 @@ pub(crate) enum Command {
     /// Print a completion script for a shell
     Completions {
         /// Shell to generate the script for
+        #[arg(ignore_case = true)]
         shell: Shell,
     },
-}
-
-/// Validates `HOST:PORT`. The port is required because no default would suit every listener.
-fn address(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-    match port.map(str::parse::<u16>) {
-        Some(Ok(1..)) => Ok(text.to_owned()),
-        _ => Err("expected HOST:PORT, for example 127.0.0.1:9095".into()),
-    }
 }
 
 /// Parses `NAME=VALUE`.
@@ -113,7 +108,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
 /// Returns whether the arguments contain `--output json`, so that a parse error can also be printed as JSON.
 pub(crate) fn requests_json(arguments: impl Iterator<Item = String>) -> bool {
     let mut previous = String::new();
-    for argument in arguments {
+    for argument in arguments.map(|argument| argument.to_ascii_lowercase()) {
         if argument == "--output=json" || (previous == "--output" && argument == "json") {
             return true;
         }

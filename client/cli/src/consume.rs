@@ -1,104 +1,60 @@
 //! `cairn consume`: prints records as they arrive, in order within each partition. Output is buffered while more records
 //! are ready and flushed as soon as none is.
 
+mod args;
 mod grouped;
 mod limit;
 mod render;
 
 use crate::{
     closed_pipe,
+    exit::Exit,
     failure::Failure,
-    format::{self, Template},
-    output::{Output, print_bytes},
+    output::print_bytes,
+    position::{self, Position},
     session::Session,
-    start::Start,
+    values,
 };
-use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
-use clap::Args;
+pub(crate) use args::ConsumeArgs;
+use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
 use limit::ReadLimit;
 use render::Renderer;
-use std::{future::poll_fn, pin::pin, task::Poll};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+};
 
 /// The buffer is flushed at this size, or earlier if no record is ready.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Arguments of `consume`.
-#[derive(Debug, Args)]
-pub(crate) struct ConsumeArgs {
-    /// Topic to read
-    topic: String,
-    /// Read only this partition [default: all]
-    #[arg(long, value_name = "P")]
-    partition: Option<u32>,
-    /// Join this consumer group: share the partitions with its members, resume from its committed offsets, and commit
-    /// printed records
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["partition", "exit_at_end"])]
-    group: Option<String>,
-    /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
-    #[arg(long, value_name = "ID", requires = "group")]
-    instance_id: Option<String>,
-    /// With --group: remove this member from the group after this long without a heartbeat [default: 45]
-    #[arg(long, value_name = "SECONDS", requires = "group", value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    session_timeout: Option<u64>,
-    /// Start position in each partition; -N reads the last N records of each. With --group, only beginning and end are
-    /// allowed, and they apply to partitions without a committed offset
-    #[arg(
-        long,
-        value_name = "beginning|end|OFFSET|-N|@RFC3339",
-        default_value = "beginning",
-        allow_hyphen_values = true
-    )]
-    from: Start,
-    /// Exit after N records
-    #[arg(long, value_name = "N")]
-    count: Option<u64>,
-    /// Exit after reading the records that existed when the command started, instead of waiting for more
-    #[arg(long)]
-    exit_at_end: bool,
-    #[arg(long, value_name = "TEMPLATE", help = format::HELP)]
-    format: Option<Template>,
-}
-
-impl ConsumeArgs {
-    /// Rejects incompatible options. Called before the command connects.
-    pub(crate) fn check(&self, output: Output) -> Result<(), Failure> {
-        if self.format.is_some() && output.is_json() {
-            return Err(Failure::usage("--format cannot be used with --output json")
-                .advise("remove one of the two options"));
-        }
-        if self.group.is_some() && !matches!(self.from, Start::Beginning | Start::End) {
-            return Err(Failure::usage(
-                "with --group, --from must be beginning or end; it applies to partitions without a committed offset",
-            )
-            .advise("to change a group's offsets, use: cairn group reset-offsets"));
-        }
-        Ok(())
-    }
-}
+/// The partitions to read, by topic.
+type Selection = BTreeMap<Arc<str>, Vec<u32>>;
 
 /// Prints records until a stop condition is met, an error occurs or the user interrupts.
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
+    let selection = session.unless_interrupted(select(args, session)).await?;
     if let Some(group) = &args.group {
-        return grouped::run(args, group, session).await;
+        return grouped::run(args, group, &selection, session).await;
     }
-    let topic = session.unless_interrupted(session.describe(&args.topic, args.partition)).await?;
-    let partitions = match args.partition {
-        Some(partition) => partition..partition.saturating_add(1),
-        None => 0..topic.summary.partitions,
-    };
-    let consumer =
-        session.client.consumer().assign(&args.topic, partitions.clone()).from(start_at(args.from));
+    let mut consumer = session.client.consumer().from(start_at(args.from));
+    for (topic, partitions) in &selection {
+        consumer = consumer.assign(&**topic, partitions.iter().copied());
+    }
     let consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
     let mut limit = ReadLimit::records(args.count);
-    if args.exit_at_end {
-        let ends = partitions.map(|partition| consumer.high_watermark(&args.topic, partition));
-        limit = limit.ends(args.partition.unwrap_or(0), ends.map(Option::unwrap_or_default));
-        for (partition, position) in positions(&consumer) {
-            require_in_range(&consumer, &args.topic, partition, position)?;
-            limit.reached(partition, position);
+    if let Some(until) = args.until.or(args.exit_at_end.then_some(Position::End)) {
+        limit = limit.ends(session.unless_interrupted(ends(until, &selection, &consumer, session)).await?);
+        for (topic, partition) in consumer.assignment() {
+            if let Some(position) = consumer.position(&topic, partition) {
+                require_in_range(&consumer, &topic, partition, position)?;
+                limit.reached(&(topic, partition), position);
+            }
         }
     }
-    let renderer = Renderer::new(session.output, args.format.clone());
+    let renderer = args.renderer(session.output);
     let mut printer = Printer { consumer, limit, renderer, buffer: Vec::with_capacity(2 * BUFFER_BYTES) };
     let printed = tokio::select! {
         printed = printer.print() => printed,
@@ -109,13 +65,73 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     flush(&mut printer.buffer).and(printed)
 }
 
-fn start_at(start: Start) -> StartAt {
+/// Resolves the topic names and the pattern. Fails if a topic or partition does not exist, or if nothing is selected.
+async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Failure> {
+    let mut names: BTreeSet<String> = args.topics.iter().cloned().collect();
+    if let Some(pattern) = &args.regex {
+        let topics = session.client.admin().list_topics().await?.into_iter();
+        names.extend(
+            topics.filter(|topic| !topic.internal && pattern.is_match(&topic.name)).map(|topic| topic.name),
+        );
+    }
+    if names.is_empty() {
+        return Err(Failure::new(Exit::NotFound, "no topic matches --regex").advise(
+            "the pattern must match the whole name, as 'orders.*' does; list topics with: cairn topic list",
+        ));
+    }
+    let mut selection = Selection::new();
+    for name in names {
+        let count = session.describe(&name, args.partition).await?.summary.partitions;
+        selection.insert(name.into(), args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]));
+    }
+    Ok(selection)
+}
+
+/// Resolves the stop position to an exclusive end offset for each partition, at most its high watermark at startup.
+async fn ends(
+    until: Position,
+    selection: &Selection,
+    consumer: &Consumer,
+    session: &Session,
+) -> Result<Vec<(limit::Partition, i64)>, Failure> {
+    let mut ends = Vec::new();
+    for (topic, partitions) in selection {
+        let found = match until {
+            Position::Time(time_ms) => {
+                session.client.admin().list_offsets(topic, partitions, OffsetAt::Timestamp(time_ms)).await?
+            }
+            _ => Vec::new(),
+        };
+        for (index, partition) in partitions.iter().enumerate() {
+            let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
+            let end = match until {
+                Position::Beginning => 0,
+                Position::End => high_watermark,
+                Position::Offset(offset) => offset,
+                Position::Last(count) => high_watermark.saturating_sub_unsigned(count),
+                Position::Time(_) => {
+                    found.get(index).and_then(|found| found.offset).unwrap_or(high_watermark)
+                }
+            };
+            ends.push(((Arc::clone(topic), *partition), end.min(high_watermark)));
+        }
+    }
+    if let Position::Offset(offset) = until
+        && ends.iter().all(|(_, end)| *end < offset)
+        && let Some(time) = position::as_time(offset, values::now_ms())
+    {
+        return Err(position::time_as_offset("--until", offset, &time));
+    }
+    Ok(ends)
+}
+
+fn start_at(start: Position) -> StartAt {
     match start {
-        Start::Beginning => StartAt::Beginning,
-        Start::End => StartAt::End,
-        Start::Offset(offset) => StartAt::Offset(offset),
-        Start::Last(count) => StartAt::FromEnd(count),
-        Start::Time(timestamp_ms) => StartAt::Timestamp(timestamp_ms),
+        Position::Beginning => StartAt::Beginning,
+        Position::End => StartAt::End,
+        Position::Offset(offset) => StartAt::Offset(offset),
+        Position::Last(count) => StartAt::FromEnd(count),
+        Position::Time(timestamp_ms) => StartAt::Timestamp(timestamp_ms),
     }
 }
 
@@ -133,13 +149,6 @@ fn require_in_range(
     }
     let topic = topic.to_owned();
     Err(ConsumeError::OffsetOutOfRange { topic, partition, offset, log_start: -1, high_watermark })
-}
-
-fn positions(consumer: &Consumer) -> Vec<(u32, i64)> {
-    let assigned = consumer.assignment().into_iter();
-    assigned
-        .filter_map(|(topic, partition)| Some((partition, consumer.position(&topic, partition)?)))
-        .collect()
 }
 
 struct Printer {
@@ -170,8 +179,8 @@ impl Printer {
     }
 
     fn print_run(&mut self, run: RecordRun) -> Result<(), Failure> {
-        let (partition, next_offset) = (run.partition_number(), run.next_offset());
-        let end = self.limit.end_of(partition);
+        let (partition, next_offset) = ((Arc::clone(run.topic()), run.partition_number()), run.next_offset());
+        let end = self.limit.end_of(&partition);
         for record in run {
             let record = record?;
             if record.offset >= end || !self.limit.take_record() {
@@ -182,7 +191,10 @@ impl Printer {
                 flush(&mut self.buffer)?;
             }
         }
-        self.limit.reached(partition, next_offset);
+        self.limit.reached(&partition, next_offset);
+        if next_offset >= end {
+            self.consumer.pause(&partition.0, partition.1)?;
+        }
         Ok(())
     }
 }

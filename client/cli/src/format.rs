@@ -2,7 +2,7 @@
 
 use crate::{
     escape::{self, EscapeError},
-    rfc3339,
+    values,
 };
 use bytes::Bytes;
 use std::io::Write;
@@ -38,6 +38,8 @@ enum Part {
     KeySize,
     Value,
     ValueSize,
+    /// The value's size, written as `%s`. In kcat that is the value itself.
+    LowercaseValueSize,
     Headers,
 }
 
@@ -51,20 +53,21 @@ const FIELDS: &[(char, Part)] = &[
     ('k', Part::Key),
     ('K', Part::KeySize),
     ('v', Part::Value),
-    ('s', Part::ValueSize),
+    ('S', Part::ValueSize),
+    ('s', Part::LowercaseValueSize),
     ('h', Part::Headers),
 ];
 
 /// The help text of `--format`.
 pub(crate) const HELP: &str = "Output template for each record: %t topic, %p partition, %o offset, %T timestamp in \
-    milliseconds since the Unix epoch, %d timestamp in RFC 3339 format, %k key, %v value, %h headers as k=v,k=v, %K and %s key and value size in bytes (-1 for null), \
+    milliseconds since the Unix epoch, %d timestamp in RFC 3339 format, %k key, %v value, %h headers as k=v,k=v, %K and %S key and value size in bytes (-1 for null), %s the same as %S, \
     %% a percent sign; supports the escapes \\n \\t \\\\ \\xHH";
 
 /// Why a template is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TemplateError {
     /// An unknown field letter after `%`.
-    #[error("unknown field '%{0}': expected one of %t %p %o %T %d %k %K %v %s %h %%")]
+    #[error("unknown field '%{0}': expected one of %t %p %o %T %d %k %K %v %S %s %h %%")]
     Field(String),
     /// An invalid backslash escape.
     #[error(transparent)]
@@ -116,6 +119,11 @@ impl Template {
         Self(vec![Part::Value, Part::Literal(vec![b'\n'])])
     }
 
+    /// Returns whether the template has `%s` but no `%v`, so that its author may expect kcat's meaning of `%s`.
+    pub(crate) fn may_expect_kcat_value(&self) -> bool {
+        self.0.contains(&Part::LowercaseValueSize) && !self.0.contains(&Part::Value)
+    }
+
     /// Appends one record.
     pub(crate) fn render<H>(&self, record: &RecordFields<'_, H>, into: &mut Vec<u8>)
     where
@@ -132,7 +140,7 @@ impl Template {
                 Part::Key => into.extend_from_slice(record.key.unwrap_or_default()),
                 Part::KeySize => number(size(record.key), into),
                 Part::Value => into.extend_from_slice(record.value.unwrap_or_default()),
-                Part::ValueSize => number(size(record.value), into),
+                Part::ValueSize | Part::LowercaseValueSize => number(size(record.value), into),
                 Part::Headers => headers(record.headers.clone(), into),
             }
         }
@@ -147,7 +155,7 @@ fn number(value: i64, into: &mut Vec<u8>) {
 /// A record without a timestamp has -1.
 fn date(timestamp_ms: i64, into: &mut Vec<u8>) {
     if timestamp_ms != -1 {
-        into.extend_from_slice(rfc3339::format(timestamp_ms).as_bytes());
+        into.extend_from_slice(values::format_timestamp(timestamp_ms).as_bytes());
     }
 }
 

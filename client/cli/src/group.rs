@@ -8,7 +8,7 @@ use crate::{
     session::Session,
     table::{Align, Table},
 };
-use cairn_client::{GroupKind, GroupSummary};
+use cairn_client::{GroupError, GroupKind, GroupLag, GroupSummary};
 use clap::Subcommand;
 use reset::ResetArgs;
 use serde_json::{Value, json};
@@ -17,13 +17,19 @@ use serde_json::{Value, json};
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// List all consumer groups
-    List,
+    #[command(visible_alias = "ls")]
+    List {
+        /// Also show each group's total lag in records, which takes several requests per group
+        #[arg(short, long)]
+        lag: bool,
+    },
     /// Show a group's members and its lag in each partition, in records and in time
     Describe {
         /// Group name
         name: String,
     },
     /// Delete a group and its committed offsets; the group must have no active members
+    #[command(visible_alias = "rm")]
     Delete {
         /// Group name
         name: String,
@@ -35,7 +41,7 @@ pub(crate) enum GroupCommand {
 /// Runs the subcommand.
 pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(), Failure> {
     match command {
-        GroupCommand::List => list(session).await,
+        GroupCommand::List { lag } => list(*lag, session).await,
         GroupCommand::Describe { name } => describe::run(name, session).await,
         GroupCommand::Delete { name } => {
             session.client.admin().delete_group(name).await?;
@@ -47,26 +53,57 @@ pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(),
     }
 }
 
-async fn list(session: &Session) -> Result<(), Failure> {
-    let groups = session.client.admin().list_groups().await?;
+async fn list(with_lag: bool, session: &Session) -> Result<(), Failure> {
+    let admin = session.client.admin();
+    let mut groups = Vec::new();
+    for group in admin.list_groups().await? {
+        if !with_lag {
+            groups.push((group, None));
+            continue;
+        }
+        match admin.describe_group(&group.name).await {
+            Ok(description) => groups.push((group, total_lag(&admin.group_lag(&description).await?))),
+            // The group was deleted after it was listed.
+            Err(GroupError::Unknown { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     if session.output.is_json() {
-        for group in &groups {
-            session.output.print(&summary_json(group), String::new)?;
+        for (group, lag) in &groups {
+            let mut value = summary_json(group);
+            if let Some(fields) = value.as_object_mut().filter(|_| with_lag) {
+                fields.insert("lag_records".into(), (*lag).into());
+            }
+            session.output.print(&value, String::new)?;
         }
         return Ok(());
     }
-    session.output.print(&(), || list_text(&groups))
+    session.output.print(&(), || list_text(&groups, with_lag))
 }
 
-fn list_text(groups: &[GroupSummary]) -> String {
+/// The lag in all partitions with a committed offset. `None` if there is no such partition, or one has no reachable leader.
+fn total_lag(lags: &[GroupLag]) -> Option<u64> {
+    let mut committed = lags.iter().filter(|lag| lag.committed.is_some()).peekable();
+    committed.peek()?;
+    committed.map(|lag| lag.records).sum()
+}
+
+fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
     if groups.is_empty() {
         return "no groups yet; create one with: cairn consume TOPIC --group NAME\n".into();
     }
-    let columns =
-        [("GROUP", Align::Left), ("KIND", Align::Left), ("STATE", Align::Left), ("MEMBERS", Align::Right)];
+    let mut columns = vec![
+        ("GROUP", Align::Left),
+        ("KIND", Align::Left),
+        ("STATE", Align::Left),
+        ("MEMBERS", Align::Right),
+    ];
+    columns.extend(with_lag.then_some(("LAG", Align::Right)));
     let mut table = Table::new(&columns);
-    for group in groups {
-        table.row([group.name.clone(), kind(group).into(), group.state.clone(), group.members.to_string()]);
+    for (group, lag) in groups {
+        let cells = [group.name.clone(), kind(group).into(), group.state.clone(), group.members.to_string()];
+        let lag = with_lag.then(|| lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()));
+        table.row(cells.into_iter().chain(lag));
     }
     table.render()
 }
@@ -105,7 +142,7 @@ mod tests {
             members: 2,
         };
         let expected = "GROUP    KIND    STATE   MEMBERS\nbilling  native  Stable        2\n";
-        assert_eq!(list_text(&[group]), expected);
-        assert!(list_text(&[]).contains("cairn consume TOPIC --group NAME"));
+        assert_eq!(list_text(&[(group, None)], false), expected);
+        assert!(list_text(&[], false).contains("cairn consume TOPIC --group NAME"));
     }
 }

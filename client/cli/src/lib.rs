@@ -8,7 +8,7 @@ mod closed_pipe;
 mod cluster;
 mod command_line;
 mod consume;
-mod duration_arg;
+mod encoding;
 mod escape;
 mod exit;
 mod failure;
@@ -17,19 +17,19 @@ mod group;
 pub mod history;
 mod in_flight;
 mod interrupt;
+mod kafka_port;
 mod lines;
 mod output;
+mod position;
 mod produce;
 mod producer_args;
 mod progress;
 mod reassignment;
-mod rfc3339;
 mod session;
-mod start;
 mod stopwatch;
-mod suggest;
 mod table;
 mod topic;
+mod values;
 mod verify;
 mod warnings;
 pub mod workload;
@@ -84,6 +84,7 @@ fn execute(line: &CommandLine, output: Output) -> Result<(), Failure> {
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(args, output),
         Command::Completions { shell } => completions(*shell),
         Command::Consume(args) => args.check(output).and_then(|()| with_runtime(line)),
+        Command::Produce(args) => args.check().and_then(|()| with_runtime(line)),
         _ => with_runtime(line),
     }
 }

@@ -15,6 +15,12 @@ pub(crate) enum InputError {
         /// The limit, without the newline.
         line_bytes_max: usize,
     },
+    /// The input is to be one record, and exceeds the size limit.
+    #[error("the input is larger than {bytes_max} bytes")]
+    TooLarge {
+        /// The limit.
+        bytes_max: usize,
+    },
     /// The input cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
@@ -61,6 +67,16 @@ impl<R: Read> LineBlocks<R> {
         Ok(None)
     }
 
+    /// Returns all input as one block, which may be empty.
+    pub(crate) fn whole(mut self) -> Result<Bytes, InputError> {
+        while self.fill()? > 0 {
+            if self.partial.len() > self.line_bytes_max {
+                return Err(InputError::TooLarge { bytes_max: self.line_bytes_max });
+            }
+        }
+        Ok(self.partial.freeze())
+    }
+
     fn fill(&mut self) -> Result<usize, InputError> {
         let old_length = self.partial.len();
         // Fill the block's spare capacity before allocating another, so that slow input allocates few blocks.
@@ -97,6 +113,11 @@ impl Lines {
     /// Iterates over a block from [`LineBlocks`].
     pub(crate) fn new(block: Bytes, line_bytes_max: usize) -> Self {
         Self { rest: block, line_bytes_max, failed: false }
+    }
+
+    /// Returns whether all lines have been returned.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.rest.is_empty()
     }
 }
 

@@ -46,6 +46,14 @@ impl Output {
         }
     }
 
+    /// Prints a note or warning on standard error, except with JSON output.
+    pub(crate) fn print_note(self, line: &str) {
+        if !self.is_json() {
+            // A lost note must not fail the command.
+            let _ = writeln!(io::stderr(), "{line}");
+        }
+    }
+
     /// Prints a failure on standard error. A write error is ignored, because there is nowhere to report it.
     pub(crate) fn print_failure(self, failure: &Failure) {
         if !failure.is_silent() {

@@ -1,32 +1,37 @@
 //! `cairn produce`: sends each input line as a record. The command succeeds only if every line is acknowledged. Otherwise
 //! it reports how many lines were acknowledged, failed or have an unknown outcome, and the first lines affected.
 
+mod args;
 mod input;
+mod json;
+mod offsets;
 mod record;
 mod tally;
+mod text;
 mod window;
 
 use crate::{
-    command_line::key_value,
-    escape,
     failure::Failure,
     in_flight::InFlight,
     interrupt::Interrupt,
     lines::{InputError, Lines},
     output::Output,
-    producer_args::{AcksOption, BatchingArgs, SendingArgs},
+    producer_args::AcksOption,
     progress::Progress,
     session::Session,
     stopwatch::Stopwatch,
     table,
 };
+use args::InputFormat;
+pub(crate) use args::ProduceArgs;
 use bytes::Bytes;
-use cairn_client::{Delivery, Producer, TopicDescription};
-use clap::Args;
-use input::Input;
+use cairn_client::{AdminError, Delivery, NewTopic, Producer, TopicDescription};
+use input::{Framing, Input};
+use offsets::OffsetPrinter;
 use record::LineParser;
-use std::{ops::ControlFlow, path::PathBuf, time::Duration};
+use std::{ops::ControlFlow, time::Duration};
 use tally::{StopReason, Tally};
+use text::TextFilter;
 use window::Window;
 
 /// The limit on pending deliveries, so that a stream of empty lines cannot exhaust memory.
@@ -38,66 +43,40 @@ const RECORD_FRAMING_BYTES: usize = 10;
 /// How long to wait for outstanding acknowledgements after Ctrl-C.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Arguments of `produce`.
-#[derive(Debug, Args)]
-pub(crate) struct ProduceArgs {
-    /// Topic to write to
-    topic: String,
-    /// File to read; omit it or use - for standard input
-    file: Option<PathBuf>,
-    /// Split each line into key and value at the first C; a line without C is an error
-    #[arg(long, value_name = "C", value_parser = delimiter)]
-    key_delimiter: Option<Bytes>,
-    /// Add this header to every record; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = key_value)]
-    header: Vec<(String, String)>,
-    /// Send values equal to TEXT as null (a tombstone, which deletes the key in a compacted topic)
-    #[arg(long, value_name = "TEXT")]
-    null_value: Option<String>,
-    /// Send all records to this partition [default: chosen by key hash, or spread evenly without a key]
-    #[arg(long, value_name = "P")]
-    partition: Option<u32>,
-    #[command(flatten)]
-    sending: SendingArgs,
-    #[command(flatten)]
-    batching: BatchingArgs,
-}
-
-fn delimiter(text: &str) -> Result<Bytes, String> {
-    match escape::unescape(text) {
-        Ok(bytes) if bytes.is_empty() => Err("the delimiter must not be empty".into()),
-        Ok(bytes) => Ok(bytes.into()),
-        Err(error) => Err(error.to_string()),
-    }
-}
+/// The most bytes of JSON input per byte of a record. An escape such as `\u0000` takes 6, and an empty header 11.
+const JSON_EXPANSION_MAX: usize = 12;
 
 /// Sends the input's lines and reports the outcome.
 pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Failure> {
     let started = Stopwatch::start();
-    let topic = session.unless_interrupted(session.describe(&args.topic, args.partition)).await?;
-    let line_bytes_max = line_bytes_max(&topic);
-    let input = Input::open(args.file.as_deref(), line_bytes_max)?;
+    let topic = session.unless_interrupted(describe_or_create(args, session)).await?;
+    let framing = match args.input {
+        InputFormat::Lines => Framing::Lines(record_bytes_max(&topic)),
+        InputFormat::Json => Framing::Lines(record_bytes_max(&topic).saturating_mul(JSON_EXPANSION_MAX)),
+        InputFormat::Whole => Framing::Whole(record_bytes_max(&topic)),
+    };
+    let input = Input::open(args.file.as_deref(), framing)?;
     let mut batching = args.batching;
     if input.is_interactive && batching.linger_ms.is_none() {
-        batching.linger_ms = Some(0);
+        batching.linger_ms = Some(Duration::ZERO);
     }
     let producer = args.sending.producer(&session.client, batching).await?;
     let progress = input.shows_progress.then(|| Progress::bytes(input.size_bytes));
     let header_bytes: usize = args.header.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+    let mut tally = Tally::default();
+    tally.offsets = args.print_offsets.then(|| OffsetPrinter::new(session.output));
     let mut run = Run {
         producer,
-        parser: LineParser::new(&args.topic)
-            .key_delimiter(args.key_delimiter.clone())
-            .null_value(args.null_value.as_deref())
-            .headers(&args.header)
-            .partition(args.partition),
+        parser: args.parser(),
+        text: (!args.raw).then(TextFilter::default),
+        output: session.output,
         in_flight: InFlight::new(),
         // Waiting for acknowledgements would hold back the records that a lingering batch waits for.
-        window: (batching.linger_ms.unwrap_or(0) == 0).then(Window::default),
+        window: batching.linger_ms.unwrap_or_default().is_zero().then(Window::default),
         record_overhead_bytes: RECORD_FRAMING_BYTES + header_bytes,
         started,
-        tally: Tally::default(),
-        line_bytes_max,
+        tally,
+        framing,
         progress,
     };
     let stop = tokio::select! {
@@ -105,11 +84,25 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         () = session.interrupt.pressed() => StopReason::Interrupted,
     };
     let (stop, tally) = run.finish(stop, &session.interrupt).await;
-    report(args, &stop, &tally, started.elapsed(), session.output)
+    report(args, &stop, tally, started.elapsed(), session.output)
 }
 
-/// The topic's limit bounds a whole batch, so a longer line can never be sent.
-fn line_bytes_max(topic: &TopicDescription) -> usize {
+/// Describes the topic, after creating it if `--create` is set and it does not exist.
+async fn describe_or_create(args: &ProduceArgs, session: &Session) -> Result<TopicDescription, Failure> {
+    let admin = session.client.admin();
+    if args.create && matches!(admin.describe_topic(&args.topic).await, Err(AdminError::UnknownTopic { .. }))
+    {
+        match admin.create_topic(NewTopic::named(&args.topic)).await {
+            Ok(_) => session.output.print_note(&format!("note: created topic '{}'", args.topic)),
+            Err(AdminError::TopicExists { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    session.describe(&args.topic, args.partition).await
+}
+
+/// The topic's limit bounds a whole batch, so a larger record can never be sent.
+fn record_bytes_max(topic: &TopicDescription) -> usize {
     let configured = topic.configs.iter().find(|config| config.name == "max.message.bytes");
     configured.and_then(|config| config.value.parse().ok()).unwrap_or(16 * 1024 * 1024)
 }
@@ -117,6 +110,9 @@ fn line_bytes_max(topic: &TopicDescription) -> usize {
 struct Run {
     producer: Producer,
     parser: LineParser,
+    /// `None` with `--raw`.
+    text: Option<TextFilter>,
+    output: Output,
     /// Pending deliveries, tagged with their line numbers.
     in_flight: InFlight<u64, Delivery>,
     window: Option<Window>,
@@ -124,7 +120,7 @@ struct Run {
     record_overhead_bytes: usize,
     started: Stopwatch,
     tally: Tally,
-    line_bytes_max: usize,
+    framing: Framing,
     progress: Option<Progress>,
 }
 
@@ -156,34 +152,64 @@ impl Run {
 
     async fn send_block(&mut self, block: Bytes) -> Result<(), StopReason> {
         let mut wire_bytes = block.len();
-        for line in Lines::new(block, self.line_bytes_max) {
-            wire_bytes += self.record_overhead_bytes;
-            let line = line.map_err(|error| self.input_stop(error))?;
-            let number = self.tally.lines_sent + 1;
-            let record = self.parser.record(line).map_err(|error| StopReason::BadLine { number, error })?;
-            let Self { in_flight, tally, producer, .. } = self;
-            let sent =
-                in_flight.drive(producer.send(record), |line, outcome| tally.record(line, outcome)).await;
-            let delivery = sent.map_err(|error| StopReason::NotSent { number, error })?;
-            self.tally.lines_sent = number;
-            self.in_flight.push(number, delivery);
-            if number.is_multiple_of(LINES_PER_ACK_CHECK) {
-                self.collect_outcomes().await?;
+        if let Framing::Lines(line_bytes_max) = self.framing {
+            let ends_in_newline = block.ends_with(b"\n");
+            let mut lines = Lines::new(block, line_bytes_max);
+            while let Some(line) = lines.next() {
+                let line = line.map_err(|error| self.input_stop(error))?;
+                if let Some(line) = self.clean(line, ends_in_newline || !lines.is_finished())? {
+                    wire_bytes += self.record_overhead_bytes;
+                    self.send(line).await?;
+                }
             }
+        } else {
+            self.send(block).await?;
         }
         self.wait_for_window(wire_bytes).await;
         self.collect_outcomes().await
     }
 
+    /// Applies the text filter to the next line. Returns `None` if the line is skipped.
+    fn clean(&mut self, line: Bytes, has_newline: bool) -> Result<Option<Bytes>, StopReason> {
+        let Some(text) = &mut self.text else { return Ok(Some(line)) };
+        let number = self.tally.lines_sent + 1;
+        let line = text.clean(line, has_newline).map_err(|error| StopReason::BadLine { number, error })?;
+        if number == 1 && text.is_crlf() {
+            self.output
+                .print_note("note: the input has CRLF line endings, which are removed; --raw keeps the CR");
+        }
+        if line.is_empty() && (self.parser.is_structured() || !has_newline) {
+            self.tally.lines_sent = number;
+            self.tally.skipped += 1;
+            return Ok(None);
+        }
+        Ok(Some(line))
+    }
+
+    /// Passes the next line to the producer.
+    async fn send(&mut self, line: Bytes) -> Result<(), StopReason> {
+        let number = self.tally.lines_sent + 1;
+        let record = self.parser.record(line).map_err(|error| StopReason::BadLine { number, error })?;
+        let Self { in_flight, tally, producer, .. } = self;
+        let sent = in_flight.drive(producer.send(record), |line, outcome| tally.record(line, outcome)).await;
+        let delivery = sent.map_err(|error| StopReason::NotSent { number, error })?;
+        self.tally.lines_sent = number;
+        self.in_flight.push(number, delivery);
+        if self.tally.records().is_multiple_of(LINES_PER_ACK_CHECK) {
+            self.collect_outcomes().await?;
+        }
+        Ok(())
+    }
+
     /// Adds the block that was just sent to the window, and waits until there is room for another or a delivery has failed.
     async fn wait_for_window(&mut self, block_bytes: usize) {
         let Self { window: Some(window), in_flight, tally, started, .. } = self else { return };
-        window.sent(tally.lines_sent, block_bytes);
+        window.sent(tally.records(), block_bytes);
         while tally.is_all_acked()
-            && let Some(line) = window.line_to_await(started.elapsed())
+            && let Some(record) = window.record_to_await(started.elapsed())
         {
-            let later_lines = usize::try_from(tally.lines_sent - line).unwrap_or(usize::MAX);
-            in_flight.complete_down_to(later_lines, |line, outcome| tally.record(line, outcome)).await;
+            let later_records = usize::try_from(tally.records() - record).unwrap_or(usize::MAX);
+            in_flight.complete_down_to(later_records, |line, outcome| tally.record(line, outcome)).await;
             window.acknowledged(started.elapsed());
         }
     }
@@ -222,23 +248,26 @@ impl Run {
 fn report(
     args: &ProduceArgs,
     stop: &StopReason,
-    tally: &Tally,
+    tally: Tally,
     elapsed: Duration,
     output: Output,
 ) -> Result<(), Failure> {
     if let Some(failure) = tally.failure(&args.topic, stop) {
         return Err(failure);
     }
-    assert_eq!(tally.acknowledged, tally.lines_sent, "every line sent has one outcome");
+    assert_eq!(tally.acknowledged, tally.records(), "every record sent has one outcome");
+    if let Some(offsets) = tally.offsets {
+        return offsets.failure.map_or(Ok(()), Err);
+    }
     let (seconds, acknowledges) = (elapsed.as_secs_f64(), args.sending.acks != AcksOption::None);
     let value = serde_json::json!({
         "topic": args.topic,
-        "records": tally.lines_sent,
+        "records": tally.records(),
         "acknowledged": if acknowledges { tally.acknowledged } else { 0 },
         "seconds": seconds,
     });
     output.print(&value, || {
         let verb = if acknowledges { "acknowledged" } else { "sent, not acknowledged" };
-        format!("{} {verb} in {seconds:.2} s\n", table::counted(tally.lines_sent, "record"))
+        format!("{} {verb} in {seconds:.2} s\n", table::counted(tally.records(), "record"))
     })
 }

@@ -1,6 +1,9 @@
 //! Producer options shared by `produce` and `bench produce`, and the code that builds a producer from them.
 
-use crate::{duration_arg::DurationArg, failure::Failure};
+use crate::{
+    failure::Failure,
+    values::{self, DurationArg},
+};
 use cairn_client::{Acks, Client, Compression, Producer};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
@@ -10,10 +13,13 @@ use std::time::Duration;
 pub(crate) enum AcksOption {
     /// Wait until every in-sync replica has stored the record durably; retries create no duplicates.
     #[default]
+    #[value(alias = "-1")]
     All,
     /// Wait for the leader only; a retry may create a duplicate.
+    #[value(alias = "1")]
     Leader,
     /// Do not wait for an acknowledgement.
+    #[value(alias = "0")]
     None,
 }
 
@@ -36,11 +42,18 @@ pub(crate) enum CompressionOption {
 /// Options of a producer.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct SendingArgs {
-    /// Acknowledgement level; leader and none disable idempotence
-    #[arg(long, value_enum, default_value_t, value_name = "all|leader|none")]
+    /// Acknowledgement level, also as -1, 1 or 0; leader and none disable idempotence
+    #[arg(
+        long,
+        value_enum,
+        ignore_case = true,
+        allow_negative_numbers = true,
+        default_value_t,
+        value_name = "all|leader|none"
+    )]
     pub(crate) acks: AcksOption,
     /// Compression codec for batches
-    #[arg(long, value_enum, default_value_t, value_name = "CODEC")]
+    #[arg(short = 'z', long, value_enum, ignore_case = true, default_value_t, value_name = "CODEC")]
     pub(crate) compression: CompressionOption,
 }
 
@@ -48,14 +61,18 @@ pub(crate) struct SendingArgs {
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct BatchingArgs {
     /// Milliseconds that a record waits for its batch to fill [default: 0 while no request is in flight, otherwise 5]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=600_000))]
-    pub(crate) linger_ms: Option<u64>,
+    #[arg(long, value_name = "N", value_parser = linger)]
+    pub(crate) linger_ms: Option<Duration>,
     /// Send a batch once it reaches this many bytes [default: 262144]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_777_216))]
+    #[arg(long, value_name = "N", value_parser = |text: &str| values::size(text, 1..=16_777_216))]
     pub(crate) batch_bytes: Option<u32>,
     /// Time limit from reading a record to its acknowledgement, including retries [default: 2m]
     #[arg(long, value_name = "DURATION")]
     pub(crate) delivery_timeout: Option<DurationArg>,
+}
+
+fn linger(text: &str) -> Result<Duration, String> {
+    values::duration(text, Duration::from_millis(1), Duration::ZERO..=Duration::from_secs(600))
 }
 
 impl SendingArgs {
@@ -79,8 +96,8 @@ impl SendingArgs {
         };
         let idempotent = self.acks == AcksOption::All;
         let mut builder = client.producer().acks(acks).idempotent(idempotent).compression(compression);
-        if let Some(linger_ms) = batching.linger_ms {
-            builder = builder.linger(Duration::from_millis(linger_ms));
+        if let Some(linger) = batching.linger_ms {
+            builder = builder.linger(linger);
         }
         if let Some(batch_bytes) = batching.batch_bytes.and_then(|bytes| usize::try_from(bytes).ok()) {
             builder = builder.batch_bytes(batch_bytes);

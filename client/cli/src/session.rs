@@ -1,8 +1,8 @@
 //! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
 use crate::{
-    command_line::GlobalArgs, duration_arg::DurationArg, exit::Exit, failure::Failure, interrupt::Interrupt,
-    output::Output, suggest,
+    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, kafka_port, output::Output,
+    values::DurationArg,
 };
 use cairn_client::{Client, TopicDescription};
 use serde_json::Value;
@@ -93,12 +93,19 @@ pub(crate) async fn connect(global: &GlobalArgs) -> Result<Client, Failure> {
     if let Some(DurationArg(timeout)) = global.request_timeout {
         builder = builder.request_timeout(timeout);
     }
-    Ok(builder.build().await?)
+    let mut failure = match builder.build().await {
+        Ok(client) => return Ok(client),
+        Err(error) => Failure::from(error),
+    };
+    if failure.exit == Exit::Unreachable {
+        failure.advice = kafka_port::advice(&global.broker).await.or(failure.advice);
+    }
+    Err(failure)
 }
 
 fn advice_for<'a>(topic: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
     let create = format!("create it with: cairn topic create {topic}");
-    match suggest::nearest(topic, known.clone()) {
+    match cairn_values::nearest(topic, known.clone()) {
         Some(near) => format!("did you mean '{near}'? Otherwise {create}"),
         None if known.clone().next().is_none() => format!("no topics yet; {create}"),
         None => format!("list topics with: cairn topic list\n{create}"),
@@ -113,6 +120,9 @@ mod tests {
     fn advice_depends_on_the_existing_topics() {
         let known = ["orders", "payments"];
         assert!(advice_for("order", known.into_iter()).starts_with("did you mean 'orders'?"));
+        for typed in ["odrers", "Orders", "orders1"] {
+            assert!(advice_for(typed, known.into_iter()).starts_with("did you mean 'orders'?"), "{typed}");
+        }
         assert!(advice_for("x", known.into_iter()).contains("cairn topic list"));
         assert!(advice_for("x", [].into_iter()).contains("cairn topic create x"));
     }

@@ -1,5 +1,7 @@
 //! Text tables. Each column is as wide as its widest cell, numbers are right-aligned, and lines have no trailing spaces.
 
+use comfy_table::{CellAlignment, presets};
+
 /// The alignment of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Align {
@@ -23,34 +25,24 @@ impl Table {
     }
 
     /// Adds a row. It must have one cell per column.
-    pub(crate) fn row<const CELLS: usize>(&mut self, cells: [String; CELLS]) {
-        assert_eq!(CELLS, self.columns.len(), "a row must have one cell per column");
-        self.rows.push(cells.map(|cell| printable(&cell)).into());
+    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+        let row: Vec<String> = cells.into_iter().map(|cell| printable(&cell)).collect();
+        assert_eq!(row.len(), self.columns.len(), "a row must have one cell per column");
+        self.rows.push(row);
     }
 
     /// The header and the rows, each line ended by a newline.
     pub(crate) fn render(&self) -> String {
-        let header: Vec<String> = self.columns.iter().map(|(name, _)| (*name).to_owned()).collect();
-        let mut widths = vec![0; self.columns.len()];
-        for row in std::iter::once(&header).chain(&self.rows) {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
-            }
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(self.columns.iter().map(|(name, _)| *name)).add_rows(&self.rows);
+        for (column, (_, align)) in table.column_iter_mut().zip(&self.columns) {
+            column.set_padding((0, 2)).set_cell_alignment(match align {
+                Align::Left => CellAlignment::Left,
+                Align::Right => CellAlignment::Right,
+            });
         }
-        let mut text = String::new();
-        for row in std::iter::once(&header).chain(&self.rows) {
-            let mut line = String::new();
-            for ((cell, width), (_, align)) in row.iter().zip(&widths).zip(&self.columns) {
-                let blanks = " ".repeat(width.saturating_sub(cell.chars().count()));
-                match align {
-                    Align::Left => line.extend([cell, &blanks, "  "]),
-                    Align::Right => line.extend([&blanks, cell, "  "]),
-                }
-            }
-            text.push_str(line.trim_end());
-            text.push('\n');
-        }
-        text
+        table.trim_fmt() + "\n"
     }
 }
 

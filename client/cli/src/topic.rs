@@ -1,5 +1,6 @@
 //! `cairn topic`: creates, inspects, alters and deletes topics.
 
+mod config;
 mod describe;
 mod elect;
 mod reassign;
@@ -11,28 +12,45 @@ use crate::{
     session::Session,
     table::{self, Align, Table},
 };
-use cairn_client::{NewTopic, TopicAlteration, TopicSummary};
+use cairn_client::{AdminError, NewTopic, TopicAlteration, TopicSummary};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
 
 /// Subcommands of `topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Create a topic
+    /// Create topics
     Create(CreateArgs),
     /// List all topics
-    List,
-    /// Show a topic's configuration, its partitions and any problems
+    #[command(visible_alias = "ls")]
+    List {
+        /// Also show each topic's size, which takes one request per topic
+        #[arg(short, long)]
+        sizes: bool,
+    },
+    /// Show the partitions, configuration and problems of topics
     Describe {
-        /// Topic name
-        name: String,
+        /// Topic names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
     },
     /// Add partitions to a topic or change its configuration; all changes apply atomically
     Alter(AlterArgs),
-    /// Permanently delete a topic and its records
+    /// Permanently delete topics and their records
+    #[command(visible_alias = "rm")]
     Delete {
-        /// Topic name
-        name: String,
+        /// Topic names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        /// Succeed if a topic does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
+    /// Permanently delete all records of topics; the topics, their settings and their end offsets remain
+    Purge {
+        /// Topic names
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
     },
     /// Permanently delete a partition's records before an offset
     DeleteRecords(DeleteRecordsArgs),
@@ -45,16 +63,20 @@ pub(crate) enum TopicCommand {
 /// Arguments of `topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Topic name: 1 to 249 characters from a-z A-Z 0-9 . _ -
-    name: String,
+    /// Topic names, each 1 to 249 characters from a-z A-Z 0-9 . _ -
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+    /// Succeed if a topic already exists, and leave it unchanged
+    #[arg(long)]
+    if_not_exists: bool,
     /// Number of partitions [default: the broker's setting]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(short, long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// Number of replicas of each partition [default: the broker's setting]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(short, long, value_name = "N", value_parser = value_parser!(u32).range(1..), visible_alias = "replicas")]
     replication_factor: Option<u32>,
-    /// Set a topic configuration key, such as retention.ms=3600000; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    /// Set a topic configuration key, such as retention.ms=7d or retention.bytes=1GB; may be repeated
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
 }
 
@@ -65,10 +87,10 @@ pub(crate) struct AlterArgs {
     /// Topic name
     name: String,
     /// New total number of partitions; it can only increase
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(short, long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     partitions: Option<u32>,
     /// Set a topic configuration key; an empty value restores the default; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
 }
 
@@ -78,7 +100,7 @@ pub(crate) struct DeleteRecordsArgs {
     /// Topic name
     name: String,
     /// Partition to delete records from
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: u32,
     /// First offset to keep; -1 deletes all records up to the high watermark
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..))]
@@ -88,27 +110,33 @@ pub(crate) struct DeleteRecordsArgs {
 /// Runs the subcommand.
 pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(), Failure> {
     match command {
-        TopicCommand::Create(args) => create(args, session).await,
-        TopicCommand::List => list(session).await,
-        TopicCommand::Describe { name } => {
-            let description = session.describe(name, None).await?;
-            session.output.print(&describe::json(&description), || describe::text(&description))
+        TopicCommand::Create(args) => {
+            for name in &args.names {
+                create(name, args, session).await?;
+            }
+            Ok(())
+        }
+        TopicCommand::List { sizes } => list(*sizes, session).await,
+        TopicCommand::Describe { names } => {
+            for (index, name) in names.iter().enumerate() {
+                let description = session.describe(name, None).await?;
+                let separator = if index == 0 { "" } else { "\n" };
+                let text = || format!("{separator}{}", describe::text(&description));
+                session.output.print(&describe::json(&description), text)?;
+            }
+            Ok(())
         }
         TopicCommand::Alter(args) => alter(args, session).await,
-        TopicCommand::Delete { name } => {
-            session.client.admin().delete_topic(name).await?;
-            session
-                .output
-                .print(&json!({ "topic": name, "deleted": true }), || format!("deleted topic '{name}'\n"))
-        }
+        TopicCommand::Delete { names, if_exists } => delete(names, *if_exists, session).await,
+        TopicCommand::Purge { names } => purge(names, session).await,
         TopicCommand::DeleteRecords(args) => delete_records(args, session).await,
         TopicCommand::Reassign(args) => reassign::run(args, session).await,
         TopicCommand::ElectLeaders(args) => elect::run(args, session).await,
     }
 }
 
-async fn create(args: &CreateArgs, session: &Session) -> Result<(), Failure> {
-    let mut topic = NewTopic::named(&args.name);
+async fn create(name: &str, args: &CreateArgs, session: &Session) -> Result<(), Failure> {
+    let mut topic = NewTopic::named(name);
     if let Some(partitions) = args.partitions {
         topic = topic.partitions(partitions);
     }
@@ -116,12 +144,18 @@ async fn create(args: &CreateArgs, session: &Session) -> Result<(), Failure> {
         topic = topic.replication_factor(replication_factor);
     }
     for (key, value) in &args.config {
-        topic = topic.config(key, value);
+        topic = topic.config(key, config::plain_value(key, value)?);
     }
-    let created = session.client.admin().create_topic(topic).await?;
-    let name = &args.name;
+    let created = match session.client.admin().create_topic(topic).await {
+        Err(AdminError::TopicExists { .. }) if args.if_not_exists => {
+            let value = json!({ "topic": name, "created": false });
+            return session.output.print(&value, || format!("topic '{name}' already exists\n"));
+        }
+        created => created?,
+    };
     let value = json!({
         "topic": name,
+        "created": true,
         "topic_id": created.topic_id,
         "partitions": created.partitions,
         "replication_factor": created.replication_factor,
@@ -133,32 +167,83 @@ async fn create(args: &CreateArgs, session: &Session) -> Result<(), Failure> {
     })
 }
 
-async fn list(session: &Session) -> Result<(), Failure> {
-    let topics = session.client.admin().list_topics().await?;
+/// Fails unless all topics exist, so that a mistyped name stops a destructive command before it changes anything.
+async fn require_all(names: &[String], session: &Session) -> Result<Vec<TopicSummary>, Failure> {
+    let mut topics = Vec::new();
+    for name in names {
+        topics.push(session.describe(name, None).await?.summary);
+    }
+    Ok(topics)
+}
+
+async fn delete(names: &[String], if_exists: bool, session: &Session) -> Result<(), Failure> {
+    if names.len() > 1 && !if_exists {
+        require_all(names, session).await?;
+    }
+    for name in names {
+        let (deleted, text) = match session.client.admin().delete_topic(name).await {
+            Ok(()) => (true, format!("deleted topic '{name}'\n")),
+            Err(AdminError::UnknownTopic { .. }) if if_exists => {
+                (false, format!("topic '{name}' does not exist\n"))
+            }
+            Err(error) => return Err(error.into()),
+        };
+        session.output.print(&json!({ "topic": name, "deleted": deleted }), || text)?;
+    }
+    Ok(())
+}
+
+async fn purge(names: &[String], session: &Session) -> Result<(), Failure> {
+    for TopicSummary { name, partitions, .. } in require_all(names, session).await? {
+        let mut starts = Vec::new();
+        for partition in 0..partitions {
+            starts.push(session.client.admin().delete_records(&name, partition, None).await?);
+        }
+        let value = json!({ "topic": name, "purged": true, "log_start_offsets": starts });
+        session.output.print(&value, || format!("deleted all records of topic '{name}'\n"))?;
+    }
+    Ok(())
+}
+
+async fn list(with_sizes: bool, session: &Session) -> Result<(), Failure> {
+    let mut topics = Vec::new();
+    for topic in session.client.admin().list_topics().await? {
+        if !with_sizes {
+            topics.push((topic, None));
+            continue;
+        }
+        match session.client.admin().describe_topic(&topic.name).await {
+            Ok(description) => topics.push((topic, Some(describe::size_bytes(&description)))),
+            // The topic was deleted after it was listed.
+            Err(AdminError::UnknownTopic { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     if session.output.is_json() {
-        for topic in &topics {
-            session.output.print(&describe::summary_json(topic), String::new)?;
+        for (topic, size_bytes) in &topics {
+            let mut value = describe::summary_json(topic);
+            if let (Some(fields), Some(size_bytes)) = (value.as_object_mut(), size_bytes) {
+                fields.insert("size_bytes".into(), (*size_bytes).into());
+            }
+            session.output.print(&value, String::new)?;
         }
         return Ok(());
     }
-    session.output.print(&(), || list_text(&topics))
+    session.output.print(&(), || list_text(&topics, with_sizes))
 }
 
-fn list_text(topics: &[TopicSummary]) -> String {
+fn list_text(topics: &[(TopicSummary, Option<u64>)], with_sizes: bool) -> String {
     if topics.is_empty() {
         return "no topics yet; create one with: cairn topic create NAME\n".into();
     }
-    let columns =
-        [("TOPIC", Align::Left), ("PARTITIONS", Align::Right), ("REPLICAS", Align::Right), ("", Align::Left)];
+    let mut columns = vec![("TOPIC", Align::Left), ("PARTITIONS", Align::Right), ("REPLICAS", Align::Right)];
+    columns.extend(with_sizes.then_some(("SIZE", Align::Right)));
+    columns.push(("", Align::Left));
     let mut table = Table::new(&columns);
-    for topic in topics {
+    for (topic, size_bytes) in topics {
+        let cells = [topic.name.clone(), topic.partitions.to_string(), topic.replication_factor.to_string()];
         let note = if topic.internal { "internal" } else { "" };
-        table.row([
-            topic.name.clone(),
-            topic.partitions.to_string(),
-            topic.replication_factor.to_string(),
-            note.into(),
-        ]);
+        table.row(cells.into_iter().chain(size_bytes.map(table::bytes)).chain([note.into()]));
     }
     table.render()
 }
@@ -170,8 +255,11 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
         alteration = alteration.partitions(partitions);
     }
     for (key, value) in &args.config {
-        alteration =
-            if value.is_empty() { alteration.reset_config(key) } else { alteration.config(key, value) };
+        alteration = if value.is_empty() {
+            alteration.reset_config(key)
+        } else {
+            alteration.config(key, config::plain_value(key, value)?)
+        };
     }
     session.client.admin().alter_topic(alteration).await?;
     let value = json!({ "topic": name, "altered": true });

@@ -33,7 +33,7 @@ pub(crate) struct ProduceBenchArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Size of each record's value, which is random bytes
-    #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_DEFAULT, value_parser = clap::value_parser!(u32).range(..=16_777_216))]
+    #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_DEFAULT, value_parser = |text: &str| crate::values::size(text, 0..=16_777_216))]
     record_size: u32,
     #[command(flatten)]
     rate: RateArgs,

@@ -3,7 +3,6 @@
 use super::{causes, partition_names};
 use crate::{
     command_line::GlobalArgs,
-    duration_arg::DurationArg,
     exit::Exit,
     failure::Failure,
     output::Output,
@@ -11,6 +10,7 @@ use crate::{
     session,
     stopwatch::Stopwatch,
     table::{self, printable},
+    values::DurationArg,
 };
 use cairn_client::{BrokerStatus, ClusterStatus};
 use clap::Args;

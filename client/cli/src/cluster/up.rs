@@ -49,6 +49,9 @@ pub(crate) struct UpArgs {
     /// use]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1024..=60_000))]
     base_port: Option<u16>,
+    /// Ignored. It replaces the global option, whose alias `--brokers` is the number of brokers in this command.
+    #[arg(id = "broker", long = "broker", hide = true)]
+    _broker: Vec<String>,
 }
 
 /// Starts the brokers, prints their addresses, and supervises them until a stop signal arrives.

@@ -1,8 +1,8 @@
 //! `cairn consume --group`: prints the records of the partitions assigned to this group member. Offsets are committed
 //! only after their records are flushed, so no record is lost. After a crash, the last records may be printed twice.
 
-use super::{BUFFER_BYTES, ConsumeArgs, flush, ready_now, render::Renderer};
-use crate::{closed_pipe, failure::Failure, session::Session, start::Start, stopwatch::Stopwatch};
+use super::{BUFFER_BYTES, ConsumeArgs, Selection, flush, ready_now, render::Renderer};
+use crate::{closed_pipe, failure::Failure, position::Position, session::Session, stopwatch::Stopwatch};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,23 +10,28 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints records until a stop condition is met, then leaves the group.
-pub(super) async fn run(args: &ConsumeArgs, group: &str, session: &Session) -> Result<(), Failure> {
-    let mut consumer = session.client.consumer().group(group).topics([&args.topic]).manual_commit();
+pub(super) async fn run(
+    args: &ConsumeArgs,
+    group: &str,
+    selection: &Selection,
+    session: &Session,
+) -> Result<(), Failure> {
+    let topics = selection.keys().map(|topic| &**topic);
+    let mut consumer = session.client.consumer().group(group).topics(topics).manual_commit();
     consumer = consumer.offset_reset(match args.from {
-        Start::End => OffsetReset::Latest,
+        Position::End => OffsetReset::Latest,
         _ => OffsetReset::Earliest,
     });
-    if let Some(seconds) = args.session_timeout {
-        consumer = consumer.session_timeout(Duration::from_secs(seconds));
+    if let Some(timeout) = args.session_timeout {
+        consumer = consumer.session_timeout(timeout);
     }
     if let Some(instance) = &args.instance_id {
         consumer = consumer.instance_id(instance);
     }
-    session.unless_interrupted(session.describe(&args.topic, None)).await?;
     let consumer = session.unless_interrupted(Box::pin(async { Ok(consumer.build().await?) })).await?;
     let mut printer = Printer {
         consumer,
-        renderer: Renderer::new(session.output, args.format.clone()),
+        renderer: args.renderer(session.output),
         left: args.count,
         buffer: Vec::with_capacity(2 * BUFFER_BYTES),
         printed: BTreeMap::new(),

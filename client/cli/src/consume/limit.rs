@@ -1,6 +1,9 @@
-//! The stop conditions of `consume`: a record count, or the end offsets that the partitions had at startup.
+//! The stop conditions of `consume`: a record count, or an end offset for each partition.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A topic and a partition number.
+pub(super) type Partition = (Arc<str>, u32);
 
 /// Tracks what is left to print.
 #[derive(Debug)]
@@ -8,7 +11,7 @@ pub(super) struct ReadLimit {
     /// The number of records left to print; `None` means no limit.
     records_left: Option<u64>,
     /// The exclusive end offsets of unfinished partitions; `None` means follow indefinitely.
-    ends: Option<BTreeMap<u32, i64>>,
+    ends: Option<BTreeMap<Partition, i64>>,
 }
 
 impl ReadLimit {
@@ -17,10 +20,9 @@ impl ReadLimit {
         Self { records_left: count, ends: None }
     }
 
-    /// Also stops once every partition has reached its end. `ends` holds the end offsets of consecutive partitions from
-    /// `first`.
-    pub(super) fn ends(mut self, first: u32, ends: impl Iterator<Item = i64>) -> Self {
-        self.ends = Some((first..).zip(ends).collect());
+    /// Also stops once every partition has reached its end.
+    pub(super) fn ends(mut self, ends: impl IntoIterator<Item = (Partition, i64)>) -> Self {
+        self.ends = Some(ends.into_iter().collect());
         self
     }
 
@@ -30,8 +32,8 @@ impl ReadLimit {
     }
 
     /// The first offset of the partition that must not be printed.
-    pub(super) fn end_of(&self, partition: u32) -> i64 {
-        self.ends.as_ref().map_or(i64::MAX, |ends| ends.get(&partition).copied().unwrap_or(0))
+    pub(super) fn end_of(&self, partition: &Partition) -> i64 {
+        self.ends.as_ref().map_or(i64::MAX, |ends| ends.get(partition).copied().unwrap_or(0))
     }
 
     /// Counts one record against the limit. Returns `false` if the limit is already reached.
@@ -47,11 +49,11 @@ impl ReadLimit {
     }
 
     /// Records that the partition has been read up to this offset.
-    pub(super) fn reached(&mut self, partition: u32, offset: i64) {
+    pub(super) fn reached(&mut self, partition: &Partition, offset: i64) {
         if let Some(ends) = &mut self.ends
-            && ends.get(&partition).is_some_and(|end| offset >= *end)
+            && ends.get(partition).is_some_and(|end| offset >= *end)
         {
-            ends.remove(&partition);
+            ends.remove(partition);
         }
     }
 }
@@ -59,6 +61,10 @@ impl ReadLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn partition(number: u32) -> Partition {
+        ("t".into(), number)
+    }
 
     #[test]
     fn stops_after_the_record_count() {
@@ -72,22 +78,22 @@ mod tests {
 
     #[test]
     fn all_partitions_must_reach_their_ends() {
-        let mut limit = ReadLimit::records(None).ends(3, [10, 0].into_iter());
-        assert_eq!((limit.end_of(3), limit.end_of(4)), (10, 0));
-        limit.reached(4, 0);
+        let mut limit = ReadLimit::records(None).ends([(partition(3), 10), (partition(4), 0)]);
+        assert_eq!((limit.end_of(&partition(3)), limit.end_of(&partition(4))), (10, 0));
+        limit.reached(&partition(4), 0);
         assert!(!limit.is_done());
-        limit.reached(3, 9);
+        limit.reached(&partition(3), 9);
         assert!(!limit.is_done());
-        limit.reached(3, 12);
+        limit.reached(&partition(3), 12);
         assert!(limit.is_done());
-        assert_eq!(limit.end_of(3), 0, "a finished partition prints no more");
+        assert_eq!(limit.end_of(&partition(3)), 0, "a finished partition prints no more");
     }
 
     #[test]
     fn never_stops_without_limits() {
         let mut limit = ReadLimit::records(None);
-        limit.reached(0, i64::MAX);
+        limit.reached(&partition(0), i64::MAX);
         assert!(limit.take_record() && !limit.is_done());
-        assert_eq!(limit.end_of(0), i64::MAX);
+        assert_eq!(limit.end_of(&partition(0)), i64::MAX);
     }
 }

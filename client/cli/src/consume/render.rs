@@ -1,28 +1,41 @@
 //! Renders a consumed record with a template, or as one line of JSON.
 
 use crate::{
+    encoding::Encoding,
     failure::Failure,
     format::{RecordFields, Template},
     output::Output,
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
-use cairn_client::{ConsumedRecord, Headers};
-use serde::{Serialize, Serializer, ser::SerializeSeq};
+use bytes::Bytes;
+use cairn_client::ConsumedRecord;
+use serde::{Serialize, Serializer};
+
+/// The value of `--encoding`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum EncodingOption {
+    /// Text if the whole record is valid UTF-8, otherwise base64.
+    Auto,
+    /// Text; bytes that are not UTF-8 are replaced with U+FFFD.
+    Text,
+    /// Base64.
+    Base64,
+}
 
 /// How records are printed.
 #[derive(Debug)]
 pub(super) enum Renderer {
     /// With a `--format` template.
     Template(Template),
-    /// As JSON.
-    Json,
+    /// As JSON. With an explicit encoding, each line has an `encoding` field.
+    Json(Option<EncodingOption>),
 }
 
 impl Renderer {
     /// Uses JSON if the output format is JSON, otherwise the template. The default template is the value and a newline.
-    pub(super) fn new(output: Output, template: Option<Template>) -> Self {
+    pub(super) fn new(output: Output, template: Option<Template>, encoding: Option<EncodingOption>) -> Self {
         if output.is_json() {
-            Self::Json
+            Self::Json(encoding)
         } else {
             Self::Template(template.unwrap_or_else(Template::value_line))
         }
@@ -45,8 +58,8 @@ impl Renderer {
                 template.render(&fields, into);
                 Ok(())
             }
-            Self::Json => {
-                serde_json::to_writer(&mut *into, &JsonRecord::new(record))
+            Self::Json(encoding) => {
+                serde_json::to_writer(&mut *into, &JsonRecord::new(record, *encoding))
                     .map_err(|error| Failure::failed(format!("cannot write the record as JSON: {error}")))?;
                 into.push(b'\n');
                 Ok(())
@@ -55,7 +68,7 @@ impl Renderer {
     }
 }
 
-/// The JSON form of a record. Bytes are base64-encoded, and null stays null.
+/// The JSON form of a record. Null stays null in every encoding.
 #[derive(Serialize)]
 struct JsonRecord<'a> {
     topic: &'a str,
@@ -63,55 +76,67 @@ struct JsonRecord<'a> {
     offset: i64,
     /// Milliseconds since the Unix epoch; null if the record has no timestamp.
     timestamp: Option<i64>,
-    #[serde(serialize_with = "base64")]
-    key: Option<&'a [u8]>,
-    #[serde(serialize_with = "base64")]
-    value: Option<&'a [u8]>,
-    #[serde(serialize_with = "headers")]
-    headers: &'a Headers,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<Encoding>,
+    key: Option<Encoded>,
+    value: Option<Encoded>,
+    headers: Vec<JsonHeader>,
 }
 
 impl<'a> JsonRecord<'a> {
-    fn new(record: &'a ConsumedRecord) -> Self {
+    fn new(record: &'a ConsumedRecord, option: Option<EncodingOption>) -> Self {
+        let encoding = option.map(|option| match option {
+            EncodingOption::Text => Encoding::Text,
+            EncodingOption::Auto if is_text(record) => Encoding::Text,
+            EncodingOption::Auto | EncodingOption::Base64 => Encoding::Base64,
+        });
+        let encode = |bytes| Encoded(bytes, encoding.unwrap_or(Encoding::Base64));
+        let headers = record.headers.iter();
         Self {
             topic: &record.topic,
             partition: record.partition,
             offset: record.offset,
             timestamp: Some(record.timestamp_ms).filter(|timestamp_ms| *timestamp_ms != -1),
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
+            encoding,
+            key: record.key.clone().map(encode),
+            value: record.value.clone().map(encode),
+            headers: headers
+                .map(|header| JsonHeader { key: encode(header.key), value: header.value.map(encode) })
+                .collect(),
         }
     }
 }
 
+/// Returns whether the key, the value and all headers are valid UTF-8.
+fn is_text(record: &ConsumedRecord) -> bool {
+    let headers = record.headers.iter().flat_map(|header| [Some(header.key), header.value]);
+    let fields = [record.key.clone(), record.value.clone()].into_iter().chain(headers);
+    fields.flatten().all(|bytes| str::from_utf8(&bytes).is_ok())
+}
+
 #[derive(Serialize)]
-struct JsonHeader<'a> {
-    #[serde(serialize_with = "base64")]
-    key: Option<&'a [u8]>,
-    #[serde(serialize_with = "base64")]
-    value: Option<&'a [u8]>,
+struct JsonHeader {
+    key: Encoded,
+    value: Option<Encoded>,
 }
 
-fn base64<S: Serializer>(bytes: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
-    match bytes {
-        Some(bytes) => serializer.collect_str(&Base64Display::new(bytes, &STANDARD)),
-        None => serializer.serialize_none(),
-    }
-}
+/// Bytes that serialize as a string.
+struct Encoded(Bytes, Encoding);
 
-fn headers<S: Serializer>(headers: &Headers, serializer: S) -> Result<S::Ok, S::Error> {
-    let mut list = serializer.serialize_seq(Some(headers.len()))?;
-    for header in headers {
-        list.serialize_element(&JsonHeader { key: Some(&header.key), value: header.value.as_deref() })?;
+impl Serialize for Encoded {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.1 {
+            Encoding::Base64 => serializer.collect_str(&Base64Display::new(&self.0, &STANDARD)),
+            Encoding::Text => serializer.serialize_str(&String::from_utf8_lossy(&self.0)),
+        }
     }
-    list.end()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::output::OutputFormat;
+    use cairn_client::Headers;
 
     fn record() -> ConsumedRecord {
         ConsumedRecord {
@@ -128,7 +153,7 @@ mod tests {
     #[test]
     fn json_is_a_line_with_base64_and_nulls() {
         let mut line = Vec::new();
-        Renderer::new(Output::new(OutputFormat::Json), None).render(&record(), &mut line).unwrap();
+        Renderer::new(Output::new(OutputFormat::Json), None, None).render(&record(), &mut line).unwrap();
         let expected = r#"{"topic":"t","partition":1,"offset":42,"timestamp":null,"key":null,"value":"/wAK","headers":[]}"#;
         assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
     }
@@ -136,7 +161,7 @@ mod tests {
     #[test]
     fn default_output_is_the_raw_value_and_a_newline() {
         let mut line = Vec::new();
-        let renderer = Renderer::new(Output::new(OutputFormat::Table), None);
+        let renderer = Renderer::new(Output::new(OutputFormat::Table), None, None);
         renderer.render(&record(), &mut line).unwrap();
         assert_eq!(line, b"\xff\0\n\n");
     }

@@ -4,29 +4,34 @@
 use crate::{
     exit::Exit,
     failure::Failure,
-    rfc3339,
+    position::{self, Position},
     session::Session,
-    table::{Align, Table},
+    table::{self, Align, Table},
+    values,
 };
 use cairn_client::{GroupError, OffsetAt};
 use clap::Args;
 use serde_json::json;
-use std::{collections::BTreeMap, str::FromStr, time::SystemTime};
+use std::{collections::BTreeMap, str::FromStr};
 
 /// Arguments of `group reset-offsets`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetArgs {
     /// Group name; the group must have no active members
     name: String,
-    /// Topic whose offsets to reset
-    #[arg(long)]
-    topic: String,
+    /// Topic whose offsets to reset; may be repeated
+    #[arg(short, long, required_unless_present = "all_topics")]
+    topic: Vec<String>,
+    /// Reset every topic for which the group has a committed offset
+    #[arg(long, conflicts_with_all = ["topic", "partition"])]
+    all_topics: bool,
     /// Reset only this partition [default: all]
-    #[arg(long, value_name = "P")]
+    #[arg(short, long, value_name = "P")]
     partition: Option<u32>,
-    /// New position in each partition. +N and -N are relative to the committed offset. A duration (s, m, h, d) goes back
-    /// from now: 2h is the first record of the last two hours. Positions outside the log are clamped to its start or end
-    #[arg(long, value_name = "beginning|end|OFFSET|-N|+N|@RFC3339|DURATION", allow_hyphen_values = true)]
+    /// New position in each partition: beginning (earliest), end (latest), an offset, +N or -N from the committed offset,
+    /// an age such as 2h, a date or time such as 2026-01-31T09:30 (UTC unless it has an offset), or @UNIX_MILLISECONDS.
+    /// Positions outside the log are clamped to its start or end
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Target,
     /// Print the new offsets without committing them
     #[arg(long)]
@@ -43,48 +48,27 @@ enum Target {
     Shift(i64),
     /// Milliseconds since the Unix epoch.
     Time(i64),
-    /// Milliseconds before now.
-    Ago(i64),
 }
 
 impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(timestamp) = text.strip_prefix('@') {
-            return rfc3339::parse(timestamp).map(Self::Time).map_err(|error| error.to_string());
+        if let Some(count) = text.strip_prefix('+').and_then(|count| count.parse::<u64>().ok()) {
+            return Ok(Self::Shift(0_i64.saturating_add_unsigned(count)));
         }
-        let number = |digits: &str| -> Option<i64> {
-            let all = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-            all.then(|| digits.parse().ok()).flatten()
-        };
-        let ago = || {
-            let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-            let unit_ms = match unit {
-                "s" => 1000,
-                "m" => 60_000,
-                "h" => 3_600_000,
-                "d" => 86_400_000,
-                _ => return None,
-            };
-            number(digits)?.checked_mul(unit_ms).map(Self::Ago)
-        };
-        let known = match text {
-            "beginning" => Some(Self::Beginning),
-            "end" => Some(Self::End),
-            _ => match (text.strip_prefix('+'), text.strip_prefix('-')) {
-                (Some(count), _) => number(count).map(Self::Shift),
-                (_, Some(count)) => number(count).map(|count| Self::Shift(-count)),
-                _ => number(text).map(Self::Offset).or_else(ago),
-            },
-        };
-        known.ok_or_else(|| {
-            "expected beginning, end, an offset like 42, +N or -N relative to the committed offset, @ and a timestamp like \
-             @2026-01-31T09:30:00Z, or a duration like 2h"
-                .into()
+        Ok(match text.parse()? {
+            Position::Beginning => Self::Beginning,
+            Position::End => Self::End,
+            Position::Offset(offset) => Self::Offset(offset),
+            Position::Last(count) => Self::Shift(0_i64.saturating_sub_unsigned(count)),
+            Position::Time(timestamp_ms) => Self::Time(timestamp_ms),
         })
     }
 }
+
+/// Committed offsets by topic and partition.
+type Committed = BTreeMap<String, BTreeMap<u32, i64>>;
 
 /// The old and new committed offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,110 +76,134 @@ struct OffsetChange {
     partition: u32,
     from: Option<i64>,
     to: i64,
+    /// The requested offset, before it was clamped to the log.
+    requested: i64,
 }
 
 pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failure> {
-    let admin = session.client.admin();
-    let topic = session.describe(&args.topic, args.partition).await?;
-    let partitions: Vec<u32> = match args.partition {
-        Some(partition) => vec![partition],
-        None => (0..topic.summary.partitions).collect(),
-    };
     let committed = committed(args, session).await?;
-    let changes = changes(args, session, &partitions, &committed).await?;
+    let topics: Vec<&String> =
+        if args.all_topics { committed.keys().collect() } else { args.topic.iter().collect() };
+    if topics.is_empty() {
+        return Err(Failure::new(Exit::NotFound, format!("group '{}' has no committed offsets", args.name))
+            .advise("name the topics with --topic, or list groups with: cairn group list"));
+    }
+    let mut plan = BTreeMap::new();
+    for topic in topics {
+        plan.insert(topic.as_str(), changes(args, session, topic, committed.get(topic)).await?);
+    }
+    let entries = || plan.iter().flat_map(|(topic, changes)| changes.iter().map(|entry| (*topic, entry)));
+    if let Target::Offset(offset) = args.to
+        && entries().all(|(_, entry)| entry.to < offset)
+        && let Some(time) = position::as_time(offset, values::now_ms())
+    {
+        return Err(position::time_as_offset("--to", offset, &time));
+    }
     if !args.dry_run {
-        let offsets = changes.iter().map(|entry| (args.topic.clone(), entry.partition, entry.to));
-        admin.set_group_offsets(&args.name, offsets).await?;
+        let offsets = entries().map(|(topic, entry)| (topic.to_owned(), entry.partition, entry.to));
+        session.client.admin().set_group_offsets(&args.name, offsets).await?;
     }
     if session.output.is_json() {
-        for entry in &changes {
+        for (topic, entry) in entries() {
             let value = json!({
                 "group": args.name,
-                "topic": args.topic,
+                "topic": topic,
                 "partition": entry.partition,
                 "from": entry.from,
                 "to": entry.to,
+                "clamped": entry.to != entry.requested,
                 "dry_run": args.dry_run,
             });
             session.output.print(&value, String::new)?;
         }
         return Ok(());
     }
-    session.output.print(&(), || text(args, &changes))
+    for (topic, changes) in &plan {
+        session.output.print(&(), || text(args, topic, changes))?;
+    }
+    let beyond = entries().filter(|(_, entry)| entry.requested > entry.to).count();
+    if beyond > 0 {
+        let partitions = table::counted(beyond as u64, "partition");
+        session.output.print_note(&format!(
+            "warning: the position is beyond the end of {partitions}; there the group skips all existing records"
+        ));
+    }
+    Ok(())
 }
 
-/// Returns the group's committed offsets by partition, or none if the group does not exist yet. Fails if the group has
-/// members, so that a dry run fails in the same way as a real reset.
-async fn committed(args: &ResetArgs, session: &Session) -> Result<BTreeMap<u32, i64>, Failure> {
+/// Returns the group's committed offsets, or none if the group does not exist yet. Fails if the group has members, so
+/// that a dry run fails in the same way as a real reset.
+async fn committed(args: &ResetArgs, session: &Session) -> Result<Committed, Failure> {
+    let mut committed = Committed::new();
     let group = match session.client.admin().describe_group(&args.name).await {
         Ok(group) => group,
-        Err(GroupError::Unknown { .. }) => return Ok(BTreeMap::new()),
+        Err(GroupError::Unknown { .. }) => return Ok(committed),
         Err(error) => return Err(error.into()),
     };
     if group.summary.members > 0 {
         return Err(GroupError::NotEmpty { group: args.name.clone() }.into());
     }
-    let offsets = group.offsets.into_iter().filter(|entry| entry.topic == args.topic);
-    Ok(offsets.map(|entry| (entry.partition, entry.offset)).collect())
+    for entry in group.offsets {
+        committed.entry(entry.topic).or_default().insert(entry.partition, entry.offset);
+    }
+    Ok(committed)
 }
 
 async fn changes(
     args: &ResetArgs,
     session: &Session,
-    partitions: &[u32],
-    committed: &BTreeMap<u32, i64>,
+    topic: &str,
+    committed: Option<&BTreeMap<u32, i64>>,
 ) -> Result<Vec<OffsetChange>, Failure> {
+    let count = session.describe(topic, args.partition).await?.summary.partitions;
+    let partitions: Vec<u32> = args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]);
     let lookup = async |at| {
-        let results = session.client.admin().list_offsets(&args.topic, partitions, at).await?;
+        let results = session.client.admin().list_offsets(topic, &partitions, at).await?;
         Ok::<Vec<Option<i64>>, Failure>(results.into_iter().map(|result| result.offset).collect())
     };
     let (starts, ends) = (lookup(OffsetAt::Earliest).await?, lookup(OffsetAt::Latest).await?);
     let found = match args.to {
         Target::Time(timestamp_ms) => lookup(OffsetAt::Timestamp(timestamp_ms)).await?,
-        Target::Ago(before_ms) => lookup(OffsetAt::Timestamp(now_ms().saturating_sub(before_ms))).await?,
         _ => vec![None; partitions.len()],
     };
     let mut changes = Vec::with_capacity(partitions.len());
     for (((partition, start), end), found) in partitions.iter().zip(starts).zip(ends).zip(found) {
         let (start, end) = (start.unwrap_or(0), end.unwrap_or(0));
-        let from = committed.get(partition).copied();
-        let to = match (args.to, from) {
+        let from = committed.and_then(|offsets| offsets.get(partition)).copied();
+        let requested = match (args.to, from) {
             (Target::Beginning, _) => start,
             (Target::End, _) => end,
             (Target::Offset(offset), _) => offset,
             (Target::Shift(count), Some(from)) => from.saturating_add(count),
-            (Target::Shift(_), None) => return Err(no_committed_offset(args, *partition)),
-            (Target::Time(_) | Target::Ago(_), _) => found.unwrap_or(end),
+            (Target::Shift(_), None) => return Err(no_committed_offset(args, topic, *partition)),
+            (Target::Time(_), _) => found.unwrap_or(end),
         };
-        changes.push(OffsetChange { partition: *partition, from, to: to.clamp(start, end.max(start)) });
+        changes.push(OffsetChange {
+            partition: *partition,
+            from,
+            to: requested.clamp(start, end.max(start)),
+            requested,
+        });
     }
     Ok(changes)
 }
 
-fn no_committed_offset(args: &ResetArgs, partition: u32) -> Failure {
-    let message = format!(
-        "group '{}' has no committed offset for partition {partition} of '{}'",
-        args.name, args.topic
-    );
+fn no_committed_offset(args: &ResetArgs, topic: &str, partition: u32) -> Failure {
+    let message =
+        format!("group '{}' has no committed offset for partition {partition} of '{}'", args.name, topic);
     Failure::new(Exit::NotFound, message)
         .advise("+N and -N need a committed offset: use beginning, end, an offset or a time instead")
         .detail("partition", partition)
 }
 
-#[expect(clippy::disallowed_methods, reason = "a duration is counted from now")]
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
-
-fn text(args: &ResetArgs, changes: &[OffsetChange]) -> String {
+fn text(args: &ResetArgs, topic: &str, changes: &[OffsetChange]) -> String {
     let mut table = Table::new(&[("PARTITION", Align::Right), ("FROM", Align::Right), ("TO", Align::Right)]);
     for entry in changes {
         let from = entry.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
         table.row([entry.partition.to_string(), from, entry.to.to_string()]);
     }
     let done = if args.dry_run { "would resume" } else { "will resume" };
-    format!("group '{}' {done} in topic '{}' at:\n{}", args.name, args.topic, table.render())
+    format!("group '{}' {done} in topic '{}' at:\n{}", args.name, topic, table.render())
 }
 
 #[cfg(test)]
@@ -210,16 +218,15 @@ mod tests {
         assert_eq!("+3".parse(), Ok(Target::Shift(3)));
         assert_eq!("-3".parse(), Ok(Target::Shift(-3)));
         assert_eq!("@1970-01-01T00:00:01Z".parse(), Ok(Target::Time(1000)));
-        assert_eq!("90s".parse(), Ok(Target::Ago(90_000)));
-        assert_eq!("2h".parse(), Ok(Target::Ago(7_200_000)));
-        assert_eq!("1d".parse(), Ok(Target::Ago(86_400_000)));
+        assert!(matches!("2h".parse(), Ok(Target::Time(_))));
     }
 
     #[test]
     fn parse_errors_list_the_valid_forms() {
-        for text in ["", "-", "+", "--1", "1.5", "h", "2w", "-2h", "9999999999999999999", "é"] {
+        for text in ["", "-", "+", "--1", "1.5", "h", "é"] {
             assert!(text.parse::<Target>().unwrap_err().contains("beginning"), "{text}");
         }
+        assert!("9999999999999999999".parse::<Target>().unwrap_err().contains("at most"));
         assert!("@yesterday".parse::<Target>().unwrap_err().contains("2026-01-31"));
     }
 }

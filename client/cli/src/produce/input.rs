@@ -19,7 +19,16 @@ const READ_BYTES: usize = 256 * 1024;
 /// The maximum number of blocks read ahead.
 const BLOCKS_AHEAD: usize = 4;
 
-/// A stream of blocks of complete lines.
+/// How the input is divided into blocks, and the size limit of one record's input.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Framing {
+    /// Each block holds complete lines.
+    Lines(usize),
+    /// The only block is the whole input.
+    Whole(usize),
+}
+
+/// A stream of blocks.
 #[derive(Debug)]
 pub(super) struct Input {
     blocks: mpsc::Receiver<Result<Bytes, InputError>>,
@@ -33,36 +42,36 @@ pub(super) struct Input {
 
 impl Input {
     /// Opens the file or standard input and starts the reader thread.
-    pub(super) fn open(path: Option<&Path>, line_bytes_max: usize) -> Result<Self, Failure> {
+    pub(super) fn open(path: Option<&Path>, framing: Framing) -> Result<Self, Failure> {
         match path.filter(|path| *path != Path::new("-")) {
             Some(path) => {
                 let (file, size_bytes) = open_file(path).map_err(|error| {
                     let message = format!("cannot read '{}': {error}", path.display());
                     Failure::new(Exit::Failed, message).advise("nothing was sent")
                 })?;
-                Ok(Self::start(file, line_bytes_max, size_bytes, false))
+                Ok(Self::start(file, framing, size_bytes, false))
             }
             None => {
                 let stdin = io::stdin();
                 let is_interactive = stdin.is_terminal();
-                Ok(Self::start(stdin, line_bytes_max, None, is_interactive))
+                Ok(Self::start(stdin, framing, None, is_interactive))
             }
         }
     }
 
     fn start(
         input: impl Read + Send + 'static,
-        line_bytes_max: usize,
+        framing: Framing,
         size_bytes: Option<u64>,
         is_interactive: bool,
     ) -> Self {
         let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
         // A read cannot be interrupted. The thread exits with the process, or when it finds the channel closed.
-        thread::spawn(move || read_blocks(input, line_bytes_max, &sender));
+        thread::spawn(move || read_blocks(input, framing, &sender));
         Self { blocks, is_interactive, shows_progress: !is_interactive, size_bytes }
     }
 
-    /// Returns the next block of complete lines, or `None` at the end of input. Cancel-safe.
+    /// Returns the next block, or `None` at the end of input. Cancel-safe.
     pub(super) async fn next_block(&mut self) -> Result<Option<Bytes>, InputError> {
         self.blocks.recv().await.transpose()
     }
@@ -81,8 +90,15 @@ fn open_file(path: &Path) -> io::Result<(File, Option<u64>)> {
     Ok((file, metadata.is_file().then_some(metadata.len())))
 }
 
-fn read_blocks(input: impl Read, line_bytes_max: usize, sender: &mpsc::Sender<Result<Bytes, InputError>>) {
-    let mut blocks = LineBlocks::new(input, READ_BYTES, line_bytes_max);
+fn read_blocks(input: impl Read, framing: Framing, sender: &mpsc::Sender<Result<Bytes, InputError>>) {
+    let mut blocks = match framing {
+        Framing::Lines(bytes_max) => LineBlocks::new(input, READ_BYTES, bytes_max),
+        Framing::Whole(bytes_max) => {
+            // The channel is closed only if the command is already ending.
+            let _ = sender.blocking_send(LineBlocks::new(input, READ_BYTES, bytes_max).whole());
+            return;
+        }
+    };
     while let Some(block) = blocks.next_block().transpose() {
         if sender.blocking_send(block).is_err() {
             return;
@@ -98,7 +114,7 @@ mod tests {
     async fn file_is_read_in_blocks_until_its_end() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut file, b"a\n\nb").unwrap();
-        let mut input = Input::open(Some(file.path()), 100).unwrap();
+        let mut input = Input::open(Some(file.path()), Framing::Lines(100)).unwrap();
         assert_eq!(input.size_bytes, Some(4));
         assert_eq!(input.next_block().await.unwrap().unwrap(), "a\n\n");
         assert_eq!(input.next_block().await.unwrap().unwrap(), "b");
@@ -109,7 +125,7 @@ mod tests {
     fn unreadable_file_is_named_in_the_error() {
         let directory = tempfile::tempdir().unwrap();
         for path in [directory.path().join("missing"), directory.path().to_owned()] {
-            let failure = Input::open(Some(&path), 100).unwrap_err();
+            let failure = Input::open(Some(&path), Framing::Lines(100)).unwrap_err();
             assert!(failure.message.contains(path.to_str().unwrap()), "{}", failure.message);
         }
     }

@@ -1,5 +1,6 @@
 //! Converts a line to a record: splits off the key and recognizes the null value. Key and value are slices of the input.
 
+use super::json::JsonInput;
 use bytes::Bytes;
 use cairn_client::Record;
 use std::sync::Arc;
@@ -13,12 +14,20 @@ pub(super) enum LineError {
         /// The delimiter, escaped for display.
         delimiter: String,
     },
+    /// The input starts with a UTF-16 byte order mark.
+    #[error("the input is UTF-16; save it as UTF-8, or use --raw to send its bytes unchanged")]
+    Utf16,
+    /// With `--input json`, the line does not describe a record.
+    #[error("cannot read the JSON record: {0}")]
+    Json(String),
 }
 
 /// Converts lines to records.
 #[derive(Debug)]
 pub(super) struct LineParser {
     topic: Arc<str>,
+    json: Option<JsonInput>,
+    key: Option<Bytes>,
     key_delimiter: Option<Bytes>,
     null_value: Option<Bytes>,
     headers: Vec<(Arc<str>, Bytes)>,
@@ -29,7 +38,32 @@ impl LineParser {
     /// Creates a parser that uses the whole line as the value.
     pub(super) fn new(topic: &str) -> Self {
         let topic = topic.into();
-        Self { topic, key_delimiter: None, null_value: None, headers: Vec::new(), partition: None }
+        Self {
+            topic,
+            json: None,
+            key: None,
+            key_delimiter: None,
+            null_value: None,
+            headers: Vec::new(),
+            partition: None,
+        }
+    }
+
+    /// Reads each line as a JSON record.
+    pub(super) fn json(mut self, json: Option<JsonInput>) -> Self {
+        self.json = json;
+        self
+    }
+
+    /// Gives this key to every record.
+    pub(super) fn key(mut self, key: Option<&str>) -> Self {
+        self.key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        self
+    }
+
+    /// Returns whether lines have a structure, so that an empty line cannot be a record.
+    pub(super) fn is_structured(&self) -> bool {
+        self.json.is_some() || self.key_delimiter.is_some()
     }
 
     /// Uses the bytes before the first delimiter as the key.
@@ -59,13 +93,17 @@ impl LineParser {
 
     /// Converts one line.
     pub(super) fn record(&self, line: Bytes) -> Result<Record, LineError> {
-        let (key, value) = self.split(line)?;
         let mut record = Record::to(Arc::clone(&self.topic));
-        if let Some(key) = key {
-            record = record.key(key);
-        }
-        if self.null_value.as_ref() != Some(&value) {
-            record = record.value(value);
+        if let Some(json) = self.json {
+            record = json.fill(record, &line).map_err(LineError::Json)?;
+        } else {
+            let (key, value) = self.split(line)?;
+            if let Some(key) = key {
+                record = record.key(key);
+            }
+            if self.null_value.as_ref() != Some(&value) {
+                record = record.value(value);
+            }
         }
         for (key, value) in &self.headers {
             record = record.header(Arc::clone(key), value.clone());
@@ -77,7 +115,7 @@ impl LineParser {
     }
 
     fn split(&self, line: Bytes) -> Result<(Option<Bytes>, Bytes), LineError> {
-        let Some(delimiter) = &self.key_delimiter else { return Ok((None, line)) };
+        let Some(delimiter) = &self.key_delimiter else { return Ok((self.key.clone(), line)) };
         match line.windows(delimiter.len()).position(|window| window == delimiter) {
             Some(at) => Ok((Some(line.slice(..at)), line.slice(at + delimiter.len()..))),
             None => {

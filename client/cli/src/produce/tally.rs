@@ -1,7 +1,7 @@
 //! Counts the outcomes of lines: acknowledged, failed or unknown. Every line that was sent ends up in exactly one count.
 //! Lines after `lines_sent` were not sent.
 
-use super::record::LineError;
+use super::{offsets::OffsetPrinter, record::LineError};
 use crate::{exit::Exit, failure::Failure, lines::InputError, table};
 use cairn_client::{Delivered, ProduceError};
 
@@ -25,8 +25,12 @@ pub(super) enum StopReason {
 /// The outcome counts of one `produce` command.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// The number of lines passed to the producer. They are always a prefix of the input.
+    /// The number of lines that were passed to the producer or skipped. They are always a prefix of the input.
     pub(super) lines_sent: u64,
+    /// Empty lines that were skipped.
+    pub(super) skipped: u64,
+    /// Receives each acknowledgement, with `--print-offsets`.
+    pub(super) offsets: Option<OffsetPrinter>,
     /// Sent lines that were acknowledged.
     pub(super) acknowledged: u64,
     /// Sent lines that are definitely not in the log.
@@ -41,7 +45,10 @@ impl Tally {
     /// Records the outcome of one line.
     pub(super) fn record(&mut self, line: u64, outcome: Result<Delivered, ProduceError>) {
         let (count, first, error) = match outcome {
-            Ok(_) => {
+            Ok(delivered) => {
+                if let Some(offsets) = &mut self.offsets {
+                    offsets.print(line, &delivered);
+                }
                 self.acknowledged += 1;
                 return;
             }
@@ -52,6 +59,11 @@ impl Tally {
         if first.as_ref().is_none_or(|(earlier, _)| line < *earlier) {
             *first = Some((line, error));
         }
+    }
+
+    /// The number of records passed to the producer.
+    pub(super) fn records(&self) -> u64 {
+        self.lines_sent - self.skipped
     }
 
     /// Returns whether every outcome so far is an acknowledgement.
@@ -117,7 +129,10 @@ impl Tally {
 
     fn advice(&self, topic: &str, stop: &StopReason, first: Option<&str>) -> String {
         let mut advice: Vec<String> = first.map(|text| text.replace("TOPIC", topic)).into_iter().collect();
-        if let StopReason::Input { error: InputError::LineTooLong { .. }, .. } = stop {
+        if let StopReason::Input {
+            error: InputError::LineTooLong { .. } | InputError::TooLarge { .. }, ..
+        } = stop
+        {
             advice.push(format!(
                 "the limit is max.message.bytes; raise it with: cairn topic alter {topic} --config max.message.bytes=BYTES"
             ));

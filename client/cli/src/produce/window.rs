@@ -11,7 +11,7 @@ const PERIOD: Duration = Duration::from_secs(15);
 /// The input blocks that were sent and are not known to be acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// The number of each block's last line, and its bytes.
+    /// The number of each block's last record, and its bytes.
     blocks: VecDeque<(u64, usize)>,
     in_flight_bytes: usize,
     period: u64,
@@ -20,17 +20,17 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn sent(&mut self, last_line: u64, bytes: usize) {
-        self.blocks.push_back((last_line, bytes));
+    pub(super) fn sent(&mut self, last_record: u64, bytes: usize) {
+        self.blocks.push_back((last_record, bytes));
         self.in_flight_bytes += bytes;
     }
 
-    /// If the window is full, returns the line that the caller must wait for before it calls [`Self::acknowledged`].
-    pub(super) fn line_to_await(&mut self, elapsed: Duration) -> Option<u64> {
+    /// If the window is full, returns the record that the caller must wait for before it calls [`Self::acknowledged`].
+    pub(super) fn record_to_await(&mut self, elapsed: Duration) -> Option<u64> {
         self.advance(elapsed);
         let (previous, current) = self.acknowledged_bytes;
         let is_full = self.in_flight_bytes > BASE_BYTES + previous + current;
-        self.blocks.front().filter(|_| is_full).map(|(last_line, _)| *last_line)
+        self.blocks.front().filter(|_| is_full).map(|(last_record, _)| *last_record)
     }
 
     /// Records that the oldest block was acknowledged.
@@ -68,7 +68,7 @@ mod tests {
             acknowledged_at.push(link_free_at + round_trip);
             longest = longest.max(link_free_at + round_trip - now);
             window.sent(line, BLOCK_BYTES);
-            while let Some(line) = window.line_to_await(now) {
+            while let Some(line) = window.record_to_await(now) {
                 now = now.max(acknowledged_at[usize::try_from(line).unwrap()]);
                 window.acknowledged(now);
             }

@@ -1,5 +1,6 @@
 //! Formats a topic description as text or JSON.
 
+use super::config::with_units;
 use crate::table::{self, Align, Table};
 use cairn_client::{
     ConfigEntry, ConfigSource, LossEvent, PartitionDescription, TopicDescription, TopicSummary,
@@ -72,21 +73,25 @@ fn source(source: ConfigSource) -> &'static str {
     }
 }
 
+/// The sum of the partitions' sizes.
+pub(super) fn size_bytes(description: &TopicDescription) -> u64 {
+    description.partitions.iter().map(|partition| partition.size_bytes).sum()
+}
+
 /// The full description as text.
 pub(super) fn text(description: &TopicDescription) -> String {
     let summary = &description.summary;
-    let bytes = description.partitions.iter().map(|partition| partition.size_bytes).sum();
     let mut text = format!(
         "topic {}   id {}   partitions {}   replicas {}   {}\n\n",
         table::printable(&summary.name),
         summary.topic_id,
         summary.partitions,
         summary.replication_factor,
-        table::bytes(bytes)
+        table::bytes(size_bytes(description))
     );
-    text.push_str(&configs_text(&description.configs));
-    text.push('\n');
     text.push_str(&partitions_text(&description.partitions));
+    text.push('\n');
+    text.push_str(&configs_text(&description.configs));
     for partition in &description.partitions {
         for event in &partition.loss_events {
             let LossEvent { leader_epoch, replica, cause } = event;
@@ -111,9 +116,9 @@ fn configs_text(configs: &[ConfigEntry]) -> String {
     for config in configs {
         table.row([
             config.name.clone(),
-            config.value.clone(),
+            with_units(&config.name, &config.value),
             source(config.source).into(),
-            config.default_value.clone(),
+            with_units(&config.name, &config.default_value),
         ]);
     }
     table.render()
@@ -212,7 +217,7 @@ mod tests {
     fn the_text_shows_sources_unknowns_and_problems() {
         let text = text(&sample());
         assert!(text.starts_with("topic orders   id 1-2   partitions 2   replicas 1   4.0 KiB\n"), "{text}");
-        assert!(text.contains("retention.ms  5      topic   604800000\n"), "{text}");
+        assert!(text.contains("retention.ms  5      topic   604800000 (7d 0h)\n"), "{text}");
         assert!(text.contains("1,2       1    2        0               7    8  2.0 KiB  ok\n"), "{text}");
         assert!(text.contains("see below\n"), "{text}");
         let lost = "partition 1: acknowledged records may be missing since leader epoch 2, when broker 1 was elected: \

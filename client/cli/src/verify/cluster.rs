@@ -4,13 +4,13 @@
 mod outcome;
 
 use crate::{
-    duration_arg::DurationArg,
     failure::Failure,
     history::{Recorder, check},
     progress::Progress,
     session::Session,
     stopwatch::Stopwatch,
     table,
+    values::DurationArg,
     workload::{self, Workload, WorkloadError, WorkloadOptions},
 };
 use clap::{Args, value_parser};

@@ -1,0 +1,101 @@
+//! The options of `cairn consume`.
+
+use super::render::{EncodingOption, Renderer};
+use crate::{
+    failure::Failure,
+    format::{self, Template},
+    output::Output,
+    position::Position,
+    values,
+};
+use clap::Args;
+use regex_lite::Regex;
+use std::time::Duration;
+
+/// Arguments of `consume`.
+#[derive(Debug, Args)]
+pub(crate) struct ConsumeArgs {
+    /// Topics to read
+    #[arg(value_name = "TOPIC", required_unless_present = "regex")]
+    pub(super) topics: Vec<String>,
+    /// Also read the topics whose whole name matches this regular expression when the command starts
+    #[arg(short, long, value_name = "PATTERN", value_parser = whole_name_pattern)]
+    pub(super) regex: Option<Regex>,
+    /// Read only this partition [default: all]
+    #[arg(short, long, value_name = "P")]
+    pub(super) partition: Option<u32>,
+    /// Join this consumer group: share the partitions with its members, resume from its committed offsets, and commit
+    /// printed records
+    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "exit_at_end", "until"])]
+    pub(super) group: Option<String>,
+    /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
+    #[arg(long, value_name = "ID", requires = "group")]
+    pub(super) instance_id: Option<String>,
+    /// With --group: remove this member from the group after this long without a heartbeat [default: 45]
+    #[arg(long, value_name = "SECONDS", requires = "group", value_parser = session_timeout)]
+    pub(super) session_timeout: Option<Duration>,
+    /// Start position in each partition: beginning (earliest), end (latest), an offset, -N for the last N records, an age
+    /// such as 2h, a date or time such as 2026-01-31T09:30 (UTC unless it has an offset), or @UNIX_MILLISECONDS. With
+    /// --group, only beginning and end are allowed, and they apply to partitions without a committed offset
+    #[arg(
+        short = 'o',
+        long,
+        visible_alias = "offset",
+        value_name = "POSITION",
+        default_value = "beginning",
+        allow_hyphen_values = true
+    )]
+    pub(super) from: Position,
+    /// Stop before this position in each partition; takes the forms of --from, and implies --exit-at-end
+    #[arg(long, visible_alias = "to", value_name = "POSITION", allow_hyphen_values = true)]
+    pub(super) until: Option<Position>,
+    /// Exit after N records
+    #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N")]
+    pub(super) count: Option<u64>,
+    /// Exit after reading the records that existed when the command started, instead of waiting for more
+    #[arg(short, long)]
+    pub(super) exit_at_end: bool,
+    #[arg(short, long, value_name = "TEMPLATE", help = format::HELP)]
+    format: Option<Template>,
+    /// With --output json: encoding of keys, values and headers [default: base64]
+    #[arg(long, value_enum, ignore_case = true)]
+    encoding: Option<EncodingOption>,
+}
+
+impl ConsumeArgs {
+    /// Rejects incompatible options, and prints a hint about a likely mistake. Called before the command connects.
+    pub(crate) fn check(&self, output: Output) -> Result<(), Failure> {
+        if self.format.is_some() && output.is_json() {
+            return Err(Failure::usage("--format cannot be used with --output json")
+                .advise("remove one of the two options"));
+        }
+        if self.encoding.is_some() && !output.is_json() {
+            return Err(Failure::usage("--encoding needs --output json"));
+        }
+        if self.group.is_some() && !matches!(self.from, Position::Beginning | Position::End) {
+            return Err(Failure::usage(
+                "with --group, --from must be beginning or end; it applies to partitions without a committed offset",
+            )
+            .advise("to change a group's offsets, use: cairn group reset-offsets"));
+        }
+        if self.format.as_ref().is_some_and(Template::may_expect_kcat_value) {
+            output.print_note("note: %s prints the value's size; write %v for the value, or %S for the size");
+        }
+        Ok(())
+    }
+
+    /// Builds the renderer that these options describe.
+    pub(super) fn renderer(&self, output: Output) -> Renderer {
+        Renderer::new(output, self.format.clone(), self.encoding)
+    }
+}
+
+fn session_timeout(text: &str) -> Result<Duration, String> {
+    let second = Duration::from_secs(1);
+    values::duration(text, second, second..=86_400 * second)
+}
+
+fn whole_name_pattern(text: &str) -> Result<Regex, regex_lite::Error> {
+    // Check the pattern alone first, so that unbalanced parentheses cannot pair with the added ones.
+    Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")))
+}

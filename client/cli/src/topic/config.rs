@@ -1,0 +1,34 @@
+//! Converts between the plain numbers of topic settings and durations or sizes with units. The key's suffix gives the unit.
+
+use crate::{failure::Failure, table};
+use std::time::Duration;
+
+/// Converts `7d` for a `.ms` key and `1GB` for a `.bytes` key. Any value that does not start with a digit, and any
+/// integer, is left for the broker to validate.
+pub(super) fn plain_value(key: &str, value: &str) -> Result<String, Failure> {
+    let text = value.trim();
+    if !text.starts_with(|first: char| first.is_ascii_digit())
+        || text.bytes().all(|byte| byte.is_ascii_digit())
+    {
+        return Ok(value.to_owned());
+    }
+    let converted = match key.rsplit('.').next() {
+        Some("ms") => {
+            cairn_values::duration(text, Duration::from_millis(1)).map(|time| time.as_millis().to_string())
+        }
+        Some("bytes") => cairn_values::size(text).map(|bytes| bytes.to_string()),
+        _ => Ok(value.to_owned()),
+    };
+    converted.map_err(|error| Failure::failed(format!("invalid value '{value}' for {key}: {error}")))
+}
+
+/// Appends the value in larger units where that helps, as `604800000 (7d 0h)`.
+pub(super) fn with_units(key: &str, value: &str) -> String {
+    let readable = match (key.rsplit('.').next(), value.parse::<i64>().map(u64::try_from)) {
+        (Some("ms" | "bytes"), _) if value.parse() == Ok(i64::MAX) => "unlimited".to_owned(),
+        (Some("ms"), Ok(Ok(ms @ 1000..))) => table::duration(ms),
+        (Some("bytes"), Ok(Ok(bytes @ 1024..))) => table::bytes(bytes),
+        _ => return value.to_owned(),
+    };
+    format!("{value} ({readable})")
+}
