@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod bad_input;
+mod broker_input;
 mod client_library;
 mod cluster;
 mod cold_reads;

@@ -1,7 +1,7 @@
 //! The flags of `cairn-broker`. They are generated from the key table, so every key has a flag.
 
 use super::exit_code;
-use crate::config::{KEYS, Key, Kind};
+use crate::config::{KEYS, Key, Kind, Unit, sections};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 use std::ffi::OsString;
 
@@ -36,6 +36,7 @@ fn command() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("A durable message log. Needs no configuration: every flag below has a default.")
         .after_help(exit_code::HELP)
+        .disable_help_flag(true)
         .arg(
             Arg::new("config")
                 .long("config")
@@ -50,13 +51,36 @@ fn command() -> Command {
                 .env("CAIRN_PRINT_CONFIG")
                 .hide_env_values(true)
                 .action(ArgAction::SetTrue)
+                .value_parser(cairn_values::boolean)
                 .help("Print every key with its value and source, as a TOML file, and exit"),
+        )
+        .arg(
+            Arg::new("help")
+                .short('h')
+                .long("help")
+                .action(ArgAction::HelpShort)
+                .help("Print the common flags"),
+        )
+        .arg(
+            Arg::new("help-all")
+                .long("help-all")
+                .action(ArgAction::HelpLong)
+                .help("Print the tuning flags too"),
         );
-    KEYS.iter().fold(command, |command, key| command.arg(argument(key)))
+    sections().fold(command, |command, (section, keys)| {
+        command.args(
+            keys.iter()
+                .map(|key| argument(key).help_heading(section.title).hide_short_help(section.is_tuning)),
+        )
+    })
 }
 
 fn argument(key: &'static Key) -> Arg {
-    let default = if key.default.is_empty() { String::new() } else { format!(" [default: {}]", key.default) };
+    let default = if key.default.is_empty() {
+        String::new()
+    } else {
+        format!(" [default: {}]", key.readable_default())
+    };
     let argument = Arg::new(key.name)
         .long(key.name)
         .help(format!("{}{default}", key.help))
@@ -64,13 +88,17 @@ fn argument(key: &'static Key) -> Arg {
             Kind::Path => "DIR",
             Kind::Listen | Kind::Advertise => "ADDRESS",
             Kind::Switch => "BOOL",
-            Kind::Number(..) => "N",
+            Kind::Number(..) => match key.unit() {
+                Unit::Count => "N",
+                Unit::Bytes => "SIZE",
+                Unit::Milliseconds => "DURATION",
+            },
             Kind::Voters => "VOTERS",
             Kind::Text | Kind::Name | Kind::OneOf(_) => "TEXT",
         })
         .allow_hyphen_values(matches!(key.kind, Kind::Number(..)));
     match key.kind {
-        Kind::Switch => argument.num_args(0..=1).require_equals(true).default_missing_value("true"),
+        Kind::Switch => argument.num_args(0..=1).default_missing_value("true"),
         _ => argument,
     }
 }
@@ -90,6 +118,22 @@ mod tests {
         let expected = [("broker-id", "7"), ("listen-grpc", "off"), ("insecure", "true")];
         assert_eq!(flags, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
         assert!(parse_flags(&[]).expect("valid").flags.is_empty());
+    }
+
+    #[test]
+    fn switch_takes_an_optional_value() {
+        let flags = parse_flags(&["--insecure", "--auto-create-topics", "false"]).expect("valid").flags;
+        let expected = [("insecure", "true"), ("auto-create-topics", "false")];
+        assert_eq!(flags, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+
+    #[test]
+    fn only_help_all_lists_the_tuning_flags() {
+        let help = |flag| parse_flags(&[flag]).expect_err("help").to_string();
+        let (common, all) = (help("--help"), help("--help-all"));
+        assert!(common.contains("Listeners:") && common.contains("--help-all"), "{common}");
+        assert!(!common.contains("Tuning:") && !common.contains("--append-lanes"), "{common}");
+        assert!(KEYS.iter().all(|key| all.contains(&format!("--{} ", key.name))), "{all}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub(super) fn print(text: &str) {
     let _ = stdout.flush();
 }
 
-/// Prints one line to stderr. Used before tracing is initialized.
+/// Prints one line to stderr. Used when tracing is not initialized or would drop the line.
 pub(super) fn print_error(text: &str) {
     let _ = writeln!(std::io::stderr(), "cairn-broker: {text}");
 }

@@ -5,21 +5,19 @@ mod arguments;
 mod banner;
 mod descriptors;
 mod exit_code;
+mod paths;
 mod signals;
 
 pub use exit_code::Exit;
 
 use crate::{
-    config::{Config, ConfigError, LogFormat, Resolved, Sources},
+    config::{Config, ConfigError, LogFormat, Resolved, Sources, environment_warnings},
     node::{Node, NodeFailure},
     telemetry,
 };
-use cairn_disk::{OsDisk, SharedDisk, read_file};
+use cairn_disk::{OsDisk, SharedDisk};
 use signals::Signals;
-use std::{ffi::OsString, path::Path, process::ExitCode};
-
-/// Maximum size of a configuration file.
-const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
+use std::{ffi::OsString, process::ExitCode};
 
 /// The broker's `main`. The first of `arguments` is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -32,7 +30,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return exit.into();
         }
     };
-    let resolved = match resolve(parsed.config_file.as_deref(), parsed.flags) {
+    let environment: Vec<(String, String)> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .collect();
+    let warnings = environment_warnings(&environment);
+    let resolved = match resolve(parsed.config_file.as_deref(), environment, parsed.flags) {
         Ok(resolved) => resolved,
         Err(error) => {
             banner::print_error(&error.to_string());
@@ -40,38 +42,38 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
     };
     if parsed.print_config {
+        for warning in &warnings {
+            banner::print_error(warning);
+        }
         banner::print(&resolved.to_toml());
         return Exit::Clean.into();
     }
-    serve(&resolved).into()
+    serve(&resolved, &warnings).into()
 }
 
 /// Reads the configuration file, if there is one, and merges all sources.
-fn resolve(config_file: Option<&str>, flags: Vec<(String, String)>) -> Result<Resolved, ConfigError> {
+fn resolve(
+    config_file: Option<&str>,
+    environment: Vec<(String, String)>,
+    flags: Vec<(String, String)>,
+) -> Result<Resolved, ConfigError> {
     let file = match config_file {
         None => None,
-        Some(path) => Some((path.to_owned(), read_text(path)?)),
+        Some(path) => Some((path.to_owned(), paths::read_config(path)?)),
     };
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
-        .collect();
-    Resolved::from_sources(Sources { file, environment, flags })
+    let mut resolved = Resolved::from_sources(Sources { file, environment, flags })?;
+    resolved.config.data_dir = paths::expand_home(&resolved.config.data_dir);
+    Ok(resolved)
 }
 
-fn read_text(path: &str) -> Result<String, ConfigError> {
-    let bytes = read_file(&*OsDisk::shared(), Path::new(path), CONFIG_FILE_BYTES_MAX)
-        .map_err(|error| ConfigError::Conflict(format!("configuration file: {error}")))?;
-    String::from_utf8(bytes).map_err(|error| ConfigError::Syntax {
-        path: path.into(),
-        detail: format!("byte {} is not UTF-8", error.utf8_error().valid_up_to()),
-    })
-}
-
-fn serve(resolved: &Resolved) -> Exit {
+fn serve(resolved: &Resolved, warnings: &[String]) -> Exit {
     let config = &resolved.config;
     if let Err(problem) = init_tracing(config) {
         banner::print_error(&problem);
         return Exit::Usage;
+    }
+    for warning in warnings {
+        tracing::warn!("{warning}");
     }
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -91,7 +93,7 @@ fn serve(resolved: &Resolved) -> Exit {
         match start_and_wait(resolved).await {
             Ok(()) => Exit::Clean,
             Err((exit, problem)) => {
-                tracing::error!("{problem}");
+                report_fatal(&problem);
                 exit
             }
         }
@@ -99,6 +101,15 @@ fn serve(resolved: &Resolved) -> Exit {
     // A forced stop must not wait for a thread that is blocked on disk I/O.
     runtime.shutdown_background();
     exit
+}
+
+/// Logs the error that ends the process, or prints it if the log filter would drop it.
+fn report_fatal(problem: &str) {
+    if tracing::event_enabled!(tracing::Level::ERROR) {
+        tracing::error!("{problem}");
+    } else {
+        banner::print_error(problem);
+    }
 }
 
 fn init_tracing(config: &Config) -> Result<(), String> {

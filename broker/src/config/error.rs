@@ -85,9 +85,5 @@ pub enum ConfigError {
 
 /// Returns the key most similar to `name`, if it is close enough to suggest.
 pub(super) fn nearest(name: &str) -> Option<&'static Key> {
-    KEYS.iter()
-        .map(|key| (strsim::jaro_winkler(name, key.name), key))
-        .max_by(|left, right| left.0.total_cmp(&right.0))
-        .filter(|(similarity, _)| *similarity > 0.75)
-        .map(|(_, key)| key)
+    cairn_values::nearest(name, KEYS.iter().map(|key| key.name)).and_then(Key::named)
 }

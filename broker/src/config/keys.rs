@@ -2,9 +2,6 @@
 //! environment variables, the file, `--print-config`, the help text and `docs/configuration.md` are all generated from it.
 //! No key is required; at most 80 exist.
 
-use figment::value::Value;
-use std::collections::BTreeSet;
-
 /// The type of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -24,7 +21,8 @@ pub enum Kind {
     Switch,
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// A whole number in this range, both ends included. The unit is the end of the key's name.
+    /// A whole number in this range, both ends included. If the key's name has `-bytes` or ends in `-ms`, the
+    /// value may also be a size or a duration with a unit.
     Number(u64, u64),
 }
 
@@ -67,7 +65,7 @@ pub const KEYS: &[Key] = &[
     key("feature-level-max", Kind::Number(0, 1_000), "0", "Holds the cluster at this feature level, so that an upgrade can be rolled back; it never lowers the level; 0: no limit"),
     key("stop-with-stdin", Kind::Switch, "false", "Shut down as on SIGTERM when standard input closes, for example because the parent process exited"),
     key("log-format", Kind::OneOf(&["text", "json"]), "text", "Format of the log on stderr"),
-    key("log-level", Kind::Text, "info", "Log filter: a level, or directives such as info,cairn_broker=debug"),
+    key("log-level", Kind::Text, "info", "Log filter: error, warn, info, debug, trace or off, or directives such as info,cairn_broker=debug"),
 
     key("default-partitions", Kind::Number(1, 10_000), "1", "Partitions of a topic that does not specify a number"),
     key("default-replication-factor", Kind::Number(0, 9), "0", "Replicas of a topic that does not specify a number; 0: three in a cluster of three or more brokers, otherwise one"),
@@ -134,6 +132,34 @@ pub const KEYS: &[Key] = &[
     key("producer-expiry-ms", Kind::Number(60_000, i64::MAX as u64), "86400000", "An idempotent producer that writes nothing for this long is forgotten"),
 ];
 
+/// Consecutive keys of [`KEYS`] that share a heading in `--help` and in the reference page.
+#[derive(Debug)]
+pub(crate) struct Section {
+    pub(crate) title: &'static str,
+    /// Whether few deployments change these keys, so that only `--help-all` lists them.
+    pub(crate) is_tuning: bool,
+    first_key: &'static str,
+}
+
+const SECTIONS: &[Section] = &[
+    Section { title: "Broker", is_tuning: false, first_key: "data-dir" },
+    Section { title: "Listeners", is_tuning: false, first_key: "listen-grpc" },
+    Section { title: "Cluster", is_tuning: false, first_key: "quorum" },
+    Section { title: "Process and logging", is_tuning: false, first_key: "stop-with-stdin" },
+    Section { title: "Topics", is_tuning: false, first_key: "default-partitions" },
+    Section { title: "Tuning: consumer groups", is_tuning: true, first_key: "offsets-topic-partitions" },
+    Section { title: "Tuning: connections and requests", is_tuning: true, first_key: "connections-max" },
+    Section { title: "Tuning: failover and replication", is_tuning: true, first_key: "election-timeout-ms" },
+    Section { title: "Tuning: threads", is_tuning: true, first_key: "async-threads" },
+    Section { title: "Tuning: storage", is_tuning: true, first_key: "segment-open-max" },
+];
+
+/// Returns each section with its keys, in the order of [`KEYS`].
+pub(crate) fn sections() -> impl Iterator<Item = (&'static Section, &'static [Key])> {
+    let starts_section = |key: &Key| SECTIONS.iter().any(|section| section.first_key == key.name);
+    SECTIONS.iter().zip(KEYS.chunk_by(move |_, next| !starts_section(next)))
+}
+
 impl Key {
     /// Finds a key by name.
     pub fn named(name: &str) -> Option<&'static Key> {
@@ -145,61 +171,20 @@ impl Key {
         format!("CAIRN_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
-    /// Describes the allowed values, for help and errors.
-    pub fn allowed(&self) -> String {
-        match self.kind {
-            Kind::Text => "text".into(),
-            Kind::Path => "a path".into(),
-            Kind::Listen => "HOST:PORT or off".into(),
-            Kind::Advertise => "HOST:PORT".into(),
-            Kind::Voters => "ID@HOST:PORT of one, three or five brokers, with commas between them".into(),
-            Kind::Name => "a name without white space".into(),
-            Kind::Switch => "true or false".into(),
-            Kind::OneOf(words) => words.join(" or "),
-            Kind::Number(min, max) => format!("a whole number from {min} to {max}"),
-        }
-    }
-
     /// Whether values are quoted in the file.
     pub fn takes_text(&self) -> bool {
         !matches!(self.kind, Kind::Switch | Kind::Number(..))
     }
+}
 
-    /// Parses a value as typed. Returns `None` if this key does not allow it.
-    pub fn parse(&self, text: &str) -> Option<Value> {
-        match self.kind {
-            Kind::Text | Kind::Path => (!text.is_empty()).then(|| text.into()),
-            Kind::Listen => (text == "off" || is_address(text)).then(|| text.into()),
-            Kind::Advertise => (text.is_empty() || is_address(text)).then(|| text.into()),
-            Kind::Voters => (text.is_empty() || voters(text).is_some()).then(|| text.into()),
-            Kind::Name => (!text.contains(char::is_whitespace) && text.len() <= 255).then(|| text.into()),
-            Kind::Switch => text.parse::<bool>().ok().map(Value::from),
-            Kind::OneOf(words) => words.contains(&text).then(|| text.into()),
-            Kind::Number(min, max) => {
-                text.parse::<u64>().ok().filter(|number| (min..=max).contains(number)).map(Value::from)
-            }
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sections_cover_all_keys_in_order() {
+        assert!(sections().all(|(section, keys)| section.first_key == keys[0].name));
+        assert_eq!(sections().count(), SECTIONS.len());
+        assert_eq!(sections().map(|(_, keys)| keys.len()).sum::<usize>(), KEYS.len());
     }
-}
-
-/// `ID@HOST:PORT`, with commas between them; an odd number of different brokers, five at most.
-pub(super) fn voters(text: &str) -> Option<Vec<(u32, String)>> {
-    let parse_voter = |part: &str| {
-        let (id, address) = part.trim().split_once('@')?;
-        let id: u32 = id.parse().ok().filter(|id| i32::try_from(*id).is_ok())?;
-        is_address(address).then(|| (id, address.to_owned()))
-    };
-    let voters: Vec<(u32, String)> = text.split(',').map(parse_voter).collect::<Option<_>>()?;
-    let distinct: BTreeSet<u32> = voters.iter().map(|(id, _)| *id).collect();
-    (distinct.len() == voters.len() && matches!(voters.len(), 1 | 3 | 5)).then_some(voters)
-}
-
-/// `HOST:PORT`, an IPv6 host in brackets. Whether the host exists is checked when it is bound.
-fn is_address(text: &str) -> bool {
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    !host.is_empty()
-        && (bracketed || !host.contains(':'))
-        && !host.contains(char::is_whitespace)
-        && port.parse::<u16>().is_ok()
 }

@@ -1,12 +1,16 @@
 //! The broker's configuration. Flags override the environment, which overrides the file, which overrides the defaults.
 //! A resolved [`Config`] is complete, every value is within its range, and the source of each value is recorded.
 
+mod addresses;
 mod error;
+mod kafka_properties;
 mod keys;
 mod sources;
+mod values;
 
 pub use error::{ConfigError, Origin};
 pub use keys::{KEYS, Key, Kind};
+pub(crate) use {keys::sections, sources::environment_warnings, values::Unit};
 
 use figment::{Figment, providers::Serialized, value::Dict};
 use serde::{Deserialize, Serialize};
@@ -167,9 +171,11 @@ impl Resolved {
     pub fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
         let mut layers = vec![defaults()];
         if let Some((path, text)) = &sources.file {
-            layers.push(sources::from_file(path, text)?);
+            let with_advice =
+                |error| kafka_properties::advice(path, text).map_or(error, ConfigError::Conflict);
+            layers.push(sources::from_file(path, text).map_err(with_advice)?);
         }
-        layers.push(sources::from_environment(sources.environment.into_iter())?);
+        layers.push(sources::from_environment(&sources.environment)?);
         layers.push(from_flags(&sources.flags)?);
         let mut figment = Figment::new();
         let mut origins = BTreeMap::new();
@@ -181,8 +187,11 @@ impl Resolved {
             }
             figment = figment.merge(Serialized::defaults(values));
         }
-        let config: Config =
+        let mut config: Config =
             figment.extract().map_err(|error| ConfigError::Conflict(format!("configuration: {error}")))?;
+        addresses::complete_advertised(&mut config.advertise_grpc, &config.listen_grpc);
+        addresses::complete_advertised(&mut config.advertise_kafka, &config.listen_kafka);
+        addresses::complete_advertised(&mut config.advertise_internal, &config.listen_internal);
         config.check()?;
         Ok(Self { config, origins })
     }
@@ -227,7 +236,7 @@ impl Config {
 
     /// The initial voters as (broker id, internal address). Empty for a single broker.
     pub fn voters(&self) -> Vec<(u32, String)> {
-        keys::voters(&self.quorum).unwrap_or_default()
+        addresses::voters(&self.quorum).unwrap_or_default()
     }
 
     fn check(&self) -> Result<(), ConfigError> {

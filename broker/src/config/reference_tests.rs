@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a page of the repository is not broker data")]
 
-use super::KEYS;
+use super::{Key, sections};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
 
@@ -15,24 +15,49 @@ No key is required. Each key can be set in three ways, and the first one that ap
 |---|---|
 | flag | `--data-dir /var/lib/cairn` |
 | environment variable | `CAIRN_DATA_DIR=/var/lib/cairn` |
-| TOML file named by `--config` | `data-dir = \"/var/lib/cairn\"` |
+| TOML file or pipe named by `--config` | `data-dir = \"/var/lib/cairn\"` |
 
-`cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. The unit of a number is the end of the
-key's name. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC` shows them.
+`cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. `--help` lists the common keys and
+`--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC` shows them.
+
+An unknown key is an error. An unknown `CAIRN_` variable causes only a warning, unless it looks like a misspelled key.
 
 This page is generated from `broker/src/config/keys.rs`: `WRITE_CONFIGURATION_PAGE=1 cargo test -p cairn-broker --lib reference`.
 
-| key | default | allowed | meaning |
-|---|---|---|---|
+## Values
+
+All three sources accept the same forms. In TOML, quote everything except plain numbers, `true` and `false`.
+
+| kind | examples | notes |
+|---|---|---|
+| size | `4096`, `1GB`, `512MiB` | A plain number is bytes. `GB` is decimal and `GiB` binary; `G` is ambiguous and rejected. A rate may end in `/s`. |
+| duration | `250`, `30s`, `1h30m`, `7d` | A plain number is milliseconds. Months and years are rejected. |
+| boolean | `true`, `yes`, `on`, `1`; `false`, `no`, `off`, `0` | Any letter case, as for `text`, `json` and other fixed words. A flag without a value means `true`. |
+| listener | `10.0.0.1:9092`, `10.0.0.1`, `9092`, `:9092`, `PLAINTEXT://host:9092`, `off` | A missing port is the default one. `9092` listens on loopback and `:9092` on every IPv4 interface. Schemes that ask for TLS or SASL are rejected. |
+| advertised address | `broker-1:9092`, `broker-1`, `19092` | A missing host or port is the listener's. `0.0.0.0` and `[::]` are rejected. |
+| voters | `1@a:9096,2@b,3@c` | A missing port is 9096. TOML also takes an array of strings. |
+| log filter | `warn`, `warning`, `info,cairn_storage=debug` | `cairn_broker` covers all of the broker's crates. The broker prints a fatal error at every level, even `off`. |
+
+## Data directory
+
+The broker creates the data directory and its missing parents. It expands a leading `~/`, unless the working directory has an entry named `~`.
+A new data directory must be empty, except for hidden entries such as `.snapshot` and those that file systems and file servers add, such as
+`lost+found`. The broker needs full access to the directory, but only search permission on its parents.
 ";
+
+fn row(key: &Key) -> String {
+    let default =
+        if key.default.is_empty() { "empty".to_owned() } else { format!("`{}`", key.readable_default()) };
+    format!("| `{}` | {default} | {} | {} |\n", key.name, key.allowed(), key.help)
+}
 
 #[test]
 fn page_matches_the_table_of_keys() {
-    let rows = KEYS.iter().map(|key| {
-        let default = if key.default.is_empty() { "empty".to_owned() } else { format!("`{}`", key.default) };
-        format!("| `{}` | {default} | {} | {} |\n", key.name, key.allowed(), key.help)
+    let tables = sections().map(|(section, keys)| {
+        let rows: String = keys.iter().map(row).collect();
+        format!("\n## {}\n\n| key | default | allowed | meaning |\n|---|---|---|---|\n{rows}", section.title)
     });
-    let generated: String = std::iter::once(INTRODUCTION.to_owned()).chain(rows).collect();
+    let generated: String = std::iter::once(INTRODUCTION.to_owned()).chain(tables).collect();
     if std::env::var_os("WRITE_CONFIGURATION_PAGE").is_some() {
         std::fs::write(PAGE, &generated).expect("the page is writable");
     }

@@ -1,9 +1,10 @@
 //! Parses each configuration source into validated values that record their origin. Names that are not in the key table
-//! are rejected.
+//! are rejected, except for environment variables that resemble no key.
 
 use super::{
     error::{ConfigError, Origin, nearest},
-    keys::Key,
+    keys::{KEYS, Key, Kind},
+    values::Rejection,
 };
 use figment::value::Value;
 use toml::de::{DeTable, DeValue};
@@ -18,14 +19,22 @@ pub(super) struct Setting {
 
 /// `CAIRN_` variables that are not configuration keys: those of the CLI, and those that the broker reads separately at
 /// startup.
-const OTHER_VARIABLES: &[&str] =
-    &["CAIRN_BROKER", "CAIRN_OUTPUT", "CAIRN_CONFIG", "CAIRN_PRINT_CONFIG", "CAIRN_PLANTED_BUG"];
+const OTHER_VARIABLES: &[&str] = &[
+    "CAIRN_BROKER",
+    "CAIRN_PROFILE",
+    "CAIRN_OUTPUT",
+    "CAIRN_CONFIG",
+    "CAIRN_PRINT_CONFIG",
+    "CAIRN_PLANTED_BUG",
+];
 
 pub(super) fn setting(key: &'static Key, text: &str, origin: Origin) -> Result<Setting, ConfigError> {
-    match key.parse(text) {
-        Some(value) => Ok(Setting { key, value, origin }),
-        None => Err(ConfigError::Value { origin, key: key.name, value: text.into(), allowed: key.allowed() }),
-    }
+    let allowed = match key.try_parse(text) {
+        Ok(value) => return Ok(Setting { key, value, origin }),
+        Err(Rejection::NotAllowed) => key.allowed(),
+        Err(Rejection::Because(reason)) => format!("{} ({reason})", key.allowed()),
+    };
+    Err(ConfigError::Value { origin, key: key.name, value: text.into(), allowed })
 }
 
 /// Parses a TOML file. Keys are at the top level and are spelled like the flags.
@@ -43,16 +52,18 @@ pub(super) fn from_file(path: &str, text: &str) -> Result<Vec<Setting>, ConfigEr
             let nearest = nearest(name).map(|key| key.name.to_owned());
             return Err(ConfigError::UnknownKey { origin, name: name.into(), nearest });
         };
-        let given = match value.get_ref() {
-            DeValue::String(text) => text.to_string(),
-            DeValue::Integer(number) => decimal(number.as_str(), number.radix()),
-            DeValue::Boolean(switch) => switch.to_string(),
-            other => {
-                let value = other.type_str().to_owned();
-                return Err(ConfigError::Value { origin, key: key.name, value, allowed: key.allowed() });
-            }
+        let value = value.get_ref();
+        let Some(given) = as_text(key, value) else {
+            let value = value.type_str().to_owned();
+            return Err(ConfigError::Value { origin, key: key.name, value, allowed: key.allowed() });
         };
-        if key.takes_text() && !matches!(value.get_ref(), DeValue::String(_)) {
+        let needs_quotes = match value {
+            // A bare number is a port.
+            DeValue::Integer(_) => key.takes_text() && !matches!(key.kind, Kind::Listen | Kind::Advertise),
+            DeValue::Boolean(_) => key.takes_text(),
+            _ => false,
+        };
+        if needs_quotes {
             return Err(ConfigError::Unquoted {
                 origin,
                 key: key.name,
@@ -63,6 +74,20 @@ pub(super) fn from_file(path: &str, text: &str) -> Result<Vec<Setting>, ConfigEr
         settings.push(setting(key, &given, origin)?);
     }
     Ok(settings)
+}
+
+/// Converts a TOML value to the text of the equivalent flag. Returns `None` for a type that `key` cannot take.
+fn as_text(key: &Key, value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => Some(decimal(number.as_str(), number.radix())),
+        DeValue::Boolean(switch) => Some(switch.to_string()),
+        DeValue::Array(items) if key.kind == Kind::Voters => {
+            let voters: Option<Vec<&str>> = items.iter().map(|item| item.get_ref().as_str()).collect();
+            Some(voters?.join(","))
+        }
+        _ => None,
+    }
 }
 
 fn decimal(digits: &str, radix: u32) -> String {
@@ -81,23 +106,36 @@ fn is_service_discovery_variable(name: &str, text: &str) -> bool {
     words.windows(2).any(is_service_pair) || (words.last() == Some(&"PORT") && text.contains("://"))
 }
 
-/// The settings of the environment: all variables that begin with `CAIRN_`.
-pub(super) fn from_environment(
-    variables: impl Iterator<Item = (String, String)>,
-) -> Result<Vec<Setting>, ConfigError> {
+/// Returns the key name that a variable spells, or `None` if the variable is not meant as a key.
+fn key_name(variable: &str, text: &str) -> Option<String> {
+    let name = variable.strip_prefix("CAIRN_")?;
+    let is_other = is_service_discovery_variable(name, text) || OTHER_VARIABLES.contains(&variable);
+    (!is_other).then(|| name.to_lowercase().replace('_', "-"))
+}
+
+/// Parses the variables that begin with `CAIRN_`. Rejects a misspelled key and skips any other unknown name.
+pub(super) fn from_environment(variables: &[(String, String)]) -> Result<Vec<Setting>, ConfigError> {
     let mut settings = Vec::new();
     for (variable, text) in variables {
-        let Some(name) = variable.strip_prefix("CAIRN_") else { continue };
-        if is_service_discovery_variable(name, &text) || OTHER_VARIABLES.contains(&variable.as_str()) {
-            continue;
-        }
-        let name = name.to_lowercase().replace('_', "-");
+        let Some(name) = key_name(variable, text) else { continue };
         let origin = Origin::Environment(variable.clone());
-        let Some(key) = Key::named(&name) else {
-            let nearest = nearest(&name).map(Key::variable);
-            return Err(ConfigError::UnknownKey { origin, name: variable, nearest });
-        };
-        settings.push(setting(key, &text, origin)?);
+        if let Some(key) = Key::named(&name) {
+            settings.push(setting(key, text, origin)?);
+        } else if let Some(meant) = cairn_values::misspelled(&name, KEYS.iter().map(|key| key.name)) {
+            let nearest = Key::named(meant).map(Key::variable);
+            return Err(ConfigError::UnknownKey { origin, name: variable.clone(), nearest });
+        }
     }
     Ok(settings)
+}
+
+/// Returns a warning for each unknown `CAIRN_` variable. The warnings omit the values, which may be secrets.
+pub(crate) fn environment_warnings(variables: &[(String, String)]) -> Vec<String> {
+    let warning = |(variable, text): &(String, String)| {
+        let name = key_name(variable, text).filter(|name| Key::named(name).is_none())?;
+        let hint =
+            nearest(&name).map(|key| format!("; did you mean {}?", key.variable())).unwrap_or_default();
+        Some(format!("ignoring the environment variable {variable}, which is not a configuration key{hint}"))
+    };
+    variables.iter().filter_map(warning).collect()
 }

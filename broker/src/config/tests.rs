@@ -60,7 +60,7 @@ fn unknown_key_suggests_the_nearest_key() {
 fn out_of_range_value_reports_the_range() {
     let message = error_message("connections-max = 0\n", &[], &[]);
     assert_eq!(message, "broker.toml:1: connections-max is \"0\"; expected a whole number from 1 to 1000000");
-    assert!(error_message("", &[], &[("listen-grpc", "9095")]).contains("HOST:PORT or off"));
+    assert!(error_message("", &[], &[("listen-grpc", "a b")]).contains("HOST:PORT or off"));
     assert!(error_message("", &[], &[("listen-grpc", "h:65536")]).contains("HOST:PORT or off"));
     assert!(error_message("", &[("CAIRN_LOG_FORMAT", "xml")], &[]).contains("text or json"));
     assert!(error_message("insecure = [1]\n", &[], &[]).contains("true or false"));
@@ -84,10 +84,96 @@ fn unrelated_variables_are_ignored() {
         ("CAIRN_BROKER_KAFKA_SERVICE_PORT_KAFKA", "9092"),
     ];
     assert_eq!(resolve("", &environment, &[]).expect("valid").config, Config::default());
+    let owned = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    assert_eq!(environment_warnings(&owned), Vec::<String>::new());
+}
+
+#[test]
+fn unknown_variables_cause_only_a_warning() {
+    for name in ["CAIRN_KAFKA_PORT", "CAIRN_VERSION", "CAIRN_BROKER_URL", "CAIRN_BROKERS", "CAIRN_HOME"] {
+        assert_eq!(resolve("", &[(name, "9092")], &[]).expect(name).config, Config::default());
+        let warnings = environment_warnings(&[(name.into(), "9092".into())]);
+        assert!(matches!(&warnings[..], [warning] if warning.contains(name)), "{warnings:?}");
+    }
+}
+
+#[test]
+fn every_source_accepts_the_same_forms() {
+    for (name, typed, plain) in [
+        ("reserve-bytes", "512MiB", "536870912"),
+        ("scrub-bytes-per-second", "1GB/s", "1000000000"),
+        ("offsets-retention-ms", "1h30m", "5400000"),
+        ("connections-max", " 7 ", "7"),
+        ("insecure", "Yes", "true"),
+        ("auto-create-topics", "0", "false"),
+        ("log-format", "JSON", "json"),
+        ("listen-http", "OFF", "off"),
+        ("listen-grpc", "1234", "127.0.0.1:1234"),
+        ("listen-grpc", "http://localhost/", "localhost:9095"),
+        ("listen-kafka", "PLAINTEXT://:1234", "0.0.0.0:1234"),
+        ("quorum", "1@a, 2@http://b:7, 3@[::1]", "1@a:9096,2@b:7,3@[::1]:9096"),
+    ] {
+        let expected = resolve("", &[], &[(name, plain)]).expect(plain).config;
+        assert_ne!(expected, Config::default());
+        let variable = Key::named(name).expect("a key").variable();
+        assert_eq!(resolve("", &[], &[(name, typed)]).expect(typed).config, expected);
+        assert_eq!(resolve("", &[(&variable, typed)], &[]).expect(typed).config, expected);
+        assert_eq!(resolve(&format!("{name} = {typed:?}"), &[], &[]).expect(typed).config, expected);
+    }
+}
+
+#[test]
+fn readable_defaults_equal_the_defaults() {
+    for key in KEYS {
+        assert_eq!(key.parse(&key.readable_default()), key.parse(key.default), "{}", key.name);
+    }
+}
+
+#[test]
+fn rejected_value_comes_with_the_reason() {
+    for (name, typed, reason) in [
+        ("reserve-bytes", "1G", "ambiguous"),
+        ("reserve-bytes", "2GiB", "a size from 0 to 1GiB"),
+        ("offsets-retention-ms", "30s", "a duration of at least 1m"),
+        ("shutdown-timeout-ms", "500us", "the smallest unit is 1ms"),
+        ("connections-max", "1KB", "a whole number"),
+        ("listen-kafka", "SSL://host:9093", "TLS"),
+        ("quorum", "1@a,1@b,2@c", "same id"),
+        ("log-level", "verbose", "not a level"),
+    ] {
+        let message = error_message("", &[], &[(name, typed)]);
+        assert!(message.contains(reason), "{message}");
+    }
+}
+
+#[test]
+fn advertised_address_is_completed_from_its_listener() {
+    for (typed, expected) in
+        [("", ""), ("host", "host:7"), ("8", "10.0.0.1:8"), ("PLAINTEXT://host:9", "host:9"), ("h:1", "h:1")]
+    {
+        let flags = [("listen-kafka", "10.0.0.1:7"), ("advertise-kafka", typed)];
+        assert_eq!(resolve("", &[], &flags).expect(typed).config.advertise_kafka, expected);
+    }
+}
+
+#[test]
+fn file_accepts_a_byte_order_mark_an_array_of_voters_and_a_bare_port() {
+    let file = "\u{feff}quorum = [\"1@a:1\", \"2@b:2\", \"3@c:3\"]\r\nlisten-grpc = 1234\r\n";
+    let config = resolve(file, &[], &[]).expect("valid").config;
+    assert_eq!(config.quorum, "1@a:1,2@b:2,3@c:3");
+    assert_eq!(config.listen_grpc, Listen::At("127.0.0.1:1234".into()));
+    assert!(error_message("quorum = [1]", &[], &[]).contains("ID@HOST:PORT"));
+}
+
+#[test]
+fn kafka_properties_are_answered_with_the_matching_keys() {
+    let message = error_message("#broker.rack=a\nlog.dirs=/var/kafka\nnum.partitions=3\n", &[], &[]);
     assert!(
-        resolve("", &[("CAIRN_KAFKA_PORT", "9092")], &[]).is_err(),
-        "this is not a service discovery variable"
+        message.ends_with("\n  log.dirs -> data-dir\n  num.partitions -> default-partitions"),
+        "{message}"
     );
+    assert!(!message.contains("rack"), "{message}");
+    assert!(error_message("node.id=1\n", &[], &[]).contains("node.id -> broker-id"));
 }
 
 #[test]
@@ -104,7 +190,8 @@ fn text_values_require_quotes() {
         "broker.toml:1: data-dir is 5 without quotes; expected a path, in quotes"
     );
     for key in KEYS.iter().filter(|key| key.takes_text()) {
-        for bare in ["5", "true"] {
+        let takes_port = matches!(key.kind, Kind::Listen | Kind::Advertise);
+        for bare in ["true", "5"].into_iter().filter(|bare| !(takes_port && *bare == "5")) {
             let message = error_message(&format!("{} = {bare}\n", key.name), &[], &[]);
             assert!(message.contains("without quotes"), "{message}");
         }

@@ -53,11 +53,21 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Converts a directory error. A lock held by another process becomes [`Self::Locked`].
+    /// Converts a directory error. A lock held by another process becomes [`Self::Locked`], and a
+    /// permission error gets advice.
     pub(super) fn directory(directory: PathBuf, error: DirectoryError) -> Self {
         match error {
             DirectoryError::Disk(DiskError { kind: DiskErrorKind::Locked, detail, .. }) => {
                 Self::Locked { directory, detail }
+            }
+            DirectoryError::Disk(mut error) if error.kind == DiskErrorKind::Denied => {
+                let user = rustix::process::geteuid().as_raw();
+                error.detail = format!(
+                    "{}; make {} a writable directory of user id {user}, or choose another --data-dir",
+                    error.detail,
+                    directory.display()
+                );
+                Self::Directory(error.into())
             }
             other => Self::Directory(other),
         }

@@ -9,6 +9,7 @@
 mod broker_settings;
 mod cluster_tasks;
 mod components;
+mod data_directory;
 mod descriptors;
 mod error;
 mod linger;

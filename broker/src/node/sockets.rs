@@ -4,7 +4,10 @@
 use super::{Addresses, StartError};
 use crate::config::{Config, Listen};
 use cairn_metadata::Endpoints;
-use std::{io, net::SocketAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
 use tokio::net::{TcpListener, lookup_host};
 
 /// The host name that may resolve to both an IPv4 and an IPv6 address.
@@ -85,9 +88,13 @@ impl Sockets {
     }
 }
 
-/// The advertised address: the configured one, or else the bound one.
+/// The advertised address: the configured one, or else the bound one. Port 0 stands for the bound port.
 fn advertised_or(advertised: String, local: String) -> String {
-    if advertised.is_empty() { local } else { advertised }
+    match advertised.strip_suffix(":0").zip(local.rsplit_once(':')) {
+        Some((host, (_, port))) => format!("{host}:{port}"),
+        None if advertised.is_empty() => local,
+        None => advertised,
+    }
 }
 
 /// Advertises `localhost` by name, because it may have two sockets. Other names are advertised as the resolved address.
@@ -137,8 +144,20 @@ async fn resolve(
     Ok(Some(ListenAddress { key, address: address.clone(), resolved }))
 }
 
-/// Rejects a wildcard listener that has no advertised address.
+/// Whether the host of `HOST:PORT` is `0.0.0.0` or `[::]`, in any spelling.
+fn has_wildcard_host(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    host == "0" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified())
+}
+
+/// Rejects a listener that would advertise a wildcard address, whether configured or its own.
 fn check_advertised(target: Option<&ListenAddress>, key: &str, advertised: &str) -> Result<(), StartError> {
+    if target.is_some() && has_wildcard_host(advertised) {
+        return Err(StartError::Address(format!(
+            "{key} is {advertised}, a wildcard address that sends each client to its own machine: \
+             set --{key} to a name or address at which others reach this broker"
+        )));
+    }
     let is_wildcard =
         |target: &&ListenAddress| target.resolved.iter().any(|address| address.ip().is_unspecified());
     match target.filter(is_wildcard) {
@@ -201,6 +220,13 @@ fn bind_error(target: &ListenAddress, error: &io::Error) -> StartError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advertised_port_zero_becomes_the_bound_port() {
+        for (configured, expected) in [("", "127.0.0.1:7"), ("host:0", "host:7"), ("host:80", "host:80")] {
+            assert_eq!(advertised_or(configured.into(), "127.0.0.1:7".into()), expected);
+        }
+    }
 
     /// Uses a name with IPv4 and IPv6 addresses, independent of this machine's hosts file.
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
-use super::{StartError, descriptors::FileBudget};
+use super::{StartError, data_directory, descriptors::FileBudget};
 use crate::config::{CacheBypass, Config};
 use cairn_base::{
     clock::SharedClock,
@@ -41,8 +41,8 @@ pub(super) async fn open_directory(
         let path = &config.data_dir;
         let identity = DirectoryId(Uuid::new_v4());
         let start_error = |error| StartError::directory(path.clone(), error);
-        let directory = DataDirectory::open_or_create(disk, path, BrokerId(config.broker_id), identity)
-            .map_err(start_error)?;
+        let directory =
+            data_directory::open(disk, path, BrokerId(config.broker_id), identity).map_err(start_error)?;
         let last = directory.last_shutdown().map_err(start_error)?;
         if let LastShutdown::Damaged(error) = &last {
             tracing::warn!("treated as an unclean shutdown: {error}");

@@ -1,4 +1,5 @@
 //! The broker's tracing output and metrics.
 
+pub(crate) mod filter;
 pub mod metrics;
 pub mod tracing;

@@ -1,8 +1,9 @@
 //! Tracing output on stderr, as text or JSON. The command line initializes it once per process; a broker started inside
 //! a test uses that test's subscriber.
 
+use super::filter;
 use std::io::{IsTerminal as _, stderr};
-use tracing_subscriber::{EnvFilter, fmt};
+use tracing_subscriber::fmt;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,25 +14,13 @@ pub enum Format {
     Json,
 }
 
-/// This target is off unless the filter names it. openraft logs routine events, such as a peer being down, as errors,
-/// and the metadata layer logs the ones that matter.
-const MUTED_TARGET: &str = "openraft";
-
 /// Initializes tracing for this process.
 ///
 /// # Errors
 /// Fails if the directives are invalid or tracing is already initialized.
 pub fn start(format: Format, directives: &str) -> Result<(), String> {
-    let filter = EnvFilter::try_new(directives).map_err(|error| {
-        format!(
-            "log-level {directives:?} is not a filter: {error}; expected error, warn, info, debug, trace, or \
-            target=level,…"
-        )
-    })?;
-    let filter = match format!("{MUTED_TARGET}=off").parse() {
-        Ok(quiet) if !directives.contains(MUTED_TARGET) => filter.add_directive(quiet),
-        _ => filter,
-    };
+    let filter =
+        filter::parse(directives).map_err(|reason| format!("log-level is {directives:?}: {reason}"))?;
     let log = fmt().with_env_filter(filter).with_writer(stderr).with_target(false).with_ansi(has_colours());
     match format {
         Format::Text => log.try_init(),

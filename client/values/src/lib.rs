@@ -10,7 +10,7 @@ mod words;
 pub use address::address;
 pub use size::size;
 pub use time::{duration, timestamp_ms};
-pub use words::{boolean, nearest};
+pub use words::{boolean, misspelled, nearest};
 
 /// Why a parser rejected a text, and what to write instead. The message does not repeat the text.
 #[derive(Debug, Clone, PartialEq, Eq)]

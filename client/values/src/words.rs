@@ -19,13 +19,28 @@ pub fn boolean(text: &str) -> Result<bool, ValueError> {
 /// A candidate is close if at most a third of the characters differ. Letter case and the choice between `-`, `_`
 /// and `.` do not count. Of equally close candidates the first wins.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    nearest_within(name, candidates, |length| length / 3)
+}
+
+/// A stricter [`nearest`], for callers that reject a typo but accept other unknown names. Allows one wrong character
+/// in six, and at least one.
+pub fn misspelled<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    nearest_within(name, candidates, |length| (length / 6).max(1))
+}
+
+/// `edits_max` maps the length of the longer name to the number of edits allowed.
+fn nearest_within<'a>(
+    name: &str,
+    candidates: impl IntoIterator<Item = &'a str>,
+    edits_max: fn(usize) -> usize,
+) -> Option<&'a str> {
     let normalize = |text: &str| text.to_lowercase().replace(['_', '.'], "-");
     let name = normalize(name);
     let name_length = name.chars().count();
     let distances = candidates.into_iter().filter_map(|candidate| {
         let normalized = normalize(candidate);
         let length = normalized.chars().count();
-        let limit = name_length.max(length) / 3;
+        let limit = edits_max(name_length.max(length));
         // Comparing lengths first bounds the work for a very long name.
         (name_length.abs_diff(length) <= limit)
             .then(|| strsim::osa_distance(&name, &normalized))
@@ -48,6 +63,13 @@ mod tests {
             assert_eq!(boolean(text), Ok(false), "{text}");
         }
         assert!(boolean("").is_err() && boolean("2").is_err());
+    }
+
+    #[test]
+    fn similar_name_is_not_always_a_misspelling() {
+        assert_eq!(misspelled("BROKERID", ["broker-id"]), Some("broker-id"));
+        assert_eq!(misspelled("BROKER_URL", ["broker-id"]), None);
+        assert_eq!(nearest("BROKER_URL", ["broker-id"]), Some("broker-id"));
     }
 
     #[test]

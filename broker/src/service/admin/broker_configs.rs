@@ -51,11 +51,11 @@ pub enum BrokerConfigError {
     #[error(transparent)]
     Rejected(#[from] AdmissionError),
     /// No such setting.
-    #[error("there is no broker setting {name:?}: did you mean {nearest:?}?")]
+    #[error("there is no broker setting {name:?}{}", if nearest.is_empty() { String::new() } else { format!(": did you mean {nearest:?}?") })]
     Unknown {
         /// The requested name, truncated if it is long.
         name: String,
-        /// The most similar known name.
+        /// The most similar known name; empty if none is close.
         nearest: &'static str,
     },
     /// The setting is read only at startup.
@@ -134,11 +134,10 @@ fn alter_error(settings: &[BrokerSetting], name: &str) -> BrokerConfigError {
     if let Some((setting, described)) = topic_defaults().find(|(_, described)| described.name == name) {
         return BrokerConfigError::TopicDefault { name: described.name, setting };
     }
-    // The name can have any length, so truncate it before computing string distances.
+    // The name can have any length, so truncate it for the message.
     let short_name: String = name.chars().take(64).collect();
-    let similarity = |known: &DescribedConfig| strsim::jaro_winkler(known.name, &short_name);
-    let nearest = describe_all(settings).into_iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
-    BrokerConfigError::Unknown { name: short_name, nearest: nearest.map_or("", |nearest| nearest.name) }
+    let nearest = cairn_values::nearest(&short_name, describe_all(settings).iter().map(|known| known.name));
+    BrokerConfigError::Unknown { name: short_name, nearest: nearest.unwrap_or_default() }
 }
 
 impl Broker {
@@ -216,6 +215,7 @@ mod tests {
         assert_eq!(error_for("log.retention.ms"), topic_default);
         let unknown = BrokerConfigError::Unknown { name: "num.partition".into(), nearest: "num.partitions" };
         assert_eq!(error_for("num.partition"), unknown);
+        assert_eq!(error_for("zzz").to_string(), "there is no broker setting \"zzz\"");
         assert!(error_for(&"x".repeat(1 << 20)).to_string().len() < 200);
     }
 }

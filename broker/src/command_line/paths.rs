@@ -1,0 +1,50 @@
+//! Reads the configuration file, and expands `~` in paths that no shell has processed.
+
+use crate::config::ConfigError;
+use std::{
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+/// Maximum size of a configuration file.
+const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Replaces a leading `~` with the home directory. An existing entry named `~` takes precedence, because it may hold a
+/// broker's data.
+pub(super) fn expand_home(path: &Path) -> PathBuf {
+    match path.strip_prefix("~").ok().zip(std::env::home_dir()) {
+        Some((rest, home)) if !Path::new("~").exists() => home.join(rest),
+        _ => path.to_owned(),
+    }
+}
+
+/// Reads a file or a pipe to its end.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the Disk trait reads by position, which a pipe does not support"
+)]
+pub(super) fn read_config(path: &str) -> Result<String, ConfigError> {
+    let unreadable = |detail: String| {
+        ConfigError::Conflict(format!("cannot read the configuration file {path}: {detail}"))
+    };
+    let mut bytes = Vec::new();
+    let length = std::fs::File::open(expand_home(Path::new(path)))
+        .and_then(|file| file.take(CONFIG_FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(error.to_string()))?;
+    if length as u64 > CONFIG_FILE_BYTES_MAX {
+        return Err(unreadable("it is larger than 1 MiB".into()));
+    }
+    decode(bytes).map_err(|detail| ConfigError::Syntax { path: path.into(), detail })
+}
+
+fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    // A byte order mark, or two ASCII characters, in either byte order.
+    if matches!(
+        bytes.as_slice(),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..]
+    ) {
+        return Err("the file is UTF-16; save it as UTF-8".into());
+    }
+    String::from_utf8(bytes)
+        .map_err(|error| format!("byte {} is not UTF-8", error.utf8_error().valid_up_to()))
+}

@@ -1,0 +1,133 @@
+//! Opens the data directory in the surroundings that deployments give it: parents that are missing or unreadable, and
+//! entries that a file system or a file server has added.
+
+use cairn_base::ids::{BrokerId, DirectoryId};
+use cairn_disk::{
+    Caching, DataDirectory, DirectoryEntry, DirectoryError, DirectoryLock, Disk, DiskError, DiskErrorKind,
+    DiskFile, DiskResult, OpenMode, SharedDisk,
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// Visible entries that file servers and desktops add to an otherwise empty directory.
+const PLATFORM_ENTRIES: &[&str] = &[
+    "#recycle",
+    "#snapshot",
+    "@eaDir",
+    "$RECYCLE.BIN",
+    "System Volume Information",
+    "Thumbs.db",
+    "desktop.ini",
+];
+
+/// Creates the missing parents of `path`, then opens or creates the data directory there.
+pub(super) fn open(
+    disk: SharedDisk,
+    path: &Path,
+    broker: BrokerId,
+    identity: DirectoryId,
+) -> Result<DataDirectory, DirectoryError> {
+    let disk = Arc::new(TolerantDisk { inner: disk, data_directory: path.to_owned() });
+    create_parents(&*disk, path)?;
+    DataDirectory::open_or_create(disk, path, broker, identity)
+}
+
+/// Durably creates the missing ancestors of `path`, outermost first.
+fn create_parents(disk: &dyn Disk, path: &Path) -> DiskResult<()> {
+    let mut missing = Vec::new();
+    for ancestor in path.ancestors().skip(1) {
+        if ancestor.file_name().is_none() || disk.exists(ancestor)? {
+            break;
+        }
+        missing.push(ancestor);
+    }
+    if let Some(unexpanded) = missing.iter().find(|ancestor| is_shell_syntax(ancestor)) {
+        return Err(DiskError {
+            kind: DiskErrorKind::NotFound,
+            operation: "find",
+            path: unexpanded.to_path_buf(),
+            detail: "the broker does not expand this name; give --data-dir as a full path".into(),
+        });
+    }
+    for directory in missing.into_iter().rev() {
+        disk.create_dir(directory)?;
+        let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty());
+        disk.sync_dir(parent.unwrap_or(Path::new(".")))?;
+        tracing::info!("created {}, a missing parent of the data directory", directory.display());
+    }
+    Ok(())
+}
+
+/// Whether the last component was meant for a shell, such as `~alice` or `$HOME`.
+fn is_shell_syntax(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(['~', '$']))
+}
+
+/// The disk as [`DataDirectory`] sees it. Listings omit hidden and platform entries, which Cairn never creates or
+/// changes, and a parent that the broker may not read is not synced.
+struct TolerantDisk {
+    inner: SharedDisk,
+    data_directory: PathBuf,
+}
+
+impl Disk for TolerantDisk {
+    fn read_dir(&self, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
+        let mut entries = self.inner.read_dir(path)?;
+        entries
+            .retain(|entry| !entry.name.starts_with('.') && !PLATFORM_ENTRIES.contains(&entry.name.as_str()));
+        Ok(entries)
+    }
+
+    fn sync_dir(&self, path: &Path) -> DiskResult<()> {
+        match self.inner.sync_dir(path) {
+            // `Denied` comes from opening the directory; a failed sync has another kind and is still an error.
+            Err(error) if error.kind == DiskErrorKind::Denied && path != self.data_directory => {
+                tracing::info!("not syncing a parent of the data directory: {error}");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    fn create_dir(&self, path: &Path) -> DiskResult<()> {
+        self.inner.create_dir(path)
+    }
+
+    fn exists(&self, path: &Path) -> DiskResult<bool> {
+        self.inner.exists(path)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
+        self.inner.open(path, mode, caching)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> DiskResult<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> DiskResult<()> {
+        self.inner.remove_dir(path)
+    }
+
+    fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
+        self.inner.free_bytes(path)
+    }
+
+    fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
+        self.inner.total_bytes(path)
+    }
+
+    fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
+        self.inner.lock_dir(path)
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        self.inner.boot_id()
+    }
+}
