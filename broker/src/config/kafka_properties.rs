@@ -5,13 +5,9 @@ use std::fmt::Write as _;
 
 /// Kafka's deployment settings, and the keys that do the same job. [`KAFKA_NAMES`] has the other equivalents.
 const DEPLOYMENT_SETTINGS: &[(&str, &str)] = &[
-    ("node.id", "broker-id"),
-    ("broker.id", "broker-id"),
     ("broker.rack", "rack"),
     ("listeners", "listen-kafka"),
     ("advertised.listeners", "advertise-kafka"),
-    ("log.dir", "data-dir"),
-    ("log.dirs", "data-dir"),
     ("controller.quorum.voters", "quorum"),
 ];
 

@@ -19,14 +19,8 @@ pub(super) struct Setting {
 
 /// `CAIRN_` variables that are not configuration keys: those of the CLI, and those that the broker reads separately at
 /// startup.
-const OTHER_VARIABLES: &[&str] = &[
-    "CAIRN_BROKER",
-    "CAIRN_PROFILE",
-    "CAIRN_OUTPUT",
-    "CAIRN_CONFIG",
-    "CAIRN_PRINT_CONFIG",
-    "CAIRN_PLANTED_BUG",
-];
+const OTHER_VARIABLES: &[&str] =
+    &["CAIRN_BROKER", "CAIRN_OUTPUT", "CAIRN_CONFIG", "CAIRN_PRINT_CONFIG", "CAIRN_PLANTED_BUG"];
 
 pub(super) fn setting(key: &'static Key, text: &str, origin: Origin) -> Result<Setting, ConfigError> {
     let allowed = match key.try_parse(text) {
