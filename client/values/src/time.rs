@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, tz::Offset};
+use jiff::{Span, SpanRelativeTo, civil, fmt::temporal::Pieces};
 
 use crate::{ValueError, is_digits};
 
@@ -106,12 +106,15 @@ fn date_time_ms(text: &str) -> Result<i64, ValueError> {
     if text.contains('[') {
         return Err(ValueError::new("time zone names are not supported: write an offset, such as +01:00"));
     }
-    text.parse::<Timestamp>()
-        .or_else(|_| text.parse::<DateTime>().and_then(|civil| Offset::UTC.to_timestamp(civil)))
-        .map(Timestamp::as_millisecond)
-        .map_err(|error| {
-            ValueError::new(format!("expected a date such as 2026-12-25 or 2026-12-25T10:00:00Z: {error}"))
-        })
+    let pieces = Pieces::parse(&text).map_err(|error| {
+        ValueError::new(format!("expected a date such as 2026-12-25 or 2026-12-25T10:00:00Z: {error}"))
+    })?;
+    // Civil arithmetic covers all of the year 9999, which `jiff::Timestamp` does not.
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let since_epoch = local.duration_since(civil::datetime(1970, 1, 1, 0, 0, 0, 0));
+    let offset_seconds = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
+    Ok(since_epoch.as_secs() * 1000 + i64::from(since_epoch.subsec_millis())
+        - i64::from(offset_seconds) * 1000)
 }
 
 #[cfg(test)]
@@ -169,6 +172,8 @@ mod tests {
             ("2026-12-25T10:00:00.250Z", NOW + 250),
             ("2026-12-25T10:00:00+01:00", NOW - HOUR),
             ("2026-12-25 10:00:00 -0200", NOW + 2 * HOUR),
+            ("@9999-12-31T23:59:59Z", 253_402_300_799_000),
+            ("1969-12-31T23:59:59.5Z", -500),
             ("now", NOW),
             ("2h", NOW - 2 * HOUR),
             ("-2h", NOW - 2 * HOUR),
