@@ -6,6 +6,7 @@ mod admission;
 mod fetch;
 #[cfg(test)]
 mod fixture;
+mod former_names;
 mod groups;
 mod offsets_topic;
 mod produce;
