@@ -1,12 +1,8 @@
 //! Hedged requests. The next broker is tried when the previous one fails or is slow to respond. The first success wins
 //! and the other attempts are dropped, so a dead host costs a short delay instead of a full timeout.
 
-use std::{
-    future::poll_fn,
-    pin::{Pin, pin},
-    task::Poll,
-    time::Duration,
-};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use std::time::Duration;
 
 /// How long an attempt runs before the next one starts.
 pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(250);
@@ -21,55 +17,22 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let mut attempts = attempts.into_iter().fuse();
-    let mut running: Vec<Pin<Box<F>>> = Vec::new();
+    let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
     loop {
         let next = attempts.next();
-        let is_last = next.is_none();
-        running.extend(next.map(Box::pin));
-        if running.is_empty() {
-            return Err(failures);
-        }
-        let mut timer = pin!(tokio::time::sleep(delay));
-        let step = poll_fn(|context| {
-            let mut index = 0;
-            while let Some(attempt) = running.get_mut(index) {
-                match attempt.as_mut().poll(context) {
-                    Poll::Ready(Ok(value)) => return Poll::Ready(Some(value)),
-                    Poll::Ready(Err(failure)) => {
-                        failures.push(failure);
-                        drop(running.swap_remove(index));
-                        if !is_last || running.is_empty() {
-                            return Poll::Ready(None);
-                        }
-                    }
-                    Poll::Pending => index += 1,
-                }
-            }
-            if is_last { Poll::Pending } else { timer.as_mut().poll(context).map(|()| None) }
-        });
-        if let Some(value) = step.await {
-            return Ok(value);
+        let may_start_another = next.is_some();
+        running.extend(next);
+        tokio::select! {
+            biased;
+            finished = running.next() => match finished {
+                Some(Ok(value)) => return Ok(value),
+                Some(Err(failure)) => failures.push(failure),
+                None => return Err(failures),
+            },
+            () = tokio::time::sleep(delay), if may_start_another => {}
         }
     }
-}
-
-/// Runs all futures concurrently and returns their outputs in input order.
-pub(crate) async fn join_all<T, F: Future<Output = T>>(futures: impl IntoIterator<Item = F>) -> Vec<T> {
-    let mut running: Vec<(Pin<Box<F>>, Option<T>)> =
-        futures.into_iter().map(|future| (Box::pin(future), None)).collect();
-    poll_fn(|context| {
-        let mut is_done = true;
-        for (future, outcome) in running.iter_mut().filter(|(_, outcome)| outcome.is_none()) {
-            match future.as_mut().poll(context) {
-                Poll::Ready(done) => *outcome = Some(done),
-                Poll::Pending => is_done = false,
-            }
-        }
-        if is_done { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    running.into_iter().filter_map(|(_, outcome)| outcome).collect()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// A record to send, built with chained calls.
 ///
 /// ```
-/// use crate::Record;
+/// use cairn_client::Record;
 ///
 /// let record = Record::to("orders").key("customer 7").value("two boxes").header("source", "shop");
 /// assert_eq!(record.topic(), "orders");

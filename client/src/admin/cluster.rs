@@ -8,13 +8,13 @@ use super::{
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call, cluster_client},
-    hedge::join_all,
     retry::{Backoff, code_of},
 };
 use cairn_proto::v1::{
     self, AddVoterRequest, ChangeVotersResponse, DescribeQuorumRequest, ErrorCode, RemoveVoterRequest,
     StatusRequest, admin_client::AdminClient,
 };
+use futures_util::future::join_all;
 use std::time::Duration;
 use tonic::{Request, Response, Status, metadata::MetadataValue, transport::Channel};
 

@@ -5,13 +5,13 @@ use super::{Admin, call_error};
 use crate::{
     AdminError, clock,
     connection::{CallError, admin_client, call},
-    hedge::join_all,
     retry::{Backoff, code_of},
     routing::RouteError,
 };
 use cairn_proto::v1::{
     DeleteRecordsRequest, DeleteRecordsResponse, DescribeTopicRequest, ErrorCode, PartitionDescription,
 };
+use futures_util::future::join_all;
 use std::{collections::BTreeSet, time::Duration};
 
 /// Timeout for a leader's description of its partitions.

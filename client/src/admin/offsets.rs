@@ -6,11 +6,11 @@ use crate::{
     client::Core,
     clock,
     connection::{CallError, call, log_client},
-    hedge::join_all,
     retry::{Backoff, code_of, is_retryable},
     routing::{RouteError, TopicRoute},
 };
 use cairn_proto::v1::{ErrorCode, ListOffsetsRequest, OffsetAnswer, OffsetQuery, offset_query::At};
+use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Maximum queries per request. Brokers reject more than `offset-queries-max`, and a topic can have more partitions

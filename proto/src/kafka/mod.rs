@@ -6,7 +6,7 @@
 //!
 //! ```
 //! use bytes::{Buf, Bytes};
-//! use crate::kafka::{
+//! use cairn_proto::kafka::{
 //!     ApiKey, DecodeError, Frame, Reader, RequestBody, RequestHeader, api_versions::ApiVersionsResponse, response_frame,
 //! };
 //!

@@ -10,10 +10,10 @@ use crate::{
     admin::query_offsets,
     clock,
     consumer::{builder::route_error, position::Position, state::AssignedPartition},
-    hedge::join_all,
     retry::Backoff,
 };
 use cairn_proto::v1::{FetchOffsetsRequest, FetchOffsetsResponse, FetchedOffset, TopicPartitions};
+use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc};
 
 type Added = Vec<(PartitionKey, AssignmentId)>;
