@@ -2,6 +2,7 @@
 //! real broker's system calls under load, and checks that no acknowledgement is sent before the sync that covers it has
 //! completed. It also checks that a broker that skips its syncs is detected.
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic};
 use cairn_proto::{
@@ -22,10 +23,6 @@ const REQUESTS: u64 = 400;
 const PARTITIONS: u32 = 4;
 /// Requests in flight, so that commit groups form and responses are sent while later syncs run.
 const IN_FLIGHT: usize = 8;
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 /// Traces a broker and returns the result of the check for each acknowledgement.
 async fn trace(fixture: &Fixture, command: BrokerCommand) -> Result<BTreeMap<u64, Finding>> {

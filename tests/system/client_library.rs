@@ -4,6 +4,7 @@
 
 mod slow_link;
 
+use crate::fixture;
 use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::{
     Client, Compression, ConsumeError, Consumer, NewTopic, ProduceError, Producer, Record, StartAt,
@@ -20,10 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// Records carry current timestamps, because time-based retention is on by default.
 const SECOND_MS: i64 = 1000;
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 async fn next(consumer: &mut Consumer) -> Result<(u32, i64, String)> {
     let next =

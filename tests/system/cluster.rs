@@ -1,16 +1,13 @@
 //! Tests the cluster harness itself: addresses survive a restart, disconnection and one-way loss work, disk limits
 //! apply, and nothing is left behind.
 
+use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_client::NewTopic;
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     fixture::Fixture,
 };
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_has_the_same_addresses_after_a_restart() -> Result<()> {

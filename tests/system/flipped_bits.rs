@@ -2,6 +2,7 @@
 //! must refuse to start and name the file, repair it, or serve everything except the corrupt offsets and name those in
 //! its error. It must never return wrong bytes or hide the corruption.
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_broker::storage::VerifyReport;
 use cairn_client::{Client, ConsumeError, NewTopic, Record, StartAt};
@@ -34,10 +35,6 @@ const DAMAGED_OFFSETS_MAX: i64 = 200;
 
 /// The acknowledged values, by partition and offset.
 type Content = BTreeMap<(u32, i64), Vec<u8>>;
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 /// Creates a directory with every kind of file, and returns its content. `stop` stops the broker.
 async fn populate(fixture: &Fixture, stop: fn(BrokerProcess) -> Result<()>) -> Result<Content> {

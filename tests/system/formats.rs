@@ -13,6 +13,7 @@ mod level_one;
 mod raise_faults;
 mod release;
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::CommandLine,
@@ -26,10 +27,6 @@ use std::{
 };
 
 const LENGTHS: &str = "lengths.txt";
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 fn fixture_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-v1")

@@ -5,6 +5,7 @@ mod administration;
 mod assignment;
 mod with_kafka;
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumer, GroupConsumerBuilder, GroupEvent, NewTopic, Record};
 use cairn_tests::{fixture::Fixture, process::BrokerProcess};
@@ -22,10 +23,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SHORT_TIMEOUTS: [&str; 4] =
     ["--group-session-timeout-min-ms", "1000", "--offsets-topic-partitions", "3"];
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 fn start(fixture: &Fixture, address: Option<&str>) -> Result<BrokerProcess> {
     let command =

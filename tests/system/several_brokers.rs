@@ -14,6 +14,7 @@ mod stalled_partition;
 mod tombstones;
 mod truncation;
 
+use crate::fixture;
 use anyhow::{Context as _, Result};
 use cairn_client::{Client, NewTopic};
 use cairn_tests::{
@@ -26,10 +27,6 @@ use std::time::Duration;
 
 /// The timeout for every wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 /// Starts three brokers, which may log warnings about each other's failures.
 fn start_three(fixture: &Fixture) -> Result<Cluster> {

@@ -1,6 +1,7 @@
 //! Broker shutdown and startup failures. A signal under load loses nothing and gives exit code 0. Each cause of a
 //! failed startup is named and has its own exit code. An idle broker does no work.
 
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_cli::{
     history::Recorder,
@@ -18,10 +19,6 @@ use std::{fs, net::TcpListener, path::Path, time::Duration};
 const TOPIC: &str = "stopped";
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(20);
 const FREE_PORT: &str = "127.0.0.1:0";
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
-}
 
 async fn stop_under_load(signal: Signal) -> Result<()> {
     let fixture = fixture()?;

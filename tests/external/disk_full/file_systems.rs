@@ -2,6 +2,7 @@
 //! tests need root and the `mkfs` programs; `.ci/extended file-systems` runs them.
 
 use super::*;
+use crate::fixture;
 use cairn_tests::tree;
 
 /// XFS needs at least 300 MiB.
@@ -12,10 +13,6 @@ fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("{command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
-}
-
-fn fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))
 }
 
 /// Formats a new image and mounts it. The loop device is released when the namespace ends.
