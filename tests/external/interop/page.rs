@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Kafka clients
 
-This page is made by `tests/interop.rs`, which fails when it is not what comes out. Each client works with a real broker, unchanged,
+This page is made by `tests/external/interop.rs`, which fails when it is not what comes out. Each client works with a real broker, unchanged,
 in a process of its own; `tests/interop/README.md` says how it is done and how to repeat it.
 
 * **yes**: tried, and right. Written records are held against what the broker stores, read ones against what is stored, byte for byte.
