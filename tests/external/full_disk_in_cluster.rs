@@ -1,7 +1,7 @@
 //! When one of three disks is full, other brokers take over its broker's leadership and clients are unaffected. The
 //! broker leads again once it has space.
 
-use crate::scene;
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Producer, Record};
 use cairn_tests::{
@@ -50,7 +50,7 @@ async fn others_lead_while_a_disk_is_full() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
-    let fixture = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions {
         hosts: true,
         disk_bytes: Some(DISK_BYTES),

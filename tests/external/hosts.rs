@@ -1,6 +1,6 @@
 //! Brokers on separate hosts in a sandbox. Disconnection is silent and reversible.
 
-use crate::scene;
+use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{NewTopic, Record};
 use cairn_tests::{
@@ -18,7 +18,7 @@ async fn a_broker_on_a_host_of_its_own_can_be_cut_off() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
-    let fixture = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions { hosts: true, disk_bytes: Some(64 << 20), ..ClusterOptions::of(1) };
     let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
@@ -51,7 +51,7 @@ async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Resu
     if !sandbox::enter()? {
         return Ok(());
     }
-    let fixture = scene()?;
+    let fixture = fixture()?;
     let options = ClusterOptions { hosts: true, arguments: Vec::new(), ..ClusterOptions::of(5) };
     let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options.expecting_warnings()))?;
     let client = cluster.client().await?;

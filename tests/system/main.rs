@@ -20,7 +20,7 @@ mod several_brokers;
 mod shutdown;
 
 /// A temporary directory, and the programs to run in it.
-fn scene() -> anyhow::Result<cairn_tests::fixture::Fixture> {
+fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {
     cairn_tests::fixture::Fixture::new(
         env!("CARGO_BIN_EXE_test-cairn-broker"),
         env!("CARGO_BIN_EXE_test-cairn"),

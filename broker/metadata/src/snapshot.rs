@@ -117,7 +117,7 @@ fn checksum(head: &[u8], json: &[u8]) -> u32 {
 /// A position in the quorum's log, which a snapshot stores next to the state.
 pub trait StoredPosition: Serialize + DeserializeOwned {
     /// Whether the decoded values are consistent and in range.
-    fn is_valid_partition(&self) -> bool;
+    fn is_valid(&self) -> bool;
 }
 
 /// Decodes a snapshot file. Safe on arbitrary bytes.
@@ -159,7 +159,7 @@ pub fn decode<P: StoredPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>
     {
         return Err(damaged("its format does not match its feature level and its place in the log"));
     }
-    if log.as_ref().is_some_and(|log| !log.is_valid_partition()) {
+    if log.as_ref().is_some_and(|log| !log.is_valid()) {
         return Err(damaged("its log position is invalid"));
     }
     Ok((build(body).map_err(SnapshotDecodeError::Damaged)?, log))
@@ -228,7 +228,7 @@ fn is_valid_partition(partition: &PartitionRecord, state: &ClusterState) -> bool
 /// For unit tests, whose snapshots have no position.
 #[cfg(test)]
 impl StoredPosition for () {
-    fn is_valid_partition(&self) -> bool {
+    fn is_valid(&self) -> bool {
         true
     }
 }

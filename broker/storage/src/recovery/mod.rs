@@ -288,7 +288,7 @@ fn describe_journal(scan: &Scan, missing: &MissingFrames, report: &mut RecoveryR
         let (frames, found) = (missing.frames, missing.recovered);
         let more = if missing.uncounted { " or more" } else { "" };
         report.problems.push(format!(
-            "the journal's damage took {frames}{more} synced frames; {found} were made good from the segments"
+            "corruption in the journal destroyed {frames}{more} synced frames; {found} were recovered from the segments"
         ));
     }
 }

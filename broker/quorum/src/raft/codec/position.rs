@@ -52,7 +52,7 @@ impl LogPosition {
 }
 
 impl StoredPosition for LogPosition {
-    fn is_valid_partition(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let limit = 1 << 62;
         let terms = self.term < i32::MAX as u64 && self.members_term <= self.term;
         let are_known = |voters: &BTreeSet<u64>| voters.iter().all(|node| self.nodes.contains_key(node));
