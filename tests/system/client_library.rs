@@ -10,7 +10,7 @@ use cairn_client::{
     Client, Compression, ConsumeError, Consumer, NewTopic, ProduceError, Producer, Record, StartAt,
 };
 use cairn_sim::seed;
-use cairn_tests::fixture::{Fixture, stop_cleanly};
+use cairn_tests::fixture::stop_cleanly;
 use rand::RngCore as _;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

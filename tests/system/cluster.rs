@@ -4,10 +4,7 @@
 use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_client::NewTopic;
-use cairn_tests::{
-    cluster::{Cluster, ClusterOptions},
-    fixture::Fixture,
-};
+use cairn_tests::cluster::{Cluster, ClusterOptions};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_has_the_same_addresses_after_a_restart() -> Result<()> {

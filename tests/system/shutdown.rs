@@ -9,7 +9,7 @@ use cairn_cli::{
 };
 use cairn_client::Client;
 use cairn_tests::{
-    fixture::{Fixture, SHUTDOWN_TIMEOUT, check_history, stop_cleanly},
+    fixture::{SHUTDOWN_TIMEOUT, check_history, stop_cleanly},
     process::BrokerCommand,
     process_status::{cpu_ticks, voluntary_switches, written_bytes},
 };

@@ -191,8 +191,8 @@ fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-impl Collector for Scrape {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+impl Scrape {
+    fn encode_gauges(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let gauges = [
             ("ready", "1 when the broker is serving requests", i64::from(self.ready)),
             (
@@ -240,6 +240,13 @@ impl Collector for Scrape {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
+        Ok(())
+    }
+}
+
+impl Collector for Scrape {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        self.encode_gauges(&mut encoder)?;
         let counters = [
             ("compaction_rounds", "Rounds of compaction over a partition", self.compaction_rounds),
             ("compaction_read_bytes", "Bytes read by compaction", self.compaction_read_bytes),

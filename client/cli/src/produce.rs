@@ -49,7 +49,7 @@ const JSON_EXPANSION_MAX: usize = 12;
 /// Sends the input's lines and reports the outcome.
 pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Failure> {
     let started = Stopwatch::start();
-    let topic = session.unless_interrupted(describe_or_create(args, session)).await?;
+    let topic = session.unless_interrupted(Box::pin(describe_or_create(args, session))).await?;
     let framing = match args.input {
         InputFormat::Lines => Framing::Lines(record_bytes_max(&topic)),
         InputFormat::Json => Framing::Lines(record_bytes_max(&topic).saturating_mul(JSON_EXPANSION_MAX)),

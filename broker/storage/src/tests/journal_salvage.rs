@@ -163,7 +163,11 @@ fn several_corrupt_frames_are_recovered_and_appends_continue() {
     std::fs::write(&file, content).expect("written");
     let (store, report) = open(&path);
     assert_intact(&store);
-    assert!(report.problems.iter().any(|problem| problem.contains("made good")), "{:?}", report.problems);
+    assert!(
+        report.problems.iter().any(|problem| problem.contains("were recovered")),
+        "{:?}",
+        report.problems
+    );
     let log = store.log(LOG).expect("there");
     log.append(&batch(85, 100), LeaderEpoch(5)).expect("appended");
     store.sync().expect("synced");

@@ -283,6 +283,10 @@ pub(crate) async fn static_members(side: &mut Side) -> Result<()> {
             side.call(&format!("{case}, joined in {version}"), 5, &request).await?;
         }
     }
+    unusual_joins(side).await
+}
+
+async fn unusual_joins(side: &mut Side) -> Result<()> {
     let nameless = JoinGroupRequest { group_instance_id: Some(String::new()), ..join(9, "static-empty", "") };
     side.call("an empty instance id", 9, &nameless).await?;
     let protocol =

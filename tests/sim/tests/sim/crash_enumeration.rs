@@ -1,6 +1,5 @@
 //! Simulates a power failure at every mutating disk call of random workloads. Recovers each possible disk state and
 //! compares it with what was acknowledged. To test the checker itself, it must find each planted bug.
-#![expect(clippy::print_stdout, reason = "it says what it counted, and how a failure is repeated")]
 
 mod faults;
 mod full_ring;

@@ -1,13 +1,6 @@
 //! Conformance tests for `Disk` implementations. The same checks run on the real file system, on tmpfs if available,
 //! and on the faulty disk. Power-loss behaviour is checked on the faulty disk only.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers fail by panicking, as the test does"
-)]
-
 mod bytes_in_files;
 mod crashes;
 mod names;

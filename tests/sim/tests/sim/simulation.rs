@@ -1,5 +1,4 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
-#![expect(clippy::print_stdout, reason = "it says what it counted, and how a failure is repeated")]
 
 mod planted;
 
