@@ -9,6 +9,7 @@ pub mod fuzz;
 pub mod kafka;
 pub mod keepalive;
 pub mod partitioning;
+pub mod transactions;
 
 pub use cairn_record as record;
 

@@ -75,6 +75,40 @@ number!(
     ProducerId(i64)
 );
 
+impl ProducerId {
+    /// The most partitions that the transaction topic may have.
+    pub const SHARDS_MAX: u32 = 1024;
+    /// The lowest id of a transactional producer.
+    const TRANSACTIONAL_MIN: i64 = 1 << 48;
+
+    /// Derives a transactional producer's id from this newly allocated one. It names the coordinator's partition of the
+    /// transaction topic.
+    #[must_use]
+    pub fn for_transactions(self, shard: PartitionIndex) -> Self {
+        Self(Self::TRANSACTIONAL_MIN + self.0 * i64::from(Self::SHARDS_MAX) + i64::from(shard.0))
+    }
+
+    /// Whether a transaction coordinator issued this id. The transactional attribute of any other producer's batch means
+    /// nothing: the first release stored such batches, and no marker follows them.
+    pub const fn is_transactional(self) -> bool {
+        self.0 >= Self::TRANSACTIONAL_MIN
+    }
+
+    /// Returns the partition of the transaction topic that holds a transactional producer's state.
+    pub fn shard(self) -> PartitionIndex {
+        PartitionIndex(u32::try_from(self.0.rem_euclid(i64::from(Self::SHARDS_MAX))).unwrap_or(0))
+    }
+
+    /// Returns the id that the metadata allocated. These rise with time, for both kinds of producer.
+    #[must_use]
+    pub fn allocated(self) -> Self {
+        match self.is_transactional() {
+            true => Self((self.0 - Self::TRANSACTIONAL_MIN) / i64::from(Self::SHARDS_MAX)),
+            false => self,
+        }
+    }
+}
+
 impl Offset {
     /// The first offset of every log.
     pub const ZERO: Offset = Offset(0);

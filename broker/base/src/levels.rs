@@ -32,6 +32,10 @@ pub enum Feature {
     TopicDefaults,
     /// Users, ACLs, quotas and named listeners in commands and snapshots, and forwarded records on the internal listener.
     Security,
+    /// The transaction topic, markers, transaction state in producer snapshots, and the internal `TransactionPeer` service.
+    Transactions,
+    /// Group records with members of Kafka's protocols (KIP-848), and group settings in commands and snapshots.
+    ConsumerGroups,
 }
 
 impl Feature {
@@ -44,7 +48,9 @@ impl Feature {
             | Self::LagQueries
             | Self::TopicSettings
             | Self::TopicDefaults
-            | Self::Security => 2,
+            | Self::Security
+            | Self::Transactions
+            | Self::ConsumerGroups => 2,
         })
     }
 }

@@ -28,6 +28,7 @@ pub mod fuzz;
 mod header;
 mod headers;
 mod lz4;
+mod marker;
 mod portable;
 mod records;
 mod retain;
@@ -45,6 +46,7 @@ pub use header::{
     NO_TIMESTAMP_MS, TimestampType,
 };
 pub use headers::{Header, Headers, HeadersIter};
+pub use marker::Marker;
 pub use records::{Record, RecordIter};
 pub use retain::{KeyedRecord, Retained};
 pub use stamp::StampedBatch;

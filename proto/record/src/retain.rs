@@ -226,7 +226,7 @@ fn put_rebased(
 
 /// Writes the header, with length and checksum, into the space at the start of `bytes`. The records come from a batch
 /// whose length fit its field, and each has grown by at most a few bytes.
-fn assemble(mut header: BatchHeader, mut bytes: Vec<u8>) -> Batch {
+pub(crate) fn assemble(mut header: BatchHeader, mut bytes: Vec<u8>) -> Batch {
     let length = bytes.len().saturating_sub(LENGTH_PREFIX_BYTES);
     let Ok(length) = i32::try_from(length) else {
         panic!("a rewritten batch of {length} bytes is too large")

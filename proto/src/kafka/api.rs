@@ -82,11 +82,11 @@ macro_rules! apis {
 
 apis! {
     // Old librdkafka versions disable compression unless a Produce version below 3 is advertised.
-    Produce = 0, 3-11 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
+    Produce = 0, 3-12 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
     Fetch = 1, 4-16, 12, fetch::{FetchRequest, FetchResponse};
     ListOffsets = 2, 1-9, 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
     Metadata = 3, 0-12, 9, metadata::{MetadataRequest, MetadataResponse};
-    OffsetCommit = 8, 2-8, 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+    OffsetCommit = 8, 2-9, 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
     OffsetFetch = 9, 1-8, 6, offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
     FindCoordinator = 10, 0-6, 3, find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
     JoinGroup = 11, 0-9, 6, join_group::{JoinGroupRequest, JoinGroupResponse};

@@ -71,13 +71,16 @@ impl ApiVersionsResponse {
         Self { api_keys, ..Self::default() }
     }
 
-    /// Adds `apis` to the advertised ones.
+    /// Adds `apis` to the advertised ones. Later versions of an advertised API extend its range.
     #[must_use]
     pub fn and_extended(mut self, apis: impl IntoIterator<Item = ExtendedApi>) -> Self {
-        self.api_keys.extend(apis.into_iter().map(|api| {
+        for api in apis {
             let (min_version, max_version) = api.advertised().into_inner();
-            ApiVersion { api_key: api.number(), min_version, max_version }
-        }));
+            match self.api_keys.iter_mut().find(|listed| listed.api_key == api.number()) {
+                Some(listed) => listed.max_version = max_version,
+                None => self.api_keys.push(ApiVersion { api_key: api.number(), min_version, max_version }),
+            }
+        }
         self.api_keys.sort_unstable_by_key(|api| api.api_key);
         self
     }

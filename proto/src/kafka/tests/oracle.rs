@@ -231,6 +231,16 @@ macro_rules! extended_oracle {
 }
 
 extended_oracle! {
+    OffsetFetch OffsetFetchRequest OffsetFetchResponse;
+    DescribeGroups DescribeGroupsRequest DescribeGroupsResponse;
+    AddPartitionsToTxn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
+    AddOffsetsToTxn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;
+    EndTxn EndTxnRequest EndTxnResponse;
+    TxnOffsetCommit TxnOffsetCommitRequest TxnOffsetCommitResponse;
+    DescribeTransactions DescribeTransactionsRequest DescribeTransactionsResponse;
+    ListTransactions ListTransactionsRequest ListTransactionsResponse;
+    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
     SaslHandshake SaslHandshakeRequest SaslHandshakeResponse;
     DescribeAcls DescribeAclsRequest DescribeAclsResponse;
     CreateAcls CreateAclsRequest CreateAclsResponse;
