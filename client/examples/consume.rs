@@ -14,13 +14,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut consumer = client.consumer().assign_all(topic).from(StartAt::Beginning).build().await?;
     let mut ends: Vec<(_, u32, i64)> = Vec::new();
     for (topic, partition) in consumer.assignment() {
-        let end = consumer.high_watermark(&topic, partition).unwrap_or(0);
+        let end = consumer.end_offset(&topic, partition).unwrap_or(0);
         ends.push((topic, partition, end));
     }
     let mut out = std::io::stdout().lock();
     while ends.iter().any(|(topic, partition, end)| consumer.position(topic, *partition) < Some(*end)) {
-        let Some(record) = consumer.next_record().await else { break };
-        writeln!(out, "{}", record?.value_str()?.unwrap_or_default())?;
+        // Unlike `next_record`, this also returns when the log ends in transaction markers or aborted records.
+        let Some(run) = consumer.next_batch().await else { break };
+        for record in run? {
+            writeln!(out, "{}", record?.value_str()?.unwrap_or_default())?;
+        }
     }
     client.close().await;
     Ok(())

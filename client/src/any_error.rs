@@ -1,6 +1,9 @@
 //! One error type for applications that do not need to distinguish the client's operations.
 
-use crate::{AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SecurityError};
+use crate::{
+    AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SecurityError,
+    TransactionError,
+};
 
 /// Any error of this crate. Each operation's error converts into it, so `?` works for all of them in one function.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +30,9 @@ pub enum Error {
     /// The client could not connect with its security settings.
     #[error(transparent)]
     Security(#[from] SecurityError),
+    /// A transaction did not commit, or its outcome is unknown.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
 }
 
 impl Error {
@@ -40,6 +46,7 @@ impl Error {
             Self::Group(error) => error.retryable(),
             Self::Admin(error) => error.retryable(),
             Self::Security(error) => error.retryable(),
+            Self::Transaction(error) => error.retryable(),
             Self::Payload(_) => false,
         }
     }

@@ -18,6 +18,8 @@ pub(crate) struct BatchLimits {
     /// The topic's `max.message.bytes`: no batch may exceed it.
     pub(crate) message_bytes_max: usize,
     pub(crate) compression: Compression,
+    /// Whether batches get the transactional attribute.
+    pub(crate) transactional: bool,
 }
 
 impl BatchLimits {
@@ -129,6 +131,7 @@ impl Batcher {
     fn builder(&self, limits: &BatchLimits) -> BatchBuilder {
         BatchBuilder::new(BatchOptions {
             compression: limits.compression,
+            transactional: limits.transactional,
             capacity_bytes: self.capacity_bytes.min(limits.batch_bytes.saturating_add(HEADER_BYTES)),
             ..BatchOptions::default()
         })

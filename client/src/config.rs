@@ -59,12 +59,23 @@ pub enum Acks {
     None,
 }
 
+/// Which records of transactions a consumer returns. Equivalent to Kafka's `isolation.level`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub enum Isolation {
+    /// Skips the records of aborted transactions, and reads only up to the last stable offset. An open transaction
+    /// therefore delays all later records in its partitions, including those of other producers.
+    #[default]
+    ReadCommitted,
+    /// Returns every record below the high watermark, including those of open and aborted transactions.
+    ReadUncommitted,
+}
+
 /// Where a consumer starts reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StartAt {
     /// At the oldest available record.
     Beginning,
-    /// After the newest existing record.
+    /// After the newest existing record. With [`Isolation::ReadCommitted`], this is the last stable offset.
     #[default]
     End,
     /// At this offset.

@@ -12,7 +12,7 @@ use crate::{
 };
 use cairn_proto::v1::{
     admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
-    log_client::LogClient,
+    log_client::LogClient, transactions_client::TransactionsClient,
 };
 use parking_lot::Mutex;
 use std::{
@@ -196,6 +196,10 @@ pub(crate) fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
 
 pub(crate) fn groups_client(channel: Channel) -> GroupsClient<Channel> {
     GroupsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
+}
+
+pub(crate) fn transactions_client(channel: Channel) -> TransactionsClient<Channel> {
+    TransactionsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
 /// Why a call got no response.

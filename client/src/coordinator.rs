@@ -1,16 +1,18 @@
-//! Requests to a group's coordinator. Finds the coordinator and retries while it is unreachable, loading its state or
-//! moving. Any request may be sent twice, so all of them must be idempotent.
+//! Requests to the coordinator of a group or a transactional id. Finds the coordinator and retries while it is
+//! unreachable, loading its state or moving. Any request may be sent twice, so all of them must be
+//! idempotent.
 
 use crate::{
     Channel, GroupError,
     client::Core,
     clock,
-    connection::{CallError, Traffic, call, groups_client},
+    connection::{CallError, Traffic, call, groups_client, transactions_client},
     response::Answer,
     retry::{Backoff, is_retryable, rejection_code},
 };
 use cairn_proto::v1::{
-    ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, groups_client::GroupsClient,
+    ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, TransactionalIdRequest,
+    groups_client::GroupsClient,
 };
 use parking_lot::Mutex;
 use std::{
@@ -20,7 +22,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 /// Why one attempt failed.
 #[derive(Clone, Debug)]
@@ -31,11 +33,32 @@ pub(crate) enum AttemptError {
     Rejected(ErrorCode, String),
 }
 
-/// Sends requests to the coordinator of one group.
+/// Why a request failed after all its attempts.
+#[derive(Clone, Debug)]
+pub(crate) enum RequestError {
+    /// No attempt succeeded before the deadline. One may have taken effect.
+    Unreachable(String),
+    /// The coordinator rejected the last attempt.
+    Rejected(ErrorCode, String),
+    /// The client is closed.
+    Closed,
+}
+
+/// What a [`Coordinator`]'s name refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    Group,
+    TransactionalId,
+    /// The address of a broker, for a request about everything that it coordinates or leads.
+    Broker,
+}
+
+/// Sends requests to one coordinator.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) core: Arc<Core>,
-    pub(crate) group: String,
+    subject: Subject,
+    pub(crate) name: String,
     /// The cached address and channel of the coordinator. Heartbeats long-poll, so the channel holds a stream slot.
     cached: Mutex<Option<(String, Arc<Channel>)>>,
     /// Some request was sent whose outcome is unknown.
@@ -44,10 +67,14 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) fn new(core: Arc<Core>, group: String) -> Self {
-        Self { core, group, cached: Mutex::new(None), had_unknown_outcome: AtomicBool::new(false) }
+        Self::of(core, Subject::Group, group)
     }
 
-    /// Sends a request once, without retries.
+    pub(crate) fn of(core: Arc<Core>, subject: Subject, name: String) -> Self {
+        Self { core, subject, name, cached: Mutex::new(None), had_unknown_outcome: AtomicBool::new(false) }
+    }
+
+    /// Sends a request of the `Groups` service once, without retries.
     pub(crate) async fn attempt<T: Answer, F>(
         &self,
         timeout: Duration,
@@ -56,9 +83,19 @@ impl Coordinator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.attempt_call(timeout, |channel| request(groups_client(channel))).await
+    }
+
+    async fn attempt_call<T: Answer, F>(
+        &self,
+        timeout: Duration,
+        request: impl FnOnce(Channel) -> F,
+    ) -> Result<T, AttemptError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let (address, channel) = self.find().await?;
-        let client = groups_client(Channel::clone(&channel));
-        let result = call(&address, timeout, request(client)).await;
+        let result = call(&address, timeout, request(Channel::clone(&channel))).await;
         self.had_unknown_outcome.fetch_or(is_outcome_unknown(&result), Ordering::Relaxed);
         let outcome = classify(result);
         if matches!(outcome, Err(AttemptError::Retry(_))) {
@@ -67,7 +104,7 @@ impl Coordinator {
         outcome
     }
 
-    /// Retries a request until it succeeds or is rejected, or until no time is left for another attempt.
+    /// Like [`call`](Self::call), for a request of the `Groups` service.
     pub(crate) async fn request<T: Answer, F>(
         &self,
         deadline: Instant,
@@ -76,24 +113,39 @@ impl Coordinator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let result = self.call(deadline, |channel| request(groups_client(channel))).await;
+        result.map_err(|error| self.group_error(error))
+    }
+
+    /// Retries a request until it succeeds or is rejected, or until no time is left for another attempt.
+    pub(crate) async fn call<T: Answer, F>(
+        &self,
+        deadline: Instant,
+        mut request: impl FnMut(Channel) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let mut backoff = Backoff::retrying();
         loop {
             let left = deadline.saturating_duration_since(clock::now());
             let outcome = tokio::select! {
-                () = self.core.stop.cancelled() => return Err(GroupError::Closed),
-                outcome = self.attempt(left, &mut request) => outcome,
+                () = self.core.stop.cancelled() => return Err(RequestError::Closed),
+                outcome = self.attempt_call(left, &mut request) => outcome,
             };
             let reason = match outcome {
                 Ok(response) => return Ok(response),
-                Err(AttemptError::Rejected(code, reason)) => return Err(self.rejection(code, reason)),
+                Err(AttemptError::Rejected(code, reason)) => {
+                    return Err(RequestError::Rejected(code, reason));
+                }
                 Err(AttemptError::Retry(reason)) => reason,
             };
             let wait = backoff.wait(rand::random());
             if clock::now() + wait >= deadline {
-                return Err(GroupError::Unreachable(reason));
+                return Err(RequestError::Unreachable(reason));
             }
             tokio::select! {
-                () = self.core.stop.cancelled() => return Err(GroupError::Closed),
+                () = self.core.stop.cancelled() => return Err(RequestError::Closed),
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -104,9 +156,18 @@ impl Coordinator {
         self.had_unknown_outcome.load(Ordering::Relaxed)
     }
 
+    /// Converts the failure of a request about a group to the error that the application sees.
+    pub(crate) fn group_error(&self, error: RequestError) -> GroupError {
+        match error {
+            RequestError::Unreachable(reason) => GroupError::Unreachable(reason),
+            RequestError::Rejected(code, reason) => self.rejection(code, reason),
+            RequestError::Closed => GroupError::Closed,
+        }
+    }
+
     /// Converts a rejection to the error that the application sees.
     pub(crate) fn rejection(&self, code: ErrorCode, reason: String) -> GroupError {
-        let group = self.group.clone();
+        let group = self.name.clone();
         match code {
             ErrorCode::UnknownGroup => GroupError::Unknown { group },
             ErrorCode::GroupNotEmpty => GroupError::NotEmpty { group },
@@ -120,23 +181,50 @@ impl Coordinator {
         if let Some(known) = self.cached.lock().clone() {
             return Ok(known);
         }
-        let lookup = |channel| {
-            let request = FindCoordinatorRequest { group: self.group.clone() };
-            async move { groups_client(channel).find_coordinator(request).await }
+        let address = match self.subject {
+            Subject::Group => self.look_up("group", find_for_group).await?,
+            Subject::TransactionalId => self.look_up("transaction", find_for_transactional_id).await?,
+            Subject::Broker => self.name.clone(),
         };
-        let found: FindCoordinatorResponse = classify(self.core.request_any(true, lookup).await)?;
-        let address = found.grpc_address;
-        if address.is_empty() {
-            let broker = found.broker_id;
-            let text = format!(
-                "the group's coordinator, broker {broker}, has no gRPC listener for clients (listen-grpc)"
-            );
-            return Err(AttemptError::Retry(text));
-        }
         let channel = self.core.connections.channel_for_stream(&address, Traffic::Control);
         let found = (address, channel.map_err(|error| AttemptError::Retry(error.to_string()))?);
         *self.cached.lock() = Some(found.clone());
         Ok(found)
+    }
+
+    /// Requests the coordinator's address from any broker.
+    async fn look_up<F>(&self, noun: &str, find: fn(Channel, String) -> F) -> Result<String, AttemptError>
+    where
+        F: Future<Output = Result<Response<FindCoordinatorResponse>, Status>>,
+    {
+        let found = classify(self.core.request_any(true, |channel| find(channel, self.name.clone())).await)?;
+        if found.grpc_address.is_empty() {
+            let broker = found.broker_id;
+            let text = format!(
+                "the {noun}'s coordinator, broker {broker}, has no gRPC listener for clients (listen-grpc)"
+            );
+            return Err(AttemptError::Retry(text));
+        }
+        Ok(found.grpc_address)
+    }
+}
+
+async fn find_for_group(
+    channel: Channel,
+    group: String,
+) -> Result<Response<FindCoordinatorResponse>, Status> {
+    groups_client(channel).find_coordinator(FindCoordinatorRequest { group }).await
+}
+
+async fn find_for_transactional_id(
+    channel: Channel,
+    transactional_id: String,
+) -> Result<Response<FindCoordinatorResponse>, Status> {
+    match transactions_client(channel).find_coordinator(TransactionalIdRequest { transactional_id }).await {
+        Err(status) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
+            "this broker's version does not support transactions: upgrade the cluster",
+        )),
+        result => result,
     }
 }
 

@@ -1,5 +1,6 @@
 //! The Rust client for Cairn. One [`Client`] provides a [`Producer`] that is idempotent by default, a [`Consumer`] that
 //! is a stream, a [`GroupConsumer`] that shares partitions with the other members of its group, and [`Admin`].
+//! A [`TransactionalProducer`] writes records and a group's offsets atomically.
 //!
 //! ```no_run
 //! use cairn_client::{Client, NewTopic, Record, StartAt};
@@ -59,15 +60,16 @@ mod socket;
 mod tls;
 #[cfg(feature = "opentelemetry")]
 mod trace_context;
+mod transaction;
 
 pub use admin::{
-    AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic,
-    DegradedPartition, DirectoryStatus, DrainProgress, EventBatch, EventReader, FeatureLevelStatus,
-    GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset, GroupSummary, LevelHold, LogLevel,
-    LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt, OngoingReassignment, PartitionDescription,
-    PartitionOffset, PartitionOutcome, Placement, PlacementLimits, QuorumDescription, QuorumLoss, Quota,
-    Reassignment, TopicAlteration, TopicDefault, TopicDefaultSource, TopicDefaults, TopicDescription,
-    TopicSummary, User, Voter,
+    AbortOutcome, AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus, ConfigEntry, ConfigSource,
+    CreatedTopic, DegradedPartition, DirectoryStatus, DrainProgress, EventBatch, EventReader,
+    FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset, GroupSummary,
+    LevelHold, LogLevel, LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt, OngoingReassignment,
+    OpenTransaction, PartitionDescription, PartitionOffset, PartitionOutcome, Placement, PlacementLimits,
+    QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault, TopicDefaultSource,
+    TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
 pub use any_error::Error;
 pub use cairn_access::{
@@ -77,7 +79,7 @@ pub use cairn_access::{
 pub use cairn_proto::record::{Compression, Header, Headers};
 pub use channel::Channel;
 pub use client::{Client, ClientBuilder};
-pub use config::{Acks, Addresses, OffsetReset, OutOfRange, StartAt};
+pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};
 pub use consumer::{
     ConsumedRecord, Consumer, ConsumerBuilder, RecordRun,
     group::{Commit, GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupPartition},
@@ -89,3 +91,4 @@ pub use record::Record;
 pub use security::{SecureClientBuilder, Security, SecurityError};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
+pub use transaction::{Transaction, TransactionError, TransactionalProducer, TransactionalProducerBuilder};

@@ -20,6 +20,7 @@ macro_rules! answers {
 }
 
 answers!(
+    AbortTransactionResponse,
     AclsResponse,
     AlterReassignmentsResponse,
     AlterTopicDefaultsResponse,
@@ -35,6 +36,7 @@ answers!(
     DescribeQuorumResponse,
     DescribeTopicDefaultsResponse,
     DescribeTopicResponse,
+    DescribeTransactionResponse,
     DrainBrokerResponse,
     ElectLeadersResponse,
     FetchOffsetsResponse,
@@ -43,13 +45,22 @@ answers!(
     InitProducerIdResponse,
     LeaveGroupResponse,
     ListGroupsResponse,
+    ListOpenTransactionsResponse,
     ListQuotasResponse,
     ListReassignmentsResponse,
+    ListTransactionsResponse,
     ListUsersResponse,
     RemoveBrokerResponse,
     SecurityResponse,
     StatusResponse,
 );
+
+/// A response with `must_abort` is final whatever its code, so it is returned to the caller, which checks that field.
+impl Answer for v1::TransactionResponse {
+    fn error(&self) -> (ErrorCode, &str) {
+        (if self.must_abort { ErrorCode::None } else { code_of(self.error) }, &self.message)
+    }
+}
 
 /// This response reports errors only through the gRPC status.
 impl Answer for v1::ListTopicsResponse {

@@ -286,7 +286,7 @@ fn summary(group: v1::GroupSummary) -> GroupSummary {
     }
 }
 
-fn flatten(topics: Vec<v1::TopicPartitions>) -> impl Iterator<Item = (String, u32)> {
+pub(super) fn flatten(topics: Vec<v1::TopicPartitions>) -> impl Iterator<Item = (String, u32)> {
     topics.into_iter().flat_map(|entry| {
         let topic = entry.topic;
         entry.partitions.into_iter().map(move |partition| (topic.clone(), partition))

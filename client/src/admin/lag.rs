@@ -5,8 +5,8 @@ use super::{
     Admin, GroupDescription, GroupOffset, OffsetAt, OffsetsError, PartitionOffset, offsets_with_timeout,
 };
 use crate::{
-    ConsumeError, clock,
-    consumer::{first_timestamps, offsets_error},
+    ConsumeError, Isolation, clock,
+    consumer::{Peeked, UnreadRange, offsets_error, peek},
     routing::RouteError,
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -33,7 +33,8 @@ pub struct GroupLag {
     pub start: i64,
     /// The offset after the last readable record, or -1 if the partition has no reachable leader.
     pub end: i64,
-    /// The number of unconsumed offsets in the log. `None` if nothing is committed or the end is unknown.
+    /// The number of unconsumed offsets in the log, or 0 if they hold only transaction markers and aborted records.
+    /// `None` if nothing is committed or the end is unknown.
     pub records: Option<u64>,
     /// The age of the oldest unconsumed record. Zero if there is no such record, `None` if the age is unknown.
     pub behind: Option<Duration>,
@@ -101,24 +102,33 @@ impl Admin {
         Ok(lags.collect())
     }
 
-    /// Sets the time lag of each lagging partition from the timestamp of its oldest unconsumed record.
+    /// Sets the time lag of each lagging partition from the timestamp of its oldest unconsumed record. Clears the lag of
+    /// a partition that has no such record.
     async fn fill_time_lags(&self, lags: &mut [GroupLag]) -> Result<(), ConsumeError> {
-        let is_lagging = |lag: &&GroupLag| lag.records.is_some_and(|records| records > 0);
-        let positions: Vec<_> = lags
-            .iter()
-            .filter(is_lagging)
-            .filter_map(|lag| {
-                Some((lag.topic.clone(), lag.partition, lag.cut_at.or(lag.committed)?.max(lag.start)))
-            })
-            .collect();
-        let times = first_timestamps(&self.handle, &positions, TIMESTAMPS_TIMEOUT).await?;
+        let deadline = clock::after(TIMESTAMPS_TIMEOUT);
+        let unread = |lag: &GroupLag| {
+            let start = lag.cut_at.or(lag.committed)?.max(lag.start);
+            (start < lag.end).then(|| ((lag.topic.clone(), lag.partition), start..lag.end))
+        };
+        let ranges: Vec<UnreadRange> = lags.iter().filter_map(unread).collect();
+        let mut peeked = peek(&self.handle, &ranges, Isolation::ReadCommitted, deadline).await?;
+        // The oldest unconsumed record may be the first of an open transaction.
+        let held_back = |(partition, range): UnreadRange| match peeked.get(&partition)? {
+            Peeked::HeldBack { offset } => Some((partition, *offset..range.end)),
+            Peeked::Record { .. } | Peeked::NoRecord => None,
+        };
+        let ranges: Vec<UnreadRange> = ranges.into_iter().filter_map(held_back).collect();
+        peeked.extend(peek(&self.handle, &ranges, Isolation::ReadUncommitted, deadline).await?);
         let now_ms = clock::wall_ms();
         for lag in lags {
-            let time_ms = times.get(&(lag.topic.clone(), lag.partition)).filter(|time_ms| **time_ms >= 0);
-            if let Some(time_ms) = time_ms {
-                // Clamp the age to zero in case the record's timestamp is ahead of the local clock.
-                let age_ms = now_ms.saturating_sub(*time_ms).max(0).unsigned_abs();
-                lag.behind = Some(Duration::from_millis(age_ms));
+            match peeked.get(&(lag.topic.clone(), lag.partition)) {
+                Some(Peeked::Record { timestamp_ms: time_ms @ 0.. }) => {
+                    // Clamp the age to zero in case the record's timestamp is ahead of the local clock.
+                    let age_ms = now_ms.saturating_sub(*time_ms).max(0).unsigned_abs();
+                    lag.behind = Some(Duration::from_millis(age_ms));
+                }
+                Some(Peeked::NoRecord) => (lag.records, lag.behind) = (Some(0), Some(Duration::ZERO)),
+                _ => {}
             }
         }
         Ok(())

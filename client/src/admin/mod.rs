@@ -12,6 +12,7 @@ mod reassignments;
 mod security;
 mod telemetry;
 mod topic_defaults;
+mod transactions;
 mod types;
 
 pub use feature_level::{FeatureLevelStatus, LevelHold};
@@ -24,6 +25,7 @@ pub use reassignments::{
 pub use security::{AclList, Quota, User};
 pub use telemetry::{ClusterEvent, EventBatch, EventReader, LogLevel, LogLevels};
 pub use topic_defaults::{TopicDefault, TopicDefaultSource, TopicDefaults};
+pub use transactions::{AbortOutcome, OpenTransaction, TransactionDescription};
 pub use types::{
     BrokerStatus, ClusterStatus, ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, DirectoryStatus,
     LossEvent, NewTopic, OffsetAt, PartitionDescription, PartitionOffset, QuorumDescription, QuorumLoss,
@@ -45,7 +47,7 @@ use cairn_proto::v1::{
 use std::sync::Arc;
 use tonic::{Response, Status};
 
-pub(crate) use offsets::{OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
+pub(crate) use offsets::{Lookup, OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
 
 /// The admin client. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -234,7 +236,29 @@ impl Admin {
         partitions: &[u32],
         at: OffsetAt,
     ) -> Result<Vec<PartitionOffset>, AdminError> {
-        let queries: Vec<_> = partitions.iter().map(|partition| (*partition, at)).collect();
+        self.look_up_offsets(name, partitions, at.into()).await
+    }
+
+    /// Looks up the last stable offset of several partitions: the offset up to which a consumer with
+    /// [`Isolation::ReadCommitted`](crate::Isolation::ReadCommitted) can read. Results are in the order of `partitions`.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn last_stable_offsets(
+        &self,
+        name: &str,
+        partitions: &[u32],
+    ) -> Result<Vec<PartitionOffset>, AdminError> {
+        self.look_up_offsets(name, partitions, Lookup::LastStable).await
+    }
+
+    async fn look_up_offsets(
+        &self,
+        name: &str,
+        partitions: &[u32],
+        lookup: Lookup,
+    ) -> Result<Vec<PartitionOffset>, AdminError> {
+        let queries: Vec<_> = partitions.iter().map(|partition| (*partition, lookup)).collect();
         leader_offsets(&self.handle.core, name, &queries).await.map_err(|error| match error {
             OffsetsError::Route(RouteError::Closed) => AdminError::Closed,
             OffsetsError::Route(RouteError::Unreachable(reason)) => AdminError::Unreachable(reason),

@@ -9,13 +9,29 @@ use crate::{
     retry::{Backoff, code_of, is_retryable},
     routing::{RouteError, TopicRoute},
 };
-use cairn_proto::v1::{ErrorCode, ListOffsetsRequest, OffsetAnswer, OffsetQuery, offset_query::At};
+use cairn_proto::v1::{
+    ErrorCode, Isolation, ListOffsetsRequest, OffsetAnswer, OffsetQuery, offset_query::At,
+};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Maximum queries per request. Brokers reject more than `offset-queries-max`, and a topic can have more partitions
 /// than that.
 const QUERIES_PER_REQUEST_MAX: usize = 1000;
+
+/// The offset that a query looks up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lookup {
+    At(OffsetAt),
+    /// The last stable offset. A broker without transactions returns the high watermark.
+    LastStable,
+}
+
+impl From<OffsetAt> for Lookup {
+    fn from(at: OffsetAt) -> Self {
+        Self::At(at)
+    }
+}
 
 /// Why an offset lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +57,7 @@ pub(crate) enum LookupError {
 pub(crate) async fn leader_offsets(
     core: &Core,
     topic: &str,
-    queries: &[(u32, OffsetAt)],
+    queries: &[(u32, impl Into<Lookup> + Copy)],
 ) -> Result<Vec<PartitionOffset>, OffsetsError> {
     let (results, reason) = offsets_with_timeout(core, topic, queries, core.options.request_timeout).await?;
     results.into_iter().collect::<Option<_>>().ok_or(OffsetsError::Unreachable(reason))
@@ -52,7 +68,7 @@ pub(crate) async fn leader_offsets(
 pub(crate) async fn offsets_with_timeout(
     core: &Core,
     topic: &str,
-    queries: &[(u32, OffsetAt)],
+    queries: &[(u32, impl Into<Lookup> + Copy)],
     timeout: Duration,
 ) -> Result<(Vec<Option<PartitionOffset>>, String), OffsetsError> {
     let deadline = clock::after(timeout);
@@ -93,12 +109,12 @@ pub(crate) async fn offsets_with_timeout(
 pub(crate) async fn query_offsets(
     core: &Core,
     route: &TopicRoute,
-    queries: &[(u32, OffsetAt)],
+    queries: &[(u32, impl Into<Lookup> + Copy)],
 ) -> Vec<Result<PartitionOffset, LookupError>> {
     let mut by_leader: BTreeMap<u32, Vec<(usize, OffsetQuery)>> = BTreeMap::new();
     let mut results = BTreeMap::new();
     for (index, (partition, at)) in queries.iter().enumerate() {
-        match query(route, *partition, *at) {
+        match query(route, *partition, (*at).into()) {
             Ok((leader, query)) => by_leader.entry(leader).or_default().push((index, query)),
             Err(error) => drop(results.insert(index, Err(error))),
         }
@@ -110,7 +126,7 @@ pub(crate) async fn query_offsets(
 }
 
 /// Returns the partition's leader and the query to send to it.
-fn query(route: &TopicRoute, partition: u32, at: OffsetAt) -> Result<(u32, OffsetQuery), LookupError> {
+fn query(route: &TopicRoute, partition: u32, lookup: Lookup) -> Result<(u32, OffsetQuery), LookupError> {
     let Some(known) = route.partition(partition) else {
         let partitions = route.partition_count();
         return Err(LookupError::Final(OffsetsError::UnknownPartition { partition, partitions }));
@@ -119,11 +135,15 @@ fn query(route: &TopicRoute, partition: u32, at: OffsetAt) -> Result<(u32, Offse
         let reason = format!("{}/{partition} currently has no leader", route.name);
         return Err(LookupError::Retry { reason, reroute: false });
     };
+    let (at, isolation) = match lookup {
+        Lookup::At(at) => (at, Isolation::ReadUncommitted),
+        Lookup::LastStable => (OffsetAt::Latest, Isolation::ReadCommitted),
+    };
     let query = OffsetQuery {
         topic_id: route.topic_id.clone(),
         partition,
         leader_epoch: known.leader_epoch,
-        isolation: 0,
+        isolation: isolation.into(),
         at: Some(encode_at(at)),
     };
     Ok((leader, query))

@@ -199,7 +199,7 @@ pub struct TopicDescription {
 pub enum OffsetAt {
     /// The offset of the oldest record.
     Earliest,
-    /// The offset after the newest record that consumers can read.
+    /// The high watermark: the offset after the newest replicated record, which may belong to an open transaction.
     Latest,
     /// The offset of the first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),

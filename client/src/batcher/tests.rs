@@ -16,7 +16,12 @@ impl Fixture {
     fn new(batch_bytes: usize) -> Self {
         Self {
             batcher: Batcher::new("t".into(), 0),
-            limits: BatchLimits { batch_bytes, message_bytes_max: 10_000, compression: Compression::None },
+            limits: BatchLimits {
+                transactional: false,
+                batch_bytes,
+                message_bytes_max: 10_000,
+                compression: Compression::None,
+            },
             now: crate::clock::now(),
             opened: 0,
         }

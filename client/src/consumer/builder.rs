@@ -1,9 +1,9 @@
 //! [`ConsumerBuilder`], and the lookup of each partition's start offset.
 
-use super::{Consumer, ReadOptions, group::GroupConsumerBuilder, state::AssignedPartition};
+use super::{Consumer, LogEnd, ReadOptions, group::GroupConsumerBuilder, state::AssignedPartition};
 use crate::{
-    ConsumeError, OffsetAt, OutOfRange, StartAt,
-    admin::{OffsetsError, leader_offsets},
+    ConsumeError, Isolation, OffsetAt, OutOfRange, StartAt,
+    admin::{Lookup, OffsetsError, leader_offsets},
     client::{Core, Handle},
     config::FETCH_BUFFER_BYTES_DEFAULT,
     retry::rejection_code,
@@ -34,13 +34,14 @@ impl ConsumerBuilder {
             read_options: ReadOptions {
                 buffer_bytes: FETCH_BUFFER_BYTES_DEFAULT,
                 policy: OutOfRange::default(),
+                isolation: Isolation::default(),
                 rack: String::new(),
             },
         }
     }
 
     /// Switches to building a member of the named consumer group, whose coordinator assigns the partitions. Of the
-    /// options set so far, only the buffer size and the rack carry over.
+    /// options set so far, only the buffer size, the isolation level and the rack carry over.
     pub fn group(self, name: impl Into<String>) -> GroupConsumerBuilder {
         GroupConsumerBuilder::new(self.client, name.into(), self.read_options)
     }
@@ -68,6 +69,12 @@ impl ConsumerBuilder {
     /// Sets the policy for an offset that is outside the log. Default [`OutOfRange::Error`].
     pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
         self.read_options.policy = policy;
+        self
+    }
+
+    /// Sets which records of transactions the consumer returns. Default [`Isolation::ReadCommitted`].
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.read_options.isolation = isolation;
         self
     }
 
@@ -101,11 +108,13 @@ impl ConsumerBuilder {
                 Some(chosen) => chosen.iter().copied().collect(),
                 None => (0..route.partition_count()).collect(),
             };
-            let starts = resolve_start(core, topic, &chosen, self.start).await?;
+            let starts = resolve_start(core, topic, &chosen, self.start, self.read_options.isolation).await?;
             let assigned = chosen.iter().zip(starts);
-            partitions.extend(assigned.map(|(partition, (offset, high_watermark))| {
-                AssignedPartition::new(&route, *partition, offset, high_watermark)
-            }));
+            partitions.extend(
+                assigned.map(|(partition, (offset, end))| {
+                    AssignedPartition::new(&route, *partition, offset, end)
+                }),
+            );
         }
         if partitions.is_empty() {
             let text = "no partition is assigned: call `assign` or `assign_all`".to_owned();
@@ -115,22 +124,31 @@ impl ConsumerBuilder {
     }
 }
 
-/// Returns the offset to start at and the high watermark of each partition.
+/// Returns the offset to start at and the log end of each partition.
 pub(super) async fn resolve_start(
     core: &Core,
     topic: &str,
     partitions: &[u32],
     start: StartAt,
-) -> Result<Vec<(i64, i64)>, ConsumeError> {
-    let lookup = async |at| {
-        let queries: Vec<_> = partitions.iter().map(|partition| (*partition, at)).collect();
+    isolation: Isolation,
+) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
+    let lookup = async |lookups: Vec<Lookup>| {
+        let mut queries = Vec::with_capacity(partitions.len() * lookups.len());
+        for partition in partitions {
+            queries.extend(lookups.iter().map(|lookup| (*partition, *lookup)));
+        }
         let results = leader_offsets(core, topic, &queries).await;
         let results = results.map_err(|error| offsets_error(topic, partitions, error))?;
         Ok::<Vec<Option<i64>>, ConsumeError>(results.into_iter().map(|result| result.offset).collect())
     };
-    let ends: Vec<i64> = lookup(OffsetAt::Latest).await?.into_iter().map(|end| end.unwrap_or(0)).collect();
+    let ends = lookup(vec![Lookup::LastStable, OffsetAt::Latest.into()]).await?;
+    let log_end = |[last_stable, high_watermark]: &[Option<i64>; 2]| LogEnd {
+        high_watermark: high_watermark.unwrap_or(0),
+        last_stable: last_stable.unwrap_or(0),
+    };
+    let ends: Vec<LogEnd> = ends.as_chunks().0.iter().map(log_end).collect();
     let starts: Vec<i64> = match start {
-        StartAt::End => ends.clone(),
+        StartAt::End => ends.iter().map(|end| end.readable(isolation)).collect(),
         StartAt::Offset(offset) if offset < 0 => {
             return Err(ConsumeError::InvalidOptions(format!(
                 "offset {offset} is negative: it must be 0 or greater"
@@ -138,17 +156,21 @@ pub(super) async fn resolve_start(
         }
         StartAt::Offset(offset) => vec![offset; ends.len()],
         StartAt::Beginning => {
-            lookup(OffsetAt::Earliest).await?.into_iter().map(|at| at.unwrap_or(0)).collect()
+            lookup(vec![OffsetAt::Earliest.into()]).await?.into_iter().map(|at| at.unwrap_or(0)).collect()
         }
         StartAt::FromEnd(count) => {
-            let earliest = lookup(OffsetAt::Earliest).await?;
+            let earliest = lookup(vec![OffsetAt::Earliest.into()]).await?;
             let count = i64::try_from(count).unwrap_or(i64::MAX);
             let pairs = ends.iter().zip(earliest);
-            pairs.map(|(end, earliest)| end.saturating_sub(count).max(earliest.unwrap_or(0))).collect()
+            pairs
+                .map(|(end, earliest)| {
+                    end.readable(isolation).saturating_sub(count).max(earliest.unwrap_or(0))
+                })
+                .collect()
         }
         StartAt::Timestamp(timestamp_ms) => {
-            let found = lookup(OffsetAt::Timestamp(timestamp_ms)).await?;
-            ends.iter().zip(found).map(|(end, found)| found.unwrap_or(*end)).collect()
+            let found = lookup(vec![OffsetAt::Timestamp(timestamp_ms).into()]).await?;
+            ends.iter().zip(found).map(|(end, found)| found.unwrap_or(end.high_watermark)).collect()
         }
     };
     Ok(starts.into_iter().zip(ends).collect())

@@ -6,6 +6,7 @@
 //! next_record / next_batch / Stream ◄── position moves, credit is returned ◄────┘
 //! ```
 
+mod aborted;
 mod builder;
 pub(crate) mod group;
 mod peek;
@@ -13,6 +14,7 @@ mod position;
 mod received;
 mod responses;
 mod run;
+mod seeking;
 mod session;
 mod state;
 mod truncation;
@@ -20,17 +22,17 @@ mod yielding;
 
 pub use builder::ConsumerBuilder;
 pub(crate) use builder::offsets_error;
-pub(crate) use peek::first_timestamps;
+pub(crate) use peek::{Peeked, UnreadRange, peek};
 pub use run::{ConsumedRecord, RecordRun};
 
 use crate::{
-    ConsumeError, OutOfRange, StartAt,
+    ConsumeError, Isolation, OutOfRange,
     client::{Core, Handle},
 };
 use cairn_proto::record::Batch;
 use futures_core::Stream;
 use parking_lot::Mutex;
-use position::{Position, Progress};
+use position::{LogEnd, Position, Progress};
 use state::{AssignedPartition, Event, State};
 use std::{
     future::poll_fn,
@@ -52,7 +54,8 @@ use yielding::poll_cooperatively;
 ///
 /// The consumer returns buffered records immediately, but occasionally yields to other tasks. A single poll
 /// (`now_or_never`) can therefore return nothing even though records are buffered. To detect the end of a partition,
-/// compare [`position`](Self::position) with [`high_watermark`](Self::high_watermark).
+/// compare [`position`](Self::position) with [`end_offset`](Self::end_offset) after each
+/// [`next_batch`](Self::next_batch).
 #[derive(Debug)]
 pub struct Consumer {
     shared: Arc<Shared>,
@@ -75,6 +78,7 @@ pub(crate) struct ReadOptions {
     /// Bytes that brokers may push ahead of the application.
     buffer_bytes: usize,
     policy: OutOfRange,
+    isolation: Isolation,
     /// The consumer's rack, or empty if it has none.
     rack: String,
 }
@@ -138,7 +142,8 @@ impl Consumer {
     /// Returns the next run of records that arrived together from one partition, or `None` once the client is closed.
     /// Cancel-safe.
     ///
-    /// This is the most efficient way to read many records. The position advances past the whole run.
+    /// This is the most efficient way to read many records. The position advances past the whole run. A run is empty
+    /// if its offsets hold only transaction markers and aborted records.
     pub async fn next_batch(&mut self) -> Option<Result<RecordRun, ConsumeError>> {
         if let Some(run) = self.current.take_if(|_| !self.shared.is_closed()) {
             self.set_offset(run.index, run.next_offset());
@@ -177,7 +182,10 @@ impl Consumer {
             let (index, position, end) = (run.index, run.next_position(), run.next_offset());
             match &next {
                 Some(Ok(_)) => {
-                    self.set_offset(index, position);
+                    if let Some(progress) = self.positions.get_mut(index) {
+                        progress.offset = position;
+                        progress.returned += 1;
+                    }
                     return Poll::Ready(next);
                 }
                 Some(Err(_)) => {
@@ -214,7 +222,7 @@ impl Consumer {
                     self.reset_progress(index, Position { offset, last_epoch: -1 });
                 }
                 Event::Failed { error, .. } => return Poll::Ready(Some(Err(error))),
-                Event::Records { index, batches, offsets, .. } => {
+                Event::Records { index, batches, aborted, offsets, .. } => {
                     let Some((topic, partition)) = name_of(index) else { continue };
                     drop(state);
                     credit.into_iter().for_each(|broker| self.shared.notify(broker));
@@ -224,7 +232,8 @@ impl Consumer {
                             progress.record_batch(header.base_offset, header.leader_epoch)
                         });
                     }
-                    return Poll::Ready(Some(Ok(RecordRun::new(topic, partition, index, batches, offsets))));
+                    let run = RecordRun::new((topic, partition), index, batches, aborted, offsets);
+                    return Poll::Ready(Some(Ok(run)));
                 }
             }
         }
@@ -239,7 +248,7 @@ impl Consumer {
     /// Resets a partition's progress to `position`.
     fn reset_progress(&mut self, index: usize, position: Position) {
         if let Some(progress) = self.positions.get_mut(index) {
-            *progress = Progress::starting_at(position);
+            progress.restart_at(position);
         }
     }
 
@@ -297,88 +306,6 @@ impl Consumer {
         if self.current.as_ref().is_some_and(|run| run.index == index) {
             self.current = None;
         }
-    }
-
-    /// Moves the position in one partition. Records buffered from the old position are discarded.
-    ///
-    /// If the topic was deleted and recreated, the consumer continues in the new topic.
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned or the offset lookup fails.
-    pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
-        let index = self.assigned_index(topic, partition)?;
-        let starts = builder::resolve_start(&self.shared.core, topic, &[partition], at).await?;
-        let Some(start) = starts.first().copied() else { return Ok(()) };
-        if let Some(route) = self.shared.core.routing.table().topic(topic) {
-            self.shared.state.lock().adopt(index, route);
-        }
-        self.seek_to(index, start);
-        // A recreated topic may be on a broker that has no fetch task yet.
-        self.shared.installed.notify_one();
-        Ok(())
-    }
-
-    fn seek_to(&mut self, index: usize, (offset, high_watermark): (i64, i64)) {
-        self.drop_current_run(index);
-        self.reset_progress(index, Position { offset, last_epoch: -1 });
-        {
-            let mut state = self.shared.state.lock();
-            state.seek(index, offset);
-            if let Some(entry) = state.partitions.get_mut(index) {
-                entry.high_watermark = high_watermark;
-            }
-        }
-        self.shared.notify_all();
-    }
-
-    /// Stops returning records from this partition until [`resume`](Self::resume) is called. The position is unchanged.
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned.
-    pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let index = self.assigned_index(topic, partition)?;
-        self.drop_current_run(index);
-        let position = self.positions.get(index).and_then(Progress::position);
-        self.shared.state.lock().pause(index, position.unwrap_or(Position::UNSET));
-        self.shared.notify_all();
-        Ok(())
-    }
-
-    /// Resumes a partition after [`pause`](Self::pause).
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned.
-    pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let index = self.assigned_index(topic, partition)?;
-        self.shared.state.lock().resume(index);
-        self.shared.notify_all();
-        Ok(())
-    }
-
-    /// Returns the offset of the next record to be returned, or `None` if the partition is not assigned.
-    #[must_use]
-    pub fn position(&self, topic: &str, partition: u32) -> Option<i64> {
-        self.progress(topic, partition)?.position().map(|position| position.offset)
-    }
-
-    fn progress(&self, topic: &str, partition: u32) -> Option<&Progress> {
-        self.positions.get(self.find(topic, partition)?)
-    }
-
-    /// Returns the last known high watermark, or `None` if the partition is not assigned. The value is set by `build`
-    /// and updated with every push from the broker.
-    #[must_use]
-    pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
-        let index = self.find(topic, partition)?;
-        self.shared.state.lock().partitions.get(index).map(|entry| entry.high_watermark)
-    }
-
-    /// Returns all assigned partitions, by topic and partition number.
-    #[must_use]
-    pub fn assignment(&self) -> Vec<(Arc<str>, u32)> {
-        let state = self.shared.state.lock();
-        let present = state.partitions.iter().filter(|entry| !entry.removed);
-        present.map(|entry| (Arc::clone(&entry.topic), entry.partition)).collect()
     }
 }
 

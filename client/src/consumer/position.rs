@@ -1,6 +1,8 @@
 //! Tracks a consumer's position in a partition and the leader epochs of the records it returned. A commit includes the
 //! epoch, so that the next reader can detect log truncation.
 
+use crate::Isolation;
+
 /// Maximum leader epochs remembered. A commit of an older offset has an unknown epoch.
 const EPOCHS_MAX: usize = 16;
 
@@ -14,6 +16,26 @@ pub(super) struct Position {
 impl Position {
     /// The position of a partition that has no start offset yet. Such a partition is neither read nor committed.
     pub(super) const UNSET: Self = Self { offset: -1, last_epoch: -1 };
+}
+
+/// The end of a partition's log, as a broker last reported it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LogEnd {
+    pub(super) high_watermark: i64,
+    /// The first offset of the oldest open transaction, or the high watermark if there is none.
+    pub(super) last_stable: i64,
+}
+
+impl LogEnd {
+    pub(super) const UNKNOWN: Self = Self { high_watermark: -1, last_stable: -1 };
+
+    /// Returns the offset up to which a consumer with this isolation level can read.
+    pub(super) fn readable(self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::ReadCommitted => self.last_stable.min(self.high_watermark),
+            Isolation::ReadUncommitted => self.high_watermark,
+        }
+    }
 }
 
 /// The leader epochs of the consumed records, each with its first consumed offset, oldest first.
@@ -70,12 +92,19 @@ impl EpochHistory {
 pub(super) struct Progress {
     /// The offset of the next record to return.
     pub(super) offset: i64,
+    /// Counts the records that were returned one at a time. A seek does not reset it.
+    pub(super) returned: u64,
     epochs: EpochHistory,
 }
 
 impl Progress {
     pub(super) fn starting_at(position: Position) -> Self {
-        Self { offset: position.offset, epochs: EpochHistory::from_position(position) }
+        Self { offset: position.offset, returned: 0, epochs: EpochHistory::from_position(position) }
+    }
+
+    /// Moves to `position` and forgets the epoch history.
+    pub(super) fn restart_at(&mut self, position: Position) {
+        *self = Self { returned: self.returned, ..Self::starting_at(position) };
     }
 
     /// Returns the current position, if there is one.

@@ -1,9 +1,13 @@
 //! Consumed records: owned values that are slices of the received batches. The batches' checksums are already verified.
 //! A malformed record ends the run with an error and is never skipped.
 
+use super::aborted::retain_visible;
 use crate::{ConsumeError, Headers, config::DECOMPRESSED_BATCH_BYTES_MAX};
 use bytes::Bytes;
-use cairn_proto::record::{Batch, BatchError, DecompressLimit, Record, RecordIter};
+use cairn_proto::{
+    record::{Batch, BatchError, DecompressLimit, Record, RecordIter},
+    v1::AbortedTransaction,
+};
 use std::{sync::Arc, vec};
 
 /// An owned record.
@@ -39,21 +43,35 @@ pub struct RecordRun {
     records: Option<RecordIter>,
     /// The offset of the next record. Earlier records in the first batch are skipped.
     position: i64,
+    /// The offset after the last batch that is neither a marker nor aborted.
+    visible_end: i64,
     next_offset: i64,
     batch_bytes: usize,
 }
 
 impl RecordRun {
     pub(super) fn new(
-        topic: Arc<str>,
-        partition: u32,
+        (topic, partition): (Arc<str>, u32),
         index: usize,
-        batches: Vec<Batch>,
+        mut batches: Vec<Batch>,
+        aborted: Vec<AbortedTransaction>,
         (position, next_offset): (i64, i64),
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
+        retain_visible(&mut batches, aborted);
+        let visible_end = batches.last().map_or(position, |batch| batch.header().next_offset());
         let batches = batches.into_iter();
-        Self { topic, partition, index, batches, records: None, position, next_offset, batch_bytes }
+        Self {
+            topic,
+            partition,
+            index,
+            batches,
+            records: None,
+            position,
+            visible_end,
+            next_offset,
+            batch_bytes,
+        }
     }
 
     /// Returns the topic name.
@@ -68,7 +86,7 @@ impl RecordRun {
         self.partition
     }
 
-    /// Returns the offset after the last record.
+    /// Returns the offset after the last record, and after any markers and aborted records that arrived with it.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.next_offset
@@ -80,20 +98,14 @@ impl RecordRun {
         self.batch_bytes
     }
 
-    /// Returns the offset of the next record, or the offset after the last one.
+    /// Returns the offset of the next record, or [`next_offset`](Self::next_offset) after the last one.
     pub(super) fn next_position(&self) -> i64 {
-        self.position
+        if self.position < self.visible_end { self.position } else { self.next_offset }
     }
 
     fn open_next_batch(&mut self) -> Option<Result<(), BatchError>> {
-        loop {
-            let batch = self.batches.next()?;
-            // Control batches hold transaction markers and no application data.
-            if !batch.header().is_control() {
-                let limit = DecompressLimit { bytes_max: DECOMPRESSED_BATCH_BYTES_MAX };
-                return Some(batch.records(limit).map(|records| self.records = Some(records)));
-            }
-        }
+        let limit = DecompressLimit { bytes_max: DECOMPRESSED_BATCH_BYTES_MAX };
+        Some(self.batches.next()?.records(limit).map(|records| self.records = Some(records)))
     }
 
     fn fail(&mut self, error: &BatchError) -> ConsumeError {

@@ -15,10 +15,10 @@ pub(super) use assigned::AssignedPartition;
 pub(super) use responses::FetchAction;
 
 use super::ReadOptions;
-use crate::{ConsumeError, OutOfRange, routing::RoutingTable};
+use crate::{ConsumeError, Isolation, OutOfRange, routing::RoutingTable};
 use cairn_proto::{
     record::Batch,
-    v1::{FetchRequest, Subscribe},
+    v1::{self, AbortedTransaction, FetchRequest, Subscribe},
 };
 use std::{
     collections::{HashMap, VecDeque},
@@ -34,6 +34,8 @@ pub(super) enum Event {
     Records {
         index: usize,
         batches: Vec<Batch>,
+        /// The aborted transactions that overlap the batches.
+        aborted: Vec<AbortedTransaction>,
         offsets: (i64, i64),
         broker: u32,
     },
@@ -83,6 +85,7 @@ pub(super) struct State {
     next_subscription: u32,
     buffer_bytes: usize,
     policy: OutOfRange,
+    pub(super) isolation: Isolation,
     /// The consumer's rack, or empty if it has none.
     rack: String,
     pub(super) waker: Option<Waker>,
@@ -90,7 +93,7 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn new(partitions: Vec<AssignedPartition>, options: ReadOptions) -> Self {
-        let ReadOptions { buffer_bytes, policy, rack } = options;
+        let ReadOptions { buffer_bytes, policy, isolation, rack } = options;
         let mut state = Self {
             partitions,
             events: VecDeque::new(),
@@ -100,6 +103,7 @@ impl State {
             next_subscription: 1,
             buffer_bytes,
             policy,
+            isolation,
             rack,
             waker: None,
         };
@@ -145,6 +149,10 @@ impl State {
         let stream = self.streams.entry(broker).or_default();
         let mut request = FetchRequest::default();
         if std::mem::take(&mut stream.stale) {
+            let isolation = match self.isolation {
+                Isolation::ReadCommitted => v1::Isolation::ReadCommitted,
+                Isolation::ReadUncommitted => v1::Isolation::ReadUncommitted,
+            };
             let partitions = &self.partitions;
             stream.subscriptions.retain(|subscription, index| {
                 let serves = partitions.get(*index).is_some_and(|entry| entry.subscription == *subscription);
@@ -167,6 +175,7 @@ impl State {
                         offset: entry.fetch_offset,
                         leader_epoch: entry.route.leader_epoch,
                         last_epoch: entry.epochs.last(),
+                        isolation: isolation.into(),
                         from_follower: entry.source != entry.route.leader,
                         ..Subscribe::default()
                     });

@@ -1,8 +1,8 @@
 //! [`ProducerBuilder`] and the validation of its options.
 
-use super::{Producer, Shared, driver, identity};
+use super::{Identity, Producer, Shared, driver, identity};
 use crate::{
-    Acks, Compression, ProduceError,
+    Acks, Compression, ProduceError, TransactionalProducerBuilder,
     client::Handle,
     config::{BATCH_BYTES_DEFAULT, BUFFER_BYTES_DEFAULT, DELIVERY_TIMEOUT_DEFAULT, LINGER_DEFAULT},
 };
@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 pub(crate) struct ProducerOptions {
     pub(crate) acks: Acks,
     pub(crate) idempotent: bool,
+    pub(crate) transactional_id: Option<Arc<str>>,
     /// `None` sends immediately if the partition has no batch in flight, and otherwise lingers up to the default.
     pub(crate) linger: Option<Duration>,
     pub(crate) batch_bytes: usize,
@@ -42,6 +43,7 @@ impl ProducerBuilder {
         let options = ProducerOptions {
             acks: Acks::All,
             idempotent: true,
+            transactional_id: None,
             linger: None,
             batch_bytes: BATCH_BYTES_DEFAULT,
             compression: Compression::None,
@@ -102,6 +104,15 @@ impl ProducerBuilder {
         self
     }
 
+    /// Switches to building a [`TransactionalProducer`](crate::TransactionalProducer) with this transactional id. Call it
+    /// after the other options.
+    ///
+    /// An application instance should keep its id across restarts. Two running instances must not share one: the later
+    /// instance fences the earlier.
+    pub fn transactional(self, transactional_id: impl Into<String>) -> TransactionalProducerBuilder {
+        TransactionalProducerBuilder::new(self.client, self.options, transactional_id.into())
+    }
+
     /// Creates the producer. An idempotent producer requests its producer id from a broker.
     ///
     /// # Errors
@@ -109,16 +120,19 @@ impl ProducerBuilder {
     pub async fn build(self) -> Result<Producer, ProduceError> {
         let Self { client, options } = self;
         check(&options)?;
-        let core = Arc::clone(&client.core);
-        let identity = if options.idempotent { Some(identity::allocate(&core).await?) } else { None };
-        let shared = Arc::new(Shared::new(core, options, identity));
-        let core = &shared.core;
-        core.spawn(driver::run(Arc::clone(&shared)));
-        Ok(Producer::new(shared, client))
+        let identity = if options.idempotent { Some(identity::allocate(&client.core).await?) } else { None };
+        Ok(start(client, options, identity))
     }
 }
 
-fn check(options: &ProducerOptions) -> Result<(), ProduceError> {
+/// Starts a producer whose options have passed [`check`].
+pub(crate) fn start(client: Arc<Handle>, options: ProducerOptions, identity: Option<Identity>) -> Producer {
+    let shared = Arc::new(Shared::new(Arc::clone(&client.core), options, identity));
+    shared.core.spawn(driver::run(Arc::clone(&shared)));
+    Producer::new(shared, client)
+}
+
+pub(crate) fn check(options: &ProducerOptions) -> Result<(), ProduceError> {
     let problem = |text: String| Err(ProduceError::InvalidOptions(text));
     if options.idempotent && options.acks != Acks::All {
         return problem(format!(

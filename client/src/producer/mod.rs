@@ -20,9 +20,10 @@ mod state;
 mod window;
 
 pub use builder::ProducerBuilder;
-pub(crate) use builder::ProducerOptions;
+pub(crate) use builder::{ProducerOptions, check, start};
 pub(crate) use delivery::{Appended, BatchOutcome};
 pub use delivery::{Delivered, Delivery};
+pub(crate) use window::Identity;
 
 use crate::{
     Acks, ProduceError, Record,
@@ -36,7 +37,6 @@ use state::{Effects, State};
 use std::{sync::Arc, task::Waker, time::Duration};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, TryAcquireError};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use window::Identity;
 
 /// Sends records to topics. Cloning is cheap; clones share one buffer and one send order.
 ///
@@ -264,6 +264,24 @@ impl Producer {
         shared.abort();
         let reason = "some records were still pending at the deadline; check their deliveries".to_owned();
         flushed.map_err(|_elapsed| ProduceError::TimedOut { timeout: deadline, reason })
+    }
+}
+
+/// The operations that a transactional producer adds.
+impl Producer {
+    /// Returns the first error of a batch in the current transaction.
+    pub(crate) fn transaction_failure(&self) -> Option<ProduceError> {
+        self.guard.shared.state.lock().transaction_failure.clone()
+    }
+
+    /// Fails the pending records of a transaction that is being aborted.
+    pub(crate) fn discard_transaction(&self) {
+        self.guard.shared.change(State::discard_transaction);
+    }
+
+    /// Switches to the identity of the next transaction.
+    pub(crate) fn restart_sequences(&self, identity: Identity) {
+        self.guard.shared.change(|state, effects| state.restart_sequences(identity, effects));
     }
 }
 

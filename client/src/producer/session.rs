@@ -8,7 +8,7 @@ use crate::{
     reconnect_log::ReconnectLog,
     retry::Backoff,
 };
-use cairn_proto::{keepalive, v1::ProduceRequest};
+use cairn_proto::{keepalive, transactions::TRANSACTIONAL_ID_HEADER, v1::ProduceRequest};
 use futures_core::Stream;
 use std::{
     future::poll_fn,
@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
-use tonic::Request;
+use tonic::{Request, metadata::MetadataValue};
 
 /// Serves one broker until the producer stops.
 pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
@@ -74,6 +74,9 @@ async fn connect(
     requests
         .metadata_mut()
         .insert(keepalive::INTERVAL_HEADER, u64::try_from(interval_ms).unwrap_or(u64::MAX).into());
+    if let Some(id) = &shared.options.transactional_id {
+        requests.metadata_mut().insert_bin(TRANSACTIONAL_ID_HEADER, MetadataValue::from_bytes(id.as_bytes()));
+    }
     let mut responses = match log_client(Channel::clone(&channel)).produce(requests).await {
         Ok(response) => response.into_inner(),
         Err(status) => return describe(&address, &status),

@@ -244,7 +244,8 @@ impl Slot {
         all
     }
 
-    fn reason(&self) -> String {
+    /// Explains why the partition's batches have not succeeded.
+    pub(crate) fn reason(&self) -> String {
         match (&self.last_error, self.route.leader) {
             (last_error, _) if !last_error.is_empty() => last_error.clone(),
             (_, None) => "the partition has no leader".to_owned(),
@@ -269,6 +270,15 @@ impl Slot {
         let reason = format!("an earlier batch failed ({})", self.reason());
         let finish = |entry| finished(entry, Err(ProduceError::OutcomeUnknown { reason: reason.clone() }));
         ambiguous.into_iter().map(finish).collect()
+    }
+
+    /// Starts sequences at 0 under the identity of a new transaction. Responses to earlier requests are then stale.
+    pub(crate) fn restart_sequences(&mut self, identity: Identity) {
+        assert!(self.window.is_empty(), "a transaction ended with batches pending");
+        self.window = Window::new(IN_FLIGHT_BATCHES_MAX, Some(identity));
+        self.backing_off = false;
+        self.backoff.reset();
+        self.last_error.clear();
     }
 
     /// Handles the loss of the connection.

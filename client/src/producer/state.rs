@@ -7,6 +7,7 @@
 mod sessions;
 mod timing;
 mod topics;
+mod transaction;
 
 pub(crate) use sessions::Job;
 
@@ -60,6 +61,8 @@ pub(crate) struct State {
     retired_generation: u64,
     /// A partition is waiting for an identity newer than this one.
     pub(crate) exhausted_identity: Option<Identity>,
+    /// The first error of a batch in the current transaction. Always `None` without a transactional id.
+    pub(crate) transaction_failure: Option<ProduceError>,
     /// The driver's next wakeup.
     next_wakeup: Option<Instant>,
     /// The next check of the delivery timeout.
@@ -88,6 +91,7 @@ impl State {
             identity,
             retired_generation: 0,
             exhausted_identity: None,
+            transaction_failure: None,
             next_wakeup: None,
             expire_at: None,
             next_number: 0,
@@ -110,6 +114,9 @@ impl State {
     ) -> Result<Option<Delivery>, ProduceError> {
         if self.rejecting {
             return Err(ProduceError::Closed);
+        }
+        if let Some(error) = &self.transaction_failure {
+            return Err(error.clone());
         }
         let Some(topic) = self.topics.get_mut(&record.topic) else { return Ok(None) };
         let partition = choose_partition(topic, record, reserved_bytes, self.options.batch_bytes);
@@ -141,12 +148,22 @@ impl State {
         let before = effects.finished.len();
         effects.finished.extend(finished);
         self.pending_batches = self.pending_batches.saturating_sub(effects.finished.len() - before);
+        if self.is_transactional()
+            && let Some(error) =
+                effects.finished.iter().skip(before).find_map(|batch| batch.result.clone().err())
+        {
+            self.fail_transaction(error, effects);
+        }
     }
 
     /// Runs after every change to a partition: renews its identity, ends lingering and queues it, as needed.
     fn advance(&mut self, index: usize, effects: &mut Effects) {
         let Some(slot) = self.slots.get_mut(index) else { return };
-        if slot.window.needs_renewal() && !slot.window.is_sending() {
+        if slot.window.needs_renewal() && self.options.transactional_id.is_some() {
+            // A transaction keeps its identity, so it cannot continue after a sequence gap or a fencing error.
+            let error = transaction::aborted(slot.reason());
+            self.fail_transaction(error, effects);
+        } else if slot.window.needs_renewal() && !slot.window.is_sending() {
             match (slot.window.identity(), self.identity) {
                 (Some(old), Some(current)) if current.generation > old.generation => {
                     let ambiguous = slot.renew(current);

@@ -108,6 +108,11 @@ impl<B> Window<B> {
         self.entries.is_empty()
     }
 
+    /// Whether any batch was ever admitted.
+    pub(crate) fn was_used(&self) -> bool {
+        self.next_ordinal > 0
+    }
+
     pub(crate) fn identity(&self) -> Option<Identity> {
         self.identity
     }

@@ -249,3 +249,19 @@ async fn coordinator_without_address_is_looked_up_again() {
     let mut member = client.consumer().group("g").topics(["a"]).build().await.unwrap();
     next(&mut member).await;
 }
+
+/// The fake broker has no `Transactions` service, like a broker from before transactions.
+#[tokio::test]
+async fn broker_without_transactions_serves_offsets_and_rejects_a_transactional_producer() {
+    let broker = FakeBroker::start(&[("t", 1)]);
+    let client = client(&broker).await;
+    let error = client.producer().transactional("id").build().await.unwrap_err();
+    assert!(error.to_string().contains("does not support transactions") && !error.retryable(), "{error}");
+    broker.assign(&[("t", &[0])]);
+    send(&client, "t", 0).await;
+    let mut member = client.consumer().group("g").topics(["t"]).manual_commit().build().await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(next(&mut member).await, ("t".to_owned(), 0, 0));
+        member.rewind().await.unwrap();
+    }
+}

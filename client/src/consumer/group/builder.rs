@@ -1,7 +1,7 @@
 //! [`GroupConsumerBuilder`]: the options of a group consumer.
 
 use super::{GroupConsumer, Options, session};
-use crate::{ConsumeError, GroupError, OffsetReset, client::Handle, consumer::ReadOptions};
+use crate::{ConsumeError, GroupError, Isolation, OffsetReset, client::Handle, consumer::ReadOptions};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(45);
@@ -70,7 +70,8 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Disables automatic commits. The application calls [`commit`](GroupConsumer::commit) instead.
+    /// Disables automatic commits. The application calls [`commit`](GroupConsumer::commit) or
+    /// [`Transaction::commit_offsets`](crate::Transaction::commit_offsets) instead.
     pub fn manual_commit(mut self) -> Self {
         self.options.auto_commit = None;
         self
@@ -79,6 +80,12 @@ impl GroupConsumerBuilder {
     /// Sets where to start in a partition that has no committed offset. Default [`OffsetReset::Earliest`].
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
         self.options.reset = reset;
+        self
+    }
+
+    /// Sets which records of transactions the consumer returns. Default [`Isolation::ReadCommitted`].
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.read_options.isolation = isolation;
         self
     }
 

@@ -22,7 +22,7 @@ use tokio::sync::{
 
 /// Maximum offsets per request. A coordinator rejects more than `offset-queries-max`, and writes each request as one
 /// batch.
-const OFFSETS_PER_REQUEST_MAX: usize = 1000;
+pub(super) const OFFSETS_PER_REQUEST_MAX: usize = 1000;
 
 /// The position to commit for each partition, with the assignment in which it was reached.
 pub(super) type Offsets = BTreeMap<PartitionKey, (AssignmentId, Position)>;
@@ -133,6 +133,17 @@ async fn send_all(
     Ok(rejected)
 }
 
+pub(super) fn offset_to_commit(key: &PartitionKey, position: Position) -> OffsetToCommit {
+    OffsetToCommit {
+        topic: key.partition.topic.to_string(),
+        topic_id: key.topic_id.clone(),
+        partition: key.partition.partition,
+        offset: position.offset,
+        leader_epoch: position.last_epoch,
+        metadata: String::new(),
+    }
+}
+
 /// Sends one request and returns the rejected partitions.
 async fn send(
     shared: &Shared,
@@ -140,14 +151,6 @@ async fn send(
     deadline: Instant,
     number: &mut u64,
 ) -> Result<Vec<String>, GroupError> {
-    let to_commit = |(key, (_, position)): (&PartitionKey, &(AssignmentId, Position))| OffsetToCommit {
-        topic: key.partition.topic.to_string(),
-        topic_id: key.topic_id.clone(),
-        partition: key.partition.partition,
-        offset: position.offset,
-        leader_epoch: position.last_epoch,
-        metadata: String::new(),
-    };
     let (request, stale) = {
         let membership = &shared.state.lock().membership;
         // The member may have been removed and have rejoined. Committing positions from before that would rewind the
@@ -157,11 +160,11 @@ async fn send(
             .copied()
             .partition(|(key, (assignment, _))| membership.may_commit(key, *assignment));
         let request = CommitOffsetsRequest {
-            group: shared.coordinator.group.clone(),
+            group: shared.coordinator.name.clone(),
             member_id: membership.member_id().to_owned(),
             member_epoch: membership.epochs().1,
             commit_number: 0,
-            offsets: owned.into_iter().map(to_commit).collect(),
+            offsets: owned.into_iter().map(|(key, (_, position))| offset_to_commit(key, *position)).collect(),
         };
         (request, stale)
     };

@@ -36,7 +36,7 @@ impl GroupConsumer {
                 self.committed.extend(installed);
             }
             Err(error) => {
-                let group = &self.shared.coordinator.group;
+                let group = &self.shared.coordinator.name;
                 tracing::warn!(group, "automatic commit failed: {error}");
             }
         }

@@ -27,6 +27,13 @@ pub(super) struct AssignmentId {
     epoch: i32,
 }
 
+#[cfg(test)]
+impl AssignmentId {
+    pub(super) fn of_epoch(epoch: i32) -> Self {
+        Self { incarnation: 1, epoch }
+    }
+}
+
 /// The assignment change that a heartbeat response causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {

@@ -18,15 +18,19 @@ mod builder;
 mod commit_task;
 mod committing;
 mod membership;
+mod positions;
+mod read_tracker;
 mod session;
 mod shared;
 mod start_offsets;
+mod transactional;
 
 pub use builder::GroupConsumerBuilder;
 pub use commit_task::Commit;
+pub(crate) use transactional::ConsumedOffsets;
 
-use super::{ConsumedRecord, Consumer, builder::resolve_start, position::Position, yielding::YieldTimer};
-use crate::{ConsumeError, GroupError, StartAt, clock};
+use super::{ConsumedRecord, Consumer, position::Position, yielding::YieldTimer};
+use crate::{ConsumeError, GroupError, clock};
 use commit_task::{CommitRequest, Offsets};
 use futures_core::Stream;
 use membership::{AssignmentId, PartitionKey};
@@ -298,6 +302,8 @@ impl GroupConsumer {
                 // position committed, so that the next owner starts there too.
                 self.committed.insert(key.clone(), (assignment, position));
             }
+            let returned = self.returned(&key);
+            self.shared.reads.lock().assign(key.clone(), assignment, (position, is_committed), returned);
             partitions.push(key.partition.clone());
             self.installed.insert(key, assignment);
         }
@@ -308,6 +314,8 @@ impl GroupConsumer {
 
     fn uninstall(&mut self, key: &PartitionKey) -> Option<(AssignmentId, Position)> {
         self.committed.remove(key);
+        let returned = self.returned(key);
+        self.shared.reads.lock().release(key, returned);
         let position = self.consumer.uninstall(&key.partition.topic, key.partition.partition);
         self.installed.remove(key).zip(position)
     }
@@ -359,62 +367,6 @@ impl GroupConsumer {
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, shared.left.notified()).await;
         }
         committed
-    }
-
-    /// Moves the position in one partition. Records buffered from the old position are discarded.
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned or the offset lookup fails.
-    pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
-        let index = self.consumer.assigned_index(topic, partition)?;
-        let starts = resolve_start(&self.consumer.shared.core, topic, &[partition], at).await?;
-        // Unlike `Consumer::seek`, do not switch to a recreated topic: the group assigns its partitions separately.
-        starts.first().into_iter().for_each(|start| self.consumer.seek_to(index, *start));
-        Ok(())
-    }
-
-    /// Stops returning records from this partition until [`resume`](Self::resume) is called or the partition is
-    /// revoked.
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned.
-    pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        self.consumer.pause(topic, partition)
-    }
-
-    /// Resumes a partition after [`pause`](Self::pause).
-    ///
-    /// # Errors
-    /// Fails if the partition is not assigned.
-    pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
-        let is_revoked =
-            |key: &PartitionKey| *key.partition.topic == *topic && key.partition.partition == partition;
-        if self.revoking.iter().flat_map(|(keys, _)| keys).any(is_revoked) {
-            let text = format!("{topic}/{partition} is no longer assigned to this consumer");
-            return Err(ConsumeError::InvalidOptions(text));
-        }
-        self.consumer.resume(topic, partition)
-    }
-
-    /// Returns the offset of the next record to be returned.
-    ///
-    /// Returns `None` if the partition is not assigned, or if it has no committed offset and is waiting for a
-    /// [`seek`](Self::seek) ([`OffsetReset::None`](crate::OffsetReset::None)).
-    #[must_use]
-    pub fn position(&self, topic: &str, partition: u32) -> Option<i64> {
-        self.consumer.position(topic, partition)
-    }
-
-    /// Returns the last known high watermark, or `None` if the partition is not assigned.
-    #[must_use]
-    pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
-        self.consumer.high_watermark(topic, partition)
-    }
-
-    /// Returns the currently assigned partitions.
-    #[must_use]
-    pub fn assignment(&self) -> Vec<GroupPartition> {
-        group_partitions(self.installed.keys())
     }
 }
 

@@ -98,7 +98,7 @@ async fn run(
 
 async fn leave(shared: &Shared) {
     let request = LeaveGroupRequest {
-        group: shared.coordinator.group.clone(),
+        group: shared.coordinator.name.clone(),
         member_id: shared.state.lock().membership.member_id().to_owned(),
     };
     let left =
@@ -175,7 +175,7 @@ fn handle_heartbeat(
             HeartbeatResult::Accepted
         }
         Err(AttemptError::Retry(reason)) => {
-            tracing::debug!(group = shared.coordinator.group, %reason, "heartbeat failed");
+            tracing::debug!(group = shared.coordinator.name, %reason, "heartbeat failed");
             HeartbeatResult::Retry
         }
         Err(AttemptError::Rejected(ErrorCode::UnknownMember, _)) => {

@@ -4,9 +4,10 @@
 use super::{
     commit_task::Offsets,
     membership::{AssignmentId, Membership, PartitionKey},
+    read_tracker::ReadTracker,
 };
 use crate::{
-    GroupError, OffsetReset, OutOfRange,
+    GroupError, Isolation, OffsetReset, OutOfRange,
     client::{Core, Handle},
     consumer::{Consumer, state::AssignedPartition},
     coordinator::Coordinator,
@@ -80,7 +81,9 @@ pub(super) struct GroupState {
 pub(super) struct Shared {
     pub(super) coordinator: Coordinator,
     pub(super) options: Options,
+    pub(super) isolation: Isolation,
     pub(super) state: Mutex<GroupState>,
+    pub(super) reads: Mutex<ReadTracker>,
     /// Wakes the heartbeat task when it has an update for the coordinator.
     pub(super) changed: Notify,
     /// Notified when the leave request has completed or failed.
@@ -108,7 +111,9 @@ impl Shared {
         Self {
             coordinator,
             options,
+            isolation: consumer.shared.state.lock().isolation,
             state: Mutex::new(state),
+            reads: Mutex::default(),
             changed: Notify::new(),
             left: Notify::new(),
             commit_is_due: AtomicBool::new(false),
@@ -137,7 +142,7 @@ impl Shared {
         let state = self.state.lock();
         let (member_epoch, known_epoch) = state.membership.epochs();
         GroupHeartbeatRequest {
-            group: self.coordinator.group.clone(),
+            group: self.coordinator.name.clone(),
             member_id: state.membership.member_id().to_owned(),
             member_epoch,
             known_epoch,

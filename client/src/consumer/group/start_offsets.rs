@@ -6,17 +6,23 @@ use super::{
     membership::{AssignmentId, PartitionKey},
 };
 use crate::{
-    ConsumeError, OffsetAt, OffsetReset,
-    admin::query_offsets,
+    Channel, ConsumeError, GroupError, OffsetAt, OffsetReset,
+    admin::{Lookup, query_offsets},
     clock,
-    consumer::{builder::route_error, position::Position, state::AssignedPartition},
+    connection::{groups_client, transactions_client},
+    consumer::{
+        builder::route_error,
+        position::{LogEnd, Position},
+        state::AssignedPartition,
+    },
     retry::Backoff,
 };
 use cairn_proto::v1::{FetchOffsetsRequest, FetchOffsetsResponse, FetchedOffset, TopicPartitions};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, sync::Arc};
+use tonic::{Code, Response, Status};
 
-type Added = Vec<(PartitionKey, AssignmentId)>;
+pub(super) type Added = Vec<(PartitionKey, AssignmentId)>;
 
 pub(super) async fn run(shared: Arc<Shared>, added: Added) {
     let mut by_topic: BTreeMap<Arc<str>, Added> = BTreeMap::new();
@@ -64,14 +70,18 @@ async fn try_resolve(
         return Err(ConsumeError::Unreachable("the topic was deleted and recreated".to_owned()));
     }
     let bounds = |(key, _): &(PartitionKey, AssignmentId)| {
-        [OffsetAt::Earliest, OffsetAt::Latest].map(|at| (key.partition.partition, at))
+        [OffsetAt::Earliest.into(), Lookup::LastStable, OffsetAt::Latest.into()]
+            .map(|at| (key.partition.partition, at))
     };
-    let queries: Vec<(u32, OffsetAt)> = added.iter().flat_map(bounds).collect();
+    let queries: Vec<(u32, Lookup)> = added.iter().flat_map(bounds).collect();
     let mut results = query_offsets(core, &route, &queries).await.into_iter();
     let mut ready = Vec::with_capacity(added.len());
     added.retain(|(key, assignment)| {
-        let (start, end) = match (results.next(), results.next()) {
-            (Some(Ok(start)), Some(Ok(end))) => (start.offset.unwrap_or(0), end.offset.unwrap_or(0)),
+        let (start, end) = match (results.next(), results.next(), results.next()) {
+            (Some(Ok(start)), Some(Ok(stable)), Some(Ok(end))) => {
+                let [start, last_stable, high_watermark] = [start, stable, end].map(|at| at.offset.unwrap_or(0));
+                (start, LogEnd { high_watermark, last_stable })
+            }
             failure => {
                 tracing::debug!(partition = %key.partition, ?failure, "cannot determine the start offset yet");
                 return true;
@@ -81,7 +91,7 @@ async fn try_resolve(
         let known = committed.get(&number).copied();
         let position = known.unwrap_or(match shared.options.reset {
             OffsetReset::Earliest => Position { offset: start, last_epoch: -1 },
-            OffsetReset::Latest => Position { offset: end, last_epoch: -1 },
+            OffsetReset::Latest => Position { offset: end.readable(shared.isolation), last_epoch: -1 },
             // The application must seek.
             OffsetReset::None => Position::UNSET,
         });
@@ -97,27 +107,35 @@ async fn try_resolve(
     Ok(ready)
 }
 
-/// Fetches the group's committed positions, by partition.
-async fn fetch_committed(
+/// Fetches the group's committed positions, by partition. Waits while a transaction may still change one of them.
+pub(super) async fn fetch_committed(
     shared: &Shared,
     topic: &Arc<str>,
     added: &Added,
-) -> Result<BTreeMap<u32, Position>, ConsumeError> {
+) -> Result<BTreeMap<u32, Position>, GroupError> {
     let partitions = added.iter().map(|(key, _)| key.partition.partition).collect();
     let request = FetchOffsetsRequest {
-        group: shared.coordinator.group.clone(),
+        group: shared.coordinator.name.clone(),
         topics: vec![TopicPartitions { topic: topic.to_string(), partitions }],
     };
     let deadline = clock::after(shared.core().options.request_timeout);
-    let response: FetchOffsetsResponse = shared
-        .coordinator
-        .request(deadline, |mut client| {
-            let request = request.clone();
-            async move { client.fetch_offsets(request).await }
-        })
-        .await?;
+    let response = shared.coordinator.call(deadline, |channel| fetch_stable(channel, request.clone())).await;
+    let response = response.map_err(|error| shared.coordinator.group_error(error))?;
     let is_added = |topic_id: &bytes::Bytes| added.iter().any(|(key, _)| key.topic_id == *topic_id);
     let offsets = response.offsets.into_iter().filter(|entry| is_added(&entry.topic_id));
     let position = |entry: &FetchedOffset| Position { offset: entry.offset, last_epoch: entry.leader_epoch };
     Ok(offsets.map(|entry| (entry.partition, position(&entry))).collect())
+}
+
+/// A broker without the `Transactions` service has no pending offsets, so its committed offsets are stable.
+async fn fetch_stable(
+    channel: Channel,
+    request: FetchOffsetsRequest,
+) -> Result<Response<FetchOffsetsResponse>, Status> {
+    match transactions_client(channel.clone()).fetch_stable_offsets(request.clone()).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            groups_client(channel).fetch_offsets(request).await
+        }
+        result => result,
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     ConsumeError,
-    consumer::position::{EpochHistory, Position},
+    consumer::position::{EpochHistory, LogEnd, Position},
     retry::{Backoff, rejection_code},
     routing::{PartitionRoute, TopicRoute},
 };
@@ -27,7 +27,7 @@ pub(in crate::consumer) struct AssignedPartition {
     pub(super) fetch_offset: i64,
     /// The leader epochs of the records received before `fetch_offset`.
     pub(super) epochs: EpochHistory,
-    pub(in crate::consumer) high_watermark: i64,
+    pub(in crate::consumer) end: LogEnd,
     /// The current subscription id, or 0 for none.
     pub(super) subscription: u32,
     pub(super) paused: bool,
@@ -42,12 +42,7 @@ pub(in crate::consumer) struct AssignedPartition {
 }
 
 impl AssignedPartition {
-    pub(in crate::consumer) fn new(
-        route: &TopicRoute,
-        partition: u32,
-        offset: i64,
-        high_watermark: i64,
-    ) -> Self {
+    pub(in crate::consumer) fn new(route: &TopicRoute, partition: u32, offset: i64, end: LogEnd) -> Self {
         let known = route.partition(partition).unwrap_or(PartitionRoute::UNKNOWN);
         Self {
             topic: Arc::clone(&route.name),
@@ -59,7 +54,7 @@ impl AssignedPartition {
             subscribed_route: PartitionRoute::UNKNOWN,
             fetch_offset: offset,
             epochs: EpochHistory::default(),
-            high_watermark,
+            end,
             subscription: 0,
             paused: false,
             stopped: offset == Position::UNSET.offset,

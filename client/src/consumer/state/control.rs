@@ -3,7 +3,7 @@
 use super::{AssignedPartition, Event, State};
 use crate::{
     consumer::{
-        position::{EpochHistory, Position},
+        position::{EpochHistory, LogEnd, Position},
         truncation::Truncation,
     },
     routing::TopicRoute,
@@ -40,12 +40,12 @@ impl State {
         }
     }
 
-    /// Drops a partition's buffered events and continues at `offset`.
-    pub(in crate::consumer) fn seek(&mut self, index: usize, offset: i64) {
+    /// Drops a partition's buffered events and continues at `position`.
+    pub(in crate::consumer) fn seek(&mut self, index: usize, position: Position) {
         self.discard(index, true);
         if let Some(entry) = self.partitions.get_mut(index) {
-            entry.fetch_offset = offset;
-            entry.epochs = EpochHistory::default();
+            entry.fetch_offset = position.offset;
+            entry.epochs = EpochHistory::from_position(position);
             entry.stopped = false;
             entry.diverged = false;
             entry.retry_at = None;
@@ -57,7 +57,8 @@ impl State {
     /// Switches to the recreated topic if the topic id has changed. The partition stays stopped until the next seek.
     pub(in crate::consumer) fn adopt(&mut self, index: usize, topic: &TopicRoute) {
         if let Some(entry) = self.partitions.get_mut(index).filter(|entry| entry.topic_id != topic.topic_id) {
-            let mut recreated = AssignedPartition::new(topic, entry.partition, Position::UNSET.offset, -1);
+            let mut recreated =
+                AssignedPartition::new(topic, entry.partition, Position::UNSET.offset, LogEnd::UNKNOWN);
             recreated.paused = entry.paused;
             *entry = recreated;
         }

@@ -2,7 +2,7 @@
 
 use super::{Event, State, signed};
 use crate::{
-    ConsumeError, OutOfRange,
+    ConsumeError, Isolation, OutOfRange,
     consumer::{
         position::EpochHistory,
         received::{Received, check_run},
@@ -13,7 +13,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_proto::{
     record::Batch,
-    v1::{ErrorCode, FetchResponse},
+    v1::{AbortedTransaction, ErrorCode, FetchResponse},
 };
 use std::{sync::Arc, time::Instant};
 
@@ -60,18 +60,27 @@ impl State {
             return FetchAction::Continue;
         }
         if response.high_watermark >= 0 {
-            entry.high_watermark = response.high_watermark;
+            entry.end.high_watermark = response.high_watermark;
+        }
+        if response.last_stable_offset >= 0 {
+            entry.end.last_stable = response.last_stable_offset;
         }
         match code_of(response.error) {
             ErrorCode::None => {
-                self.take_batches(index, broker, received);
+                self.take_batches(index, broker, received, &response.aborted);
                 FetchAction::Continue
             }
             _ => self.on_rejection(index, broker, response, now),
         }
     }
 
-    fn take_batches(&mut self, index: usize, broker: u32, received: Received) {
+    fn take_batches(
+        &mut self,
+        index: usize,
+        broker: u32,
+        received: Received,
+        aborted: &[AbortedTransaction],
+    ) {
         let Some(entry) = self.partitions.get_mut(index) else { return };
         let checked =
             received.and_then(|batches| check_run(&batches, entry.fetch_offset).map(|end| (batches, end)));
@@ -86,7 +95,11 @@ impl State {
                 entry.backoff.reset();
                 let bytes: usize = batches.iter().map(Batch::total_bytes).sum();
                 self.streams.entry(broker).or_default().buffered_bytes += bytes;
-                self.push(Event::Records { index, batches, offsets, broker });
+                let aborted = match self.isolation {
+                    Isolation::ReadCommitted => aborted.to_vec(),
+                    Isolation::ReadUncommitted => Vec::new(),
+                };
+                self.push(Event::Records { index, batches, aborted, offsets, broker });
             }
             Err(reason) => {
                 let error = ConsumeError::Corrupt {
@@ -197,7 +210,7 @@ mod tests {
     use super::*;
     use crate::{
         clock,
-        consumer::{ReadOptions, state::AssignedPartition},
+        consumer::{LogEnd, ReadOptions, state::AssignedPartition},
         routing::RoutingTable,
     };
     use cairn_proto::v1::{PartitionRouting, TopicRouting, WatchResponse};
@@ -213,8 +226,13 @@ mod tests {
         let mut table = RoutingTable::default();
         let topics = vec![topic("a"), topic("b")];
         table.apply(WatchResponse { topics, ..WatchResponse::default() }, Some(1));
-        let assigned = |name: &str| AssignedPartition::new(table.topic(name).unwrap(), 0, 0, 0);
-        let options = ReadOptions { buffer_bytes: 1, policy: OutOfRange::Error, rack: String::new() };
+        let assigned = |name: &str| AssignedPartition::new(table.topic(name).unwrap(), 0, 0, LogEnd::UNKNOWN);
+        let options = ReadOptions {
+            buffer_bytes: 1,
+            policy: OutOfRange::Error,
+            isolation: Isolation::default(),
+            rack: String::new(),
+        };
         let mut state = State::new(vec![assigned("a")], options);
         state.begin_session(1);
         let subscription = state.next_request(1, clock::now()).unwrap().subscribe[0].subscription_id;

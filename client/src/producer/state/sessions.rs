@@ -236,7 +236,10 @@ impl State {
         }
         let Ok(index) = usize::try_from(response.request_id >> REQUEST_BITS) else { return };
         let Some(slot) = self.slots.get_mut(index) else { return };
-        if let Some(wakers) = slot.on_partial_rejection(&response) {
+        // A transaction cannot commit without the rejected records, so the rest of its batch is not resent.
+        if !slot.limits.transactional
+            && let Some(wakers) = slot.on_partial_rejection(&response)
+        {
             effects.wake.extend(wakers);
             return self.advance(index, effects);
         }

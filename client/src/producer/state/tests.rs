@@ -37,6 +37,7 @@ fn stale_leader_hint_is_ignored_after_slot_reuse() {
         ProducerOptions {
             acks: Acks::All,
             idempotent: false,
+            transactional_id: None,
             linger: None,
             batch_bytes: 1,
             compression: Compression::None,
@@ -70,7 +71,12 @@ fn stale_leader_hint_is_ignored_after_slot_reuse() {
 /// A broker that has expired a producer would accept its second batch after rejecting the first.
 #[test]
 fn first_batch_after_long_idle_is_sent_alone() {
-    let limits = BatchLimits { batch_bytes: 1, message_bytes_max: 1_000, compression: Compression::None };
+    let limits = BatchLimits {
+        transactional: false,
+        batch_bytes: 1,
+        message_bytes_max: 1_000,
+        compression: Compression::None,
+    };
     let table = table("a", "b");
     let identity = Identity { producer_id: 1, epoch: 0, generation: 0 };
     let mut slot = Slot::new(table.topic("a").expect("known"), 0, limits, Some(identity));
@@ -98,5 +104,76 @@ fn first_batch_after_long_idle_is_sent_alone() {
                 assert!(slot.on_response(ProduceResponse { request_id, ..Default::default() }).0.is_some());
             }
         }
+    }
+}
+
+fn identity(epoch: i16) -> Identity {
+    Identity { producer_id: 7, epoch, generation: 1 }
+}
+
+/// Returns a transactional producer's state with the topic "a" and an open session to broker 1.
+fn transactional_state() -> (State, u64) {
+    let options = ProducerOptions {
+        acks: Acks::All,
+        idempotent: true,
+        transactional_id: Some("id".into()),
+        linger: None,
+        batch_bytes: 1,
+        compression: Compression::None,
+        buffer_bytes: 1_000,
+        delivery_timeout: Duration::from_secs(60),
+    };
+    let mut state = State::new(options, Some(identity(0)));
+    assert!(state.load_route("a", &table("a", "b"), &mut Effects::default()));
+    let session = state.begin_session(1);
+    (state, session)
+}
+
+/// Sends one record and delivers a response with `code`. Returns the epoch and the sequence of its batch.
+fn exchange(state: &mut State, session: u64, code: ErrorCode) -> (i16, i32) {
+    let effects = &mut Effects::default();
+    assert!(state.append(&Record::to("a").value("v"), 0, 1, effects).unwrap().is_some());
+    let request = loop {
+        match state.next_job(1, session, Waker::noop(), effects) {
+            Ok(Some(Job::Work(index, number, work))) => state.on_encoded(index, number, work.run(), effects),
+            Ok(Some(Job::Send(request))) => break request,
+            other => panic!("{other:?}"),
+        }
+    };
+    let response =
+        ProduceResponse { request_id: request.request_id, error: code.into(), ..Default::default() };
+    state.on_response(1, response, clock::now(), effects);
+    let header = cairn_proto::record::BatchHeader::parse(&request.batch).unwrap();
+    assert!(header.is_transactional());
+    (header.producer_epoch, header.base_sequence)
+}
+
+#[test]
+fn transaction_fails_instead_of_renewing_its_identity() {
+    for code in [ErrorCode::ProducerFenced, ErrorCode::OutOfOrderSequence, ErrorCode::InvalidRecord] {
+        let (mut state, session) = transactional_state();
+        let effects = &mut Effects::default();
+        assert_eq!(exchange(&mut state, session, ErrorCode::None), (0, 0));
+        assert_eq!(exchange(&mut state, session, code), (0, 1));
+        assert_eq!((state.exhausted_identity, state.pending_batches), (None, 0), "{code:?}");
+        let failure = state.append(&Record::to("a"), 0, 1, effects).unwrap_err();
+        assert_eq!(failure.retryable(), code != ErrorCode::InvalidRecord, "{failure}");
+        state.restart_sequences(identity(1), effects);
+        assert_eq!(exchange(&mut state, session, ErrorCode::None), (1, 0));
+        assert_eq!(state.transaction_failure, None);
+    }
+}
+
+#[test]
+fn deleted_topic_fails_only_a_transaction_that_wrote_to_it() {
+    for has_written in [false, true] {
+        let (mut state, session) = transactional_state();
+        if has_written {
+            exchange(&mut state, session, ErrorCode::None);
+        }
+        let (effects, table) = (&mut Effects::default(), table("b", "a"));
+        state.reroute(&table, effects);
+        assert!(state.load_route("b", &table, effects));
+        assert_eq!(state.transaction_failure.is_some(), has_written);
     }
 }

@@ -61,6 +61,7 @@ impl State {
             batch_bytes: self.options.batch_bytes,
             message_bytes_max: topic.route.message_bytes_max,
             compression: self.options.compression,
+            transactional: self.is_transactional(),
         };
         for partition in u32::try_from(topic.slots.len()).unwrap_or(u32::MAX)..topic.route.partition_count() {
             let mut slot = Slot::new(&topic.route, partition, limits, self.identity);
@@ -112,7 +113,17 @@ impl State {
     /// Fails the batches of a deleted topic and frees its slots.
     fn retire(&mut self, topic: &Topic, effects: &mut Effects) {
         let error = ProduceError::UnknownTopic { topic: topic.route.name.to_string() };
-        self.retired_generation = self.identity.map_or(0, |identity| identity.generation);
+        if !self.is_transactional() {
+            self.retired_generation = self.identity.map_or(0, |identity| identity.generation);
+        } else if topic
+            .slots
+            .iter()
+            .filter_map(|index| self.slots.get(*index))
+            .any(|slot| slot.window.was_used())
+        {
+            // If the topic reappeared, its new slots would reuse this transaction's sequence numbers.
+            self.fail_transaction(error.clone(), effects);
+        }
         for index in &topic.slots {
             let Some(slot) = self.slots.get_mut(*index) else { continue };
             let abandoned = slot.abandon(&error);

@@ -1,0 +1,114 @@
+//! A group consumer's part in transactions: it offers its positions to a transaction, and rewinds after an abort.
+
+use super::{
+    GroupConsumer, Shared,
+    commit_task::{OFFSETS_PER_REQUEST_MAX, offset_to_commit},
+    membership::PartitionKey,
+    read_tracker::ReadPoint,
+    start_offsets::{Added, fetch_committed},
+};
+use crate::{GroupError, GroupPartition, TransactionError, coordinator::Coordinator};
+use cairn_proto::v1::CommitTransactionOffsetsRequest;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A group consumer's uncommitted positions at one moment.
+#[derive(Debug)]
+pub(crate) struct ConsumedOffsets {
+    shared: Arc<Shared>,
+    member_id: String,
+    member_epoch: i32,
+    points: Vec<ReadPoint>,
+}
+
+impl ConsumedOffsets {
+    /// Returns the group's coordinator.
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.shared.coordinator
+    }
+
+    /// Returns the requests that add the positions to a transaction. The caller fills in the producer's fields.
+    pub(crate) fn requests(&self) -> Vec<CommitTransactionOffsetsRequest> {
+        let request = |points: &[ReadPoint]| CommitTransactionOffsetsRequest {
+            group: self.shared.coordinator.name.clone(),
+            member_id: self.member_id.clone(),
+            member_epoch: self.member_epoch,
+            offsets: points.iter().map(|point| offset_to_commit(&point.key, point.position)).collect(),
+            ..CommitTransactionOffsetsRequest::default()
+        };
+        self.points.chunks(OFFSETS_PER_REQUEST_MAX).map(request).collect()
+    }
+
+    /// Notifies the consumer that the transaction committed.
+    pub(crate) fn on_commit(self) {
+        self.shared.reads.lock().on_commit(self.points);
+    }
+}
+
+impl GroupConsumer {
+    /// Moves every assigned partition back to the group's committed offset. Call it after a transaction was aborted, so
+    /// that its input records are returned again. Cancel-safe.
+    ///
+    /// A partition without a committed offset returns to where this member started. If a transaction has added offsets
+    /// for these partitions, the call waits until it ends.
+    ///
+    /// # Errors
+    /// Fails if the committed offsets cannot be fetched within the request timeout. No position changes, and the call can
+    /// be retried.
+    pub async fn rewind(&mut self) -> Result<(), GroupError> {
+        let mut by_topic: BTreeMap<Arc<str>, Added> = BTreeMap::new();
+        for (key, assignment) in &self.installed {
+            by_topic.entry(Arc::clone(&key.partition.topic)).or_default().push((key.clone(), *assignment));
+        }
+        let mut targets = Vec::with_capacity(self.installed.len());
+        for (topic, assigned) in by_topic {
+            let committed = fetch_committed(&self.shared, &topic, &assigned).await?;
+            for (key, _) in assigned {
+                targets.push((committed.get(&key.partition.partition).copied(), key));
+            }
+        }
+        for (committed, key) in targets {
+            let GroupPartition { topic, partition } = &key.partition;
+            let returned = self.returned(&key);
+            let target = self.shared.reads.lock().rewind(&key, committed, returned);
+            // A partition that is already there keeps its buffered records.
+            if let Some((index, target)) = self.consumer.find(topic, *partition).zip(target)
+                && self.position(topic, *partition) != Some(target.offset)
+            {
+                self.consumer.seek_to(index, target, None);
+            }
+        }
+        self.shared.reads.lock().on_rewound();
+        Ok(())
+    }
+
+    /// Returns the positions that a transaction must commit, or the reason why it must abort.
+    pub(crate) fn consumed_offsets(&self) -> Result<ConsumedOffsets, TransactionError> {
+        if self.shared.options.auto_commit.is_some() {
+            let text = "`commit_offsets` needs a group consumer that was built with `manual_commit`";
+            return Err(TransactionError::InvalidOptions(text.to_owned()));
+        }
+        let revoked = |partition: &GroupPartition| TransactionError::Aborted {
+            reason: format!("{partition} was revoked before its consumed records were committed"),
+        };
+        let points = self.installed.iter().filter_map(|(key, assignment)| {
+            let progress = self.consumer.progress(&key.partition.topic, key.partition.partition)?;
+            let (position, returned) = (progress.position()?, progress.returned);
+            Some(ReadPoint { key: key.clone(), assignment: *assignment, position, returned })
+        });
+        let points = points.collect();
+        let points = self.shared.reads.lock().uncommitted(points).map_err(|partition| revoked(&partition))?;
+        let membership = &self.shared.state.lock().membership;
+        if let Some(lost) = points.iter().find(|point| !membership.may_commit(&point.key, point.assignment)) {
+            return Err(revoked(&lost.key.partition));
+        }
+        let (member_id, member_epoch) = (membership.member_id().to_owned(), membership.epochs().1);
+        Ok(ConsumedOffsets { shared: Arc::clone(&self.shared), member_id, member_epoch, points })
+    }
+
+    /// Returns a partition's count of returned records.
+    pub(super) fn returned(&self, key: &PartitionKey) -> u64 {
+        self.consumer
+            .progress(&key.partition.topic, key.partition.partition)
+            .map_or(0, |progress| progress.returned)
+    }
+}

@@ -1,0 +1,109 @@
+//! Reading and changing a consumer's positions: seek, pause and resume.
+
+use super::{Consumer, LogEnd, Position, Progress, builder};
+use crate::{ConsumeError, StartAt};
+use std::sync::Arc;
+
+impl Consumer {
+    /// Moves the position in one partition. Records buffered from the old position are discarded.
+    ///
+    /// If the topic was deleted and recreated, the consumer continues in the new topic.
+    ///
+    /// # Errors
+    /// Fails if the partition is not assigned or the offset lookup fails.
+    pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
+        let index = self.assigned_index(topic, partition)?;
+        let starts = self.resolve_start(topic, partition, at).await?;
+        let Some((offset, end)) = starts.first().copied() else { return Ok(()) };
+        if let Some(route) = self.shared.core.routing.table().topic(topic) {
+            self.shared.state.lock().adopt(index, route);
+        }
+        self.seek_to(index, Position { offset, last_epoch: -1 }, Some(end));
+        // A recreated topic may be on a broker that has no fetch task yet.
+        self.shared.installed.notify_one();
+        Ok(())
+    }
+
+    pub(super) async fn resolve_start(
+        &self,
+        topic: &str,
+        partition: u32,
+        at: StartAt,
+    ) -> Result<Vec<(i64, LogEnd)>, ConsumeError> {
+        let isolation = self.shared.state.lock().isolation;
+        builder::resolve_start(&self.shared.core, topic, &[partition], at, isolation).await
+    }
+
+    pub(super) fn seek_to(&mut self, index: usize, position: Position, end: Option<LogEnd>) {
+        self.drop_current_run(index);
+        self.reset_progress(index, position);
+        {
+            let mut state = self.shared.state.lock();
+            state.seek(index, position);
+            if let Some((entry, end)) = state.partitions.get_mut(index).zip(end) {
+                entry.end = end;
+            }
+        }
+        self.shared.notify_all();
+    }
+
+    /// Stops returning records from this partition until [`resume`](Self::resume) is called. The position is unchanged.
+    ///
+    /// # Errors
+    /// Fails if the partition is not assigned.
+    pub fn pause(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
+        let index = self.assigned_index(topic, partition)?;
+        self.drop_current_run(index);
+        let position = self.positions.get(index).and_then(Progress::position);
+        self.shared.state.lock().pause(index, position.unwrap_or(Position::UNSET));
+        self.shared.notify_all();
+        Ok(())
+    }
+
+    /// Resumes a partition after [`pause`](Self::pause).
+    ///
+    /// # Errors
+    /// Fails if the partition is not assigned.
+    pub fn resume(&mut self, topic: &str, partition: u32) -> Result<(), ConsumeError> {
+        let index = self.assigned_index(topic, partition)?;
+        self.shared.state.lock().resume(index);
+        self.shared.notify_all();
+        Ok(())
+    }
+
+    /// Returns the offset of the next record to be returned, or `None` if the partition is not assigned.
+    #[must_use]
+    pub fn position(&self, topic: &str, partition: u32) -> Option<i64> {
+        self.progress(topic, partition)?.position().map(|position| position.offset)
+    }
+
+    pub(super) fn progress(&self, topic: &str, partition: u32) -> Option<&Progress> {
+        self.positions.get(self.find(topic, partition)?)
+    }
+
+    /// Returns the last known high watermark, or `None` if the partition is not assigned. The value is set by `build`
+    /// and updated with every push from the broker.
+    #[must_use]
+    pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<i64> {
+        let index = self.find(topic, partition)?;
+        self.shared.state.lock().partitions.get(index).map(|entry| entry.end.high_watermark)
+    }
+
+    /// Returns the last known offset up to which this consumer can read, or `None` if the partition is not assigned.
+    ///
+    /// With [`Isolation::ReadCommitted`](crate::Isolation::ReadCommitted) this is the last stable offset, and otherwise the high watermark.
+    #[must_use]
+    pub fn end_offset(&self, topic: &str, partition: u32) -> Option<i64> {
+        let index = self.find(topic, partition)?;
+        let state = self.shared.state.lock();
+        state.partitions.get(index).map(|entry| entry.end.readable(state.isolation))
+    }
+
+    /// Returns all assigned partitions, by topic and partition number.
+    #[must_use]
+    pub fn assignment(&self) -> Vec<(Arc<str>, u32)> {
+        let state = self.shared.state.lock();
+        let present = state.partitions.iter().filter(|entry| !entry.removed);
+        present.map(|entry| (Arc::clone(&entry.topic), entry.partition)).collect()
+    }
+}

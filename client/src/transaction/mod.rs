@@ -1,0 +1,174 @@
+//! Transactions. A [`TransactionalProducer`] wraps an ordinary producer whose batches are transactional, and a
+//! [`Transaction`] borrows it from `begin` to the commit or the abort.
+//!
+//! Invariant: a commit is requested only if every call on the transaction succeeded and every record was acknowledged.
+
+mod builder;
+mod error;
+mod producer;
+mod responses;
+
+pub use builder::TransactionalProducerBuilder;
+pub use error::TransactionError;
+pub use producer::TransactionalProducer;
+
+use crate::{Delivery, GroupConsumer, Record, clock, connection::transactions_client};
+use cairn_proto::v1::CommitTransactionOffsetsRequest;
+
+/// Records and consumer offsets that take effect together or not at all. Dropping it aborts it in the background.
+///
+/// The first error aborts the transaction, and all later calls on it fail too.
+#[derive(Debug)]
+#[must_use = "a transaction is aborted unless `commit` is called"]
+pub struct Transaction<'a> {
+    owner: &'a mut TransactionalProducer,
+    /// Why the transaction cannot commit.
+    failure: Option<TransactionError>,
+    /// An attempt to add offsets got no response, so it may still arrive and overwrite offsets that are added later.
+    has_stray_offsets: bool,
+}
+
+impl Drop for Transaction<'_> {
+    fn drop(&mut self) {
+        self.owner.start_abort();
+    }
+}
+
+impl<'a> Transaction<'a> {
+    fn new(owner: &'a mut TransactionalProducer) -> Self {
+        Self { owner, failure: None, has_stray_offsets: false }
+    }
+
+    /// Queues a record, as [`Producer::send`](crate::Producer::send) does. If the record fails later, the commit fails.
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be queued or an earlier one has failed.
+    pub async fn send(&mut self, record: Record) -> Result<(), TransactionError> {
+        self.send_with_delivery(record).await.map(drop)
+    }
+
+    /// Like [`send`](Self::send), but also returns the [`Delivery`] that resolves to the record's offset. A delivered
+    /// record is still invisible until the transaction commits.
+    ///
+    /// # Errors
+    /// The same as for `send`.
+    pub async fn send_with_delivery(&mut self, record: Record) -> Result<Delivery, TransactionError> {
+        self.check().await?;
+        match self.owner.producer.send(record).await {
+            Ok(delivery) => {
+                self.owner.mark_open();
+                Ok(delivery)
+            }
+            Err(error) => Err(self.fail(TransactionError::of_record(error)).await),
+        }
+    }
+
+    /// Sends all queued records immediately, and waits until they are acknowledged. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails if one of the transaction's records failed.
+    pub async fn flush(&mut self) -> Result<(), TransactionError> {
+        self.check().await?;
+        self.owner.producer.flush().await;
+        match self.owner.producer.transaction_failure() {
+            None => Ok(()),
+            Some(error) => Err(self.fail(TransactionError::of_record(error)).await),
+        }
+    }
+
+    /// Adds the consumer's positions after all records that it has returned. They become the group's committed offsets if
+    /// the transaction commits. Cancelling the call aborts the transaction.
+    ///
+    /// Commit before the next call to the consumer after [`GroupEvent::Revoked`](crate::GroupEvent::Revoked), because
+    /// that call releases the partitions.
+    ///
+    /// # Errors
+    /// Fails with [`Aborted`](TransactionError::Aborted) if the consumer has given up a partition with uncommitted
+    /// records since its last [`rewind`](GroupConsumer::rewind), even if it has regained the partition. Fails with
+    /// [`InvalidOptions`](TransactionError::InvalidOptions) if the consumer commits automatically.
+    pub async fn commit_offsets(&mut self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
+        self.check().await?;
+        self.failure =
+            Some(TransactionError::Aborted { reason: "`commit_offsets` was cancelled".to_owned() });
+        match self.add_offsets(consumer).await {
+            Ok(()) => {
+                self.failure = None;
+                Ok(())
+            }
+            Err(error) => Err(self.fail(error).await),
+        }
+    }
+
+    /// Flushes and commits. When this succeeds, the outcome is durable, and consumers see the records shortly after.
+    ///
+    /// If the future is cancelled, the transaction may or may not commit:
+    /// [`retry_commit`](TransactionalProducer::retry_commit) returns the outcome.
+    ///
+    /// # Errors
+    /// See [`TransactionError`].
+    pub async fn commit(mut self) -> Result<(), TransactionError> {
+        self.flush().await?;
+        self.owner.commit().await
+    }
+
+    /// Aborts, and waits for the coordinator's confirmation. Records that were not sent yet are discarded.
+    ///
+    /// # Errors
+    /// Fails if the producer is fenced or the abort is not confirmed. This transaction never commits either way.
+    pub async fn abort(self) -> Result<(), TransactionError> {
+        self.owner.start_abort();
+        self.owner.prepare().await
+    }
+
+    /// Fails unless the transaction can still commit. Waits for the abort of the previous transaction.
+    async fn check(&mut self) -> Result<(), TransactionError> {
+        if let Some(failure) = &self.failure {
+            self.owner.start_abort();
+            return Err(failure.clone());
+        }
+        let failure = match self.owner.prepare().await {
+            Ok(()) => return Ok(()),
+            Err(TransactionError::Unreachable(reason)) => TransactionError::Aborted {
+                reason: format!("the coordinator has not confirmed the previous abort: {reason}"),
+            },
+            Err(error) => error,
+        };
+        Err(self.failure.insert(failure).clone())
+    }
+
+    /// Aborts because of `cause`, and returns the error to report.
+    async fn fail(&mut self, cause: TransactionError) -> TransactionError {
+        // Set first, in case the caller cancels the abort.
+        self.failure = Some(cause.clone());
+        let failure = self.owner.abort_after(cause).await;
+        self.failure.insert(failure).clone()
+    }
+
+    async fn add_offsets(&mut self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
+        if self.has_stray_offsets {
+            let reason = "a delayed request from an earlier `commit_offsets` could overwrite the offsets";
+            return Err(TransactionError::Aborted { reason: reason.to_owned() });
+        }
+        let offsets = consumer.consumed_offsets()?;
+        let deadline = clock::after(offsets.coordinator().core.options.request_timeout);
+        for request in offsets.requests() {
+            let request = CommitTransactionOffsetsRequest {
+                transactional_id: self.owner.transactional_id().to_owned(),
+                producer: Some(self.owner.identity()),
+                ..request
+            };
+            self.owner.mark_open();
+            let mut attempts = 0;
+            let response = offsets.coordinator().call(deadline, |channel| {
+                attempts += 1;
+                let request = request.clone();
+                async move { transactions_client(channel).commit_offsets(request).await }
+            });
+            responses::of_offsets(response.await)?;
+            self.has_stray_offsets |= attempts > 1;
+        }
+        self.owner.offsets.push(offsets);
+        Ok(())
+    }
+}
