@@ -2,7 +2,7 @@
 
 use crate::{group::GroupError, groups::DeleteGroupError, native::NativeError};
 use cairn_record::BatchError;
-use cairn_replication::ProduceError;
+use cairn_replication::{ProduceError, TransactionRejection};
 use thiserror::Error;
 
 /// Why the coordinator rejected a group request.
@@ -48,6 +48,9 @@ pub enum CoordinatorError {
     /// The group or its offsets cannot be deleted or reset.
     #[error(transparent)]
     Delete(#[from] DeleteGroupError),
+    /// The offsets do not fit their producer's transaction.
+    #[error(transparent)]
+    Transaction(TransactionRejection),
 }
 
 impl From<ProduceError> for CoordinatorError {
@@ -57,6 +60,8 @@ impl From<ProduceError> for CoordinatorError {
             ProduceError::TooLarge { .. }
             | ProduceError::BeyondJournal { .. }
             | ProduceError::Invalid(BatchError::DecompressedTooLarge { .. }) => Self::TooLarge,
+            ProduceError::ProducerFenced { .. } => Self::Transaction(TransactionRejection::Fenced),
+            ProduceError::Transaction(rejection) if !error.retryable() => Self::Transaction(rejection),
             other if other.nothing_appended() => Self::NotAvailable(other.to_string()),
             other => Self::OutcomeUnknown(other.to_string()),
         }

@@ -8,15 +8,18 @@
 
 mod administration;
 mod native_groups;
+mod pending;
 mod rebalances;
 mod replay;
 mod summary;
+mod transactions;
 
 pub use administration::DeleteGroupError;
 pub use native_groups::NativeCommit;
 pub use summary::GroupSummary;
 
 use crate::{
+    batch::Record,
     group::{
         Description, Effect, Group, GroupError, GroupKind, GroupOptions, JoinRequest, LeavingMember,
         SyncRequest, Waiter,
@@ -24,8 +27,8 @@ use crate::{
     native::{NativeEffect, NativeGroup},
     record::{CommittedOffset, Key, encode_group, encode_key, encode_offset},
 };
-use bytes::Bytes;
 use cairn_base::clock::Monotonic;
+use pending::PendingOffsets;
 use rebalances::Trigger;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,15 +37,6 @@ use std::{
 
 /// A topic name and a partition index.
 pub type PartitionKey = (String, i32);
-
-/// A record to append to the offsets topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Record {
-    /// The encoded [`Key`].
-    pub(crate) key: Bytes,
-    /// The key's new value, or `None` for a tombstone.
-    pub(crate) value: Option<Bytes>,
-}
 
 /// Identifies the sender of an offset commit or a heartbeat.
 #[derive(Clone, Debug)]
@@ -84,12 +78,18 @@ pub(crate) struct Groups {
     options: GroupOptions,
     groups: BTreeMap<String, Entry>,
     deadlines: BTreeSet<(Monotonic, String)>,
+    pending: PendingOffsets,
 }
 
 impl Groups {
     /// Creates an empty set of groups.
     pub(crate) fn new(options: GroupOptions) -> Self {
-        Self { options, groups: BTreeMap::new(), deadlines: BTreeSet::new() }
+        Self {
+            options,
+            groups: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            pending: PendingOffsets::default(),
+        }
     }
 
     /// Handles a join request. Creates the group if it does not exist.
@@ -205,6 +205,11 @@ impl Groups {
         offsets: BTreeMap<PartitionKey, CommittedOffset>,
         now_ms: i64,
     ) {
+        offsets.keys().for_each(|partition| self.supersede_pending(group, partition));
+        self.make_visible(group, offsets, now_ms);
+    }
+
+    fn make_visible(&mut self, group: &str, offsets: BTreeMap<PartitionKey, CommittedOffset>, now_ms: i64) {
         let options = &self.options;
         let entry = self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
         if entry.has_no_member() {
@@ -262,8 +267,9 @@ impl Groups {
         group: &str,
         partitions: impl Iterator<Item = &'a PartitionKey>,
     ) {
-        if let Some(entry) = self.groups.get_mut(group) {
-            for partition in partitions {
+        for partition in partitions {
+            self.supersede_pending(group, partition);
+            if let Some(entry) = self.groups.get_mut(group) {
                 entry.offsets.remove(partition);
             }
         }

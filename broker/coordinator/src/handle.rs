@@ -2,46 +2,31 @@
 //! the shard's lock, and waits for the response after releasing the lock.
 
 mod native_groups;
+mod transactions;
+
+pub use transactions::StableOffsets;
 
 use crate::{
-    batch::WRITE_BYTES_MAX,
+    batch::{Record, WRITE_BYTES_MAX},
     error::CoordinatorError,
     group::{Description, Effect, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
-    groups::{GroupSummary, Groups, MemberRef, PartitionKey, Record},
+    groups::{GroupSummary, Groups, MemberRef, PartitionKey},
     record::CommittedOffset,
     shard::{AfterWrite, ResponseReceiver, Shard, ShardContext, ShardState},
 };
 use cairn_base::{clock::Monotonic, ids::PartitionIndex};
-use parking_lot::RwLock;
 use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::oneshot;
 
 /// Maximum length of a group name in bytes. Record keys store it with a signed 16-bit length, as in Kafka.
 const GROUP_BYTES_MAX: usize = 32_767;
 /// Maximum length of an offset's metadata string in bytes (Kafka's `offset.metadata.max.bytes`).
 pub const METADATA_BYTES_MAX: usize = 4096;
 
-/// The shards that this broker leads, by partition of the offsets topic. `partitions` is that topic's partition count,
-/// or 0 until the topic exists.
-#[derive(Default)]
-pub(crate) struct Shards {
-    pub(crate) partitions: u32,
-    pub(crate) led: BTreeMap<PartitionIndex, Arc<Shard>>,
-}
-
 /// A handle to the group coordinator. Cheap to clone.
 #[derive(Clone)]
 pub struct Coordinator {
-    pub(crate) inner: Arc<Inner>,
-}
-
-pub(crate) struct Inner {
-    pub(crate) context: ShardContext,
-    pub(crate) shards: RwLock<Shards>,
-    /// Wakes the worker when the next deadline has moved earlier.
-    pub(crate) wake_worker: Notify,
-    /// Signals that the set of shards changed or that a shard finished loading.
-    pub(crate) shard_events: watch::Sender<()>,
+    pub(crate) context: Arc<ShardContext>,
 }
 
 impl std::fmt::Debug for Coordinator {
@@ -68,18 +53,8 @@ impl Coordinator {
     /// # Errors
     /// The name is invalid or this broker is not the group's coordinator. See [`CoordinatorError`].
     pub async fn ready(&self, group: &str) -> Result<(), CoordinatorError> {
-        let mut shard_events = self.inner.shard_events.subscribe();
-        loop {
-            shard_events.borrow_and_update();
-            match self.shard(group) {
-                Ok(shard) if shard.state.lock().is_loaded => return Ok(()),
-                Ok(_) | Err(CoordinatorError::NotAvailable(_)) => {}
-                Err(error) => return Err(error),
-            }
-            if shard_events.changed().await.is_err() {
-                return Err(CoordinatorError::NotCoordinator);
-            }
-        }
+        self.partition_of(group)?;
+        if self.context.ready(group).await { Ok(()) } else { Err(CoordinatorError::NotCoordinator) }
     }
 
     /// Submits a join request and sets its `waiter`. The group has received the request when this returns; the returned
@@ -151,7 +126,7 @@ impl Coordinator {
         member: &MemberRef,
         offsets: CommittedOffsets,
     ) -> Result<(), CoordinatorError> {
-        let now = self.inner.context.clock.now();
+        let now = self.context.host.clock.now();
         self.store(group, offsets, |groups, offsets| Ok(groups.commit(group, member, offsets, now)?)).await
     }
 
@@ -181,7 +156,7 @@ impl Coordinator {
                 return Ok(());
             }
             let action = AfterWrite::Commit { group: group.to_string(), offsets, responder };
-            shard.write(&self.inner.context, &records, action);
+            shard.write(&self.context, &records, action);
         }
         await_response(receiver).await
     }
@@ -198,14 +173,7 @@ impl Coordinator {
         let shard = self.shard(group)?;
         let state = shard.state.lock();
         state.check_loaded()?;
-        let owned = |(key, committed): (&PartitionKey, &CommittedOffset)| (key.clone(), committed.clone());
-        Ok(match wanted {
-            None => state.groups.offsets(group).map(owned).collect(),
-            Some(keys) => {
-                let found = |key| Some((key, state.groups.offset(group, key)?));
-                keys.iter().filter_map(found).map(owned).collect()
-            }
-        })
+        Ok(state.groups.copy_offsets(group, wanted))
     }
 
     /// Deletes an empty group and all its committed offsets.
@@ -218,7 +186,7 @@ impl Coordinator {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             let deletion = state.groups.delete(group)?;
-            shard.delete_group(&self.inner.context, group, deletion)
+            shard.delete_group(&self.context, group, deletion)
         };
         await_all(receivers).await
     }
@@ -234,11 +202,11 @@ impl Coordinator {
         keys: Vec<PartitionKey>,
     ) -> Result<DeletedOffsets, CoordinatorError> {
         let shard = self.named_shard(group)?;
-        let context = &self.inner.context;
+        let context = &self.context;
         let (result, receivers) = {
             let state = shard.state.lock();
             state.check_loaded()?;
-            let image = Arc::clone(&context.images.borrow());
+            let image = Arc::clone(&context.host.images.borrow());
             let subscribed = state.groups.topics_in_use(group)?;
             let is_subscribed =
                 |topic: &String| subscribed.contains(topic) && image.topic_by_name(topic).is_some();
@@ -268,7 +236,7 @@ impl Coordinator {
     /// # Errors
     /// A shard is still loading.
     pub fn list(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
-        let shards: Vec<_> = self.inner.shards.read().led.values().cloned().collect();
+        let shards = self.context.shards();
         let mut all = BTreeMap::new();
         for shard in shards {
             let state = shard.state.lock();
@@ -280,7 +248,7 @@ impl Coordinator {
 
     /// Summarizes the groups that this broker coordinates. Skips shards that are still loading.
     pub fn summaries(&self) -> Vec<GroupSummary> {
-        let shards: Vec<_> = self.inner.shards.read().led.values().cloned().collect();
+        let shards = self.context.shards();
         let mut all = Vec::new();
         for shard in shards {
             let state = shard.state.lock();
@@ -300,14 +268,14 @@ impl Coordinator {
         if given > max {
             return Err(CoordinatorError::InvalidName { given, max });
         }
-        Ok(partition_of(group, self.inner.shards.read().partitions))
+        Ok(self.context.partition_of(group))
     }
 
     fn shard(&self, group: &str) -> Result<Arc<Shard>, CoordinatorError> {
         let Some(partition) = self.partition_of(group)? else {
             return Err(CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()));
         };
-        self.inner.shards.read().led.get(&partition).cloned().ok_or(CoordinatorError::NotCoordinator)
+        self.context.shard(partition).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// Like [`Self::shard`], but rejects the empty name. As in Kafka, that group can have offsets but no members.
@@ -325,21 +293,14 @@ impl Coordinator {
         update: impl FnOnce(fn(&mut ShardState) -> &mut Groups, &mut ShardState, Monotonic) -> (T, Vec<Effect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.named_shard(group)?;
-        let context = &self.inner.context;
+        let context = &self.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         let before = state.groups.next_deadline();
-        let (outcome, effects) = update(|state| &mut state.groups, &mut state, context.clock.now());
+        let (outcome, effects) = update(|state| &mut state.groups, &mut state, context.host.clock.now());
         shard.perform(&mut state, context, effects.into_iter().map(|effect| (group.to_string(), effect)));
-        self.wake_if_earlier(before, state.groups.next_deadline());
+        context.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
-    }
-
-    /// Wakes the worker if the next deadline has moved earlier.
-    fn wake_if_earlier(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
-        if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
-            self.inner.wake_worker.notify_one();
-        }
     }
 }
 
@@ -355,14 +316,6 @@ fn check_commit(group: &str, offsets: &CommittedOffsets) -> Result<(), Coordinat
     Ok(())
 }
 
-/// Maps a group to a partition as Kafka does, by Java's `String.hashCode` of the name.
-fn partition_of(group: &str, partitions: u32) -> Option<PartitionIndex> {
-    let hash =
-        group.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    let positive = hash.cast_unsigned() & 0x7fff_ffff;
-    Some(PartitionIndex(positive.checked_rem(partitions)?))
-}
-
 /// Waits for all responses. Returns the first error.
 async fn await_all(receivers: Vec<ResponseReceiver<()>>) -> Result<(), CoordinatorError> {
     for receiver in receivers {
@@ -374,17 +327,4 @@ async fn await_all(receivers: Vec<ResponseReceiver<()>>) -> Result<(), Coordinat
 async fn await_response<T>(receiver: ResponseReceiver<T>) -> Result<T, CoordinatorError> {
     // A dropped sender means that this broker has unloaded the shard.
     receiver.await.unwrap_or(Err(CoordinatorError::NotCoordinator))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn group_partition_matches_kafka_hash() {
-        // In Java, "abc".hashCode() is 96354 and "polygenelubricants".hashCode() is Integer.MIN_VALUE.
-        assert_eq!(partition_of("abc", 50), Some(PartitionIndex(96_354 % 50)));
-        assert_eq!(partition_of("polygenelubricants", 50), Some(PartitionIndex(0)));
-        assert_eq!(partition_of("abc", 0), None);
-    }
 }

@@ -1,7 +1,9 @@
-//! The group coordinator: consumer group membership, partition assignment and committed offsets. [`group`] is the state
-//! machine of one classic group and uses no clock or disk. [`groups`] holds all groups with their offsets, and
-//! [`record`] defines how both are stored. [`Coordinator`] is a thin layer on top: it finds the shard, takes its lock
-//! and waits for the response.
+//! The group coordinator and the transaction coordinator. Each keeps its state in the partitions of an internal topic,
+//! through `partitioned`.
+//!
+//! [`group`] is the state machine of one classic group and uses no clock or disk. [`groups`] holds all groups with their
+//! offsets, and [`record`] defines how both are stored. [`Coordinator`] is a thin layer on top: it finds the shard, takes
+//! its lock and waits for the response. [`transaction`] has the same layers.
 
 mod batch;
 mod error;
@@ -10,12 +12,16 @@ pub mod groups;
 mod handle;
 pub mod native;
 mod native_record;
+mod partitioned;
+mod planted;
 pub mod record;
 mod shard;
 pub mod subscription;
+pub mod transaction;
 mod worker;
 
 pub use error::CoordinatorError;
 pub use group::GroupOptions;
-pub use handle::{CommittedOffsets, Coordinator, DeletedOffsets, METADATA_BYTES_MAX};
+pub use handle::{CommittedOffsets, Coordinator, DeletedOffsets, METADATA_BYTES_MAX, StableOffsets};
+pub use planted::{CoordinatorBug, Planted};
 pub use worker::{CoordinatorParts, OFFSETS_TOPIC, Worker};

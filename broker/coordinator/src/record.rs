@@ -68,7 +68,7 @@ pub struct CommittedOffset {
     pub committed_ms: i64,
 }
 
-/// A record of the offsets topic cannot be decoded.
+/// A record of a coordinator's topic cannot be decoded.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("invalid coordinator record: {0}")]
 pub(crate) struct RecordError(pub(crate) &'static str);
@@ -252,7 +252,7 @@ pub(crate) fn take_i32(bytes: &mut Bytes) -> Result<i32, RecordError> {
     bytes.try_get_i32().map_err(|_short| RecordError("truncated"))
 }
 
-fn take_i64(bytes: &mut Bytes) -> Result<i64, RecordError> {
+pub(crate) fn take_i64(bytes: &mut Bytes) -> Result<i64, RecordError> {
     bytes.try_get_i64().map_err(|_short| RecordError("truncated"))
 }
 

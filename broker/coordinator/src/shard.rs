@@ -1,27 +1,21 @@
-//! A shard: the groups stored in one partition of the offsets topic, and their pending requests. A shard lives as long
-//! as this broker leads the partition in one leader epoch.
-//!
-//! Invariant: records are submitted to the partition in the order in which the groups changed, because both happen
-//! under the shard's lock. No code blocks or calls back while it holds that lock.
+//! A shard of the group coordinator: the groups stored in one partition of the offsets topic, and their pending requests.
+
+mod machine;
 
 use crate::{
-    batch::build_batch,
+    CommittedOffsets, GroupOptions,
+    batch::Record,
     error::CoordinatorError,
     group::{Effect, Joined, Synced, Waiter},
-    groups::{Effects, Groups, PartitionKey, Record},
+    groups::{Effects, Groups, PartitionKey},
     native::{AssignmentUpdate, NativeEffect},
-    record::CommittedOffset,
+    partitioned::{self, Context, Locked},
 };
-use cairn_base::{
-    clock::{Monotonic, SharedClock},
-    ids::{LeaderEpoch, TopicPartition},
-};
-use cairn_metadata::ClusterState;
-use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced, Replicas};
-use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::sync::{oneshot, watch};
 
+pub(crate) type Shard = partitioned::Shard<ShardState>;
+pub(crate) type ShardContext = Context<ShardState>;
 type Responder<T> = oneshot::Sender<Result<T, CoordinatorError>>;
 /// The receiving end of a response.
 pub(crate) type ResponseReceiver<T> = oneshot::Receiver<Result<T, CoordinatorError>>;
@@ -38,61 +32,34 @@ pub(crate) enum AfterWrite {
     /// Report the write of a native group's state.
     Native { group: String, version: u64 },
     /// Make committed offsets visible.
-    Commit { group: String, offsets: BTreeMap<PartitionKey, CommittedOffset>, responder: Responder<()> },
+    Commit { group: String, offsets: CommittedOffsets, responder: Responder<()> },
+    /// Keep a transaction's offsets until its marker.
+    Pending { group: String, producer_id: i64, offsets: CommittedOffsets, responder: Responder<()> },
     /// Remove a deleted group.
     DeleteGroup { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
     /// Remove deleted offsets.
     DeleteOffsets { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
 }
 
-/// The result of a write, which the worker passes back to the shard.
-pub(crate) struct WriteOutcome {
-    pub(crate) shard: Arc<Shard>,
-    pub(crate) action: AfterWrite,
-    pub(crate) result: Result<(), ProduceError>,
-}
-
-/// The groups of one partition of the offsets topic, for one leader epoch.
-pub(crate) struct Shard {
-    pub(crate) partition: TopicPartition,
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) state: Mutex<ShardState>,
+/// The settings that all shards share.
+pub(crate) struct ShardOptions {
+    pub(crate) groups: GroupOptions,
+    /// How long the offsets of an empty group are kept.
+    pub(crate) retention: Duration,
 }
 
 /// The state that the shard's lock protects.
 pub(crate) struct ShardState {
     pub(crate) groups: Groups,
-    /// Whether all records from before this leader epoch have been replayed.
-    pub(crate) is_loaded: bool,
+    /// Signals that offsets may have become stable, or that the shard was unloaded.
+    pub(crate) offsets_changed: watch::Sender<()>,
     joins: BTreeMap<Waiter, Responder<Joined>>,
     syncs: BTreeMap<Waiter, Responder<Synced>>,
     heartbeats: BTreeMap<Waiter, Responder<AssignmentUpdate>>,
     next_waiter: u64,
 }
 
-/// The dependencies that all shards share.
-#[derive(Clone)]
-pub(crate) struct ShardContext {
-    pub(crate) replicas: Replicas,
-    pub(crate) clock: SharedClock,
-    pub(crate) on_written: Arc<dyn Fn() + Send + Sync>,
-    pub(crate) images: watch::Receiver<Arc<ClusterState>>,
-    pub(crate) outcomes: UnboundedSender<WriteOutcome>,
-}
-
 impl Shard {
-    pub(crate) fn new(partition: TopicPartition, leader_epoch: LeaderEpoch, groups: Groups) -> Arc<Self> {
-        let state = ShardState {
-            groups,
-            is_loaded: false,
-            joins: BTreeMap::new(),
-            syncs: BTreeMap::new(),
-            heartbeats: BTreeMap::new(),
-            next_waiter: 0,
-        };
-        Arc::new(Self { partition, leader_epoch, state: Mutex::new(state) })
-    }
-
     /// Performs the effects of classic groups. The caller holds the lock.
     pub(crate) fn perform(
         self: &Arc<Self>,
@@ -114,11 +81,11 @@ impl Shard {
                     }
                 }
                 Effect::Write(generation) => {
-                    let record = state.groups.group_record(&group, context.clock.wall_ms());
+                    let record = state.groups.group_record(&group, context.host.clock.wall_ms());
                     self.write(context, record.as_slice(), AfterWrite::Group { group, generation });
                 }
                 Effect::WriteReplaced(waiter) => {
-                    let record = state.groups.group_record(&group, context.clock.wall_ms());
+                    let record = state.groups.group_record(&group, context.host.clock.wall_ms());
                     self.write(context, record.as_slice(), AfterWrite::Replaced { group, waiter });
                 }
             }
@@ -140,7 +107,7 @@ impl Shard {
                     }
                 }
                 NativeEffect::Write(version) => {
-                    let record = state.groups.native_record(&group, context.clock.wall_ms());
+                    let record = state.groups.native_record(&group, context.host.clock.wall_ms());
                     self.write(context, record.as_slice(), AfterWrite::Native { group, version });
                 }
             }
@@ -156,28 +123,6 @@ impl Shard {
     ) {
         self.perform(state, context, effects.classic);
         self.perform_native(state, context, effects.native);
-    }
-
-    /// Submits records to the partition. The result reaches the worker as an `WriteOutcome`.
-    pub(crate) fn write(self: &Arc<Self>, context: &ShardContext, records: &[Record], action: AfterWrite) {
-        let (shard, outcomes) = (Arc::clone(self), context.outcomes.clone());
-        let on_written = Arc::clone(&context.on_written);
-        let done = move |result: Result<Produced, ProduceError>| {
-            on_written();
-            // The receiver is dropped only when the broker shuts down.
-            let _ = outcomes.send(WriteOutcome { shard, action, result: result.map(|_| ()) });
-        };
-        let batch = match build_batch(records, context.clock.wall_ms()) {
-            Ok(batch) => batch,
-            Err(error) => return done(Err(ProduceError::Invalid(error))),
-        };
-        let request = ProduceRequest {
-            partition: self.partition,
-            leader_epoch: Some(self.leader_epoch),
-            acks: Acks::All,
-            batch,
-        };
-        context.replicas.produce(request, Box::new(done));
     }
 
     /// Writes the tombstones that delete a group, in as many batches as needed. Each batch removes its offsets, and the
@@ -226,84 +171,6 @@ impl Shard {
         }
         receivers
     }
-
-    /// Applies the result of a write.
-    pub(crate) fn complete_write(
-        self: &Arc<Self>,
-        context: &ShardContext,
-        action: AfterWrite,
-        result: Result<(), ProduceError>,
-    ) {
-        let (now, now_ms) = (context.clock.now(), context.clock.wall_ms());
-        let mut state = self.state.lock();
-        let failed = result.as_ref().err().cloned().map(CoordinatorError::from);
-        let respond = |responder: Responder<()>| drop(responder.send(failed.clone().map_or(Ok(()), Err)));
-        match action {
-            AfterWrite::Group { group, generation } => {
-                warn_if_too_large(&group, &result);
-                let effects = state.groups.on_written(&group, (generation, result.is_ok()), (now, now_ms));
-                let effects = effects.into_iter().map(|effect| (group.clone(), effect));
-                self.perform(&mut state, context, effects);
-            }
-            AfterWrite::Replaced { group, waiter } => {
-                warn_if_too_large(&group, &result);
-                let effect = state.groups.on_replaced(&group, waiter, result.is_ok());
-                self.perform(&mut state, context, effect.map(|effect| (group, effect)));
-            }
-            AfterWrite::Native { group, version } => {
-                let outcome = result.map_err(|error| error.to_string());
-                let effects = state.groups.on_native_written(&group, version, outcome, now_ms);
-                let effects = effects.into_iter().map(|effect| (group.clone(), effect));
-                self.perform_native(&mut state, context, effects);
-            }
-            AfterWrite::Commit { group, offsets, responder } => {
-                if failed.is_none() {
-                    state.groups.on_committed(&group, offsets, now_ms);
-                }
-                respond(responder);
-            }
-            AfterWrite::DeleteGroup { group, keys, responder } => {
-                if failed.is_none() {
-                    state.groups.on_deleted(&group, &keys);
-                }
-                respond(responder);
-            }
-            AfterWrite::DeleteOffsets { group, keys, responder } => {
-                if failed.is_none() {
-                    state.groups.on_offsets_deleted(&group, keys.iter());
-                }
-                respond(responder);
-            }
-        }
-    }
-
-    /// Marks the shard as loaded. Session timers start now, because members could not send heartbeats earlier.
-    pub(crate) fn finish_loading(&self, now: Monotonic) {
-        let mut state = self.state.lock();
-        state.groups.finish_replay(now);
-        state.is_loaded = true;
-    }
-
-    /// Returns the earliest deadline of any group, or `None` while the shard is loading.
-    pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
-        let state = self.state.lock();
-        state.groups.next_deadline().filter(|_| state.is_loaded)
-    }
-
-    /// Stops coordinating. Pending joins, syncs and heartbeats fail with `NotCoordinator`.
-    pub(crate) fn resign(&self) {
-        let mut state = self.state.lock();
-        state.is_loaded = false;
-        for responder in std::mem::take(&mut state.joins).into_values() {
-            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
-        }
-        for responder in std::mem::take(&mut state.syncs).into_values() {
-            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
-        }
-        for responder in std::mem::take(&mut state.heartbeats).into_values() {
-            let _ = responder.send(Err(CoordinatorError::NotCoordinator));
-        }
-    }
 }
 
 impl ShardState {
@@ -335,19 +202,11 @@ impl ShardState {
         self.next_waiter += 1;
         Waiter(self.next_waiter)
     }
+}
 
+impl Locked<ShardState> {
     /// Fails with `Loading` until the shard is loaded.
     pub(crate) fn check_loaded(&self) -> Result<(), CoordinatorError> {
         if self.is_loaded { Ok(()) } else { Err(CoordinatorError::Loading) }
-    }
-}
-
-/// Logs a warning if a group's record was too large to write. Only a change to the group's clients can fix that.
-fn warn_if_too_large(group: &str, result: &Result<(), ProduceError>) {
-    if let Err(error @ (ProduceError::TooLarge { .. } | ProduceError::BeyondJournal { .. })) = result {
-        tracing::warn!(
-            group,
-            "cannot assign partitions: the group's metadata exceeds the batch size limit: {error}"
-        );
     }
 }

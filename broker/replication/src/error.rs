@@ -1,6 +1,7 @@
 //! One error enum per operation. Each variant is a case that a client must distinguish, and its message says what to
 //! do.
 
+use crate::TransactionRejection;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::topic_config::MAX_MESSAGE_BYTES_MAX;
 use cairn_record::BatchError;
@@ -100,9 +101,9 @@ pub enum ProduceError {
         /// The first sequence of the batch.
         sequence: i32,
     },
-    /// The batch is part of a transaction.
-    #[error("transactions are not supported: send the batch without the transactional attribute")]
-    Transactional,
+    /// The batch does not fit its producer's transaction.
+    #[error(transparent)]
+    Transaction(#[from] TransactionRejection),
     /// A newer epoch of the producer has fenced this one.
     #[error("producer {producer_id} epoch {producer_epoch} is fenced by epoch {current_epoch}")]
     ProducerFenced {
@@ -169,6 +170,7 @@ impl ProduceError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Corrupt(error) => error.retryable(),
+            Self::Transaction(rejection) => *rejection == TransactionRejection::Unavailable,
             Self::UnknownPartition
             | Self::NotLeader
             | Self::FencedLeaderEpoch { .. }
@@ -184,7 +186,6 @@ impl ProduceError {
             | Self::ShuttingDown => true,
             Self::Invalid(_)
             | Self::InternalTopic
-            | Self::Transactional
             | Self::TooLarge { .. }
             | Self::BeyondJournal { .. }
             | Self::InvalidTimestamp { .. }
@@ -308,14 +309,14 @@ pub enum DeleteRecordsError {
     /// Another broker is the leader, or there is no leader.
     #[error("this broker does not lead the partition: refresh the metadata")]
     NotLeader,
-    /// The offset is above the high watermark.
+    /// The offset is above the last stable offset.
     #[error("offset {offset} is out of range: the allowed range is {start} to {high_watermark}")]
     OutOfRange {
         /// The requested offset.
         offset: Offset,
         /// The log start.
         start: Offset,
-        /// The high watermark: the greatest offset allowed.
+        /// The greatest offset allowed: the high watermark, or the start of the oldest open transaction.
         high_watermark: Offset,
     },
     /// The leader has deleted the records, but the ISR is below its minimum. A replica that still has them may become

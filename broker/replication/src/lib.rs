@@ -24,6 +24,7 @@ mod request;
 mod setup;
 mod status;
 mod traffic;
+mod transactions;
 
 /// The replication messages between a leader and a follower, and the two ends of the connection that carries them. One
 /// connection per broker pair and direction carries all partitions, each as its own stream. The ends are state machines
@@ -65,8 +66,13 @@ pub use setup::ReplicationPlant;
 pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
 pub use status::{FollowerLag, PartitionStatus, ReplicasStatus};
 pub use traffic::Traffic;
+pub use transactions::{
+    CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,
+    RequestGrant, TransactionRejection, TransactionalWriter,
+};
 
 // Storage types that higher layers need, re-exported so that they do not import `storage`.
 pub use cairn_storage::{
-    CommitDriver, ProducerInfo, RecoveryReport, Residency, StoreOptions, SyncStats, WriteBufferOptions,
+    AbortedTransaction, CommitDriver, OpenTransaction, ProducerInfo, RecoveryReport, Residency, StoreOptions,
+    SyncStats, WriteBufferOptions,
 };

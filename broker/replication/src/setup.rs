@@ -58,6 +58,12 @@ pub enum ReplicationPlant {
     AnySequenceAfterDeletion,
     /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.
     RejectionsIgnored,
+    /// A leader accepts a grant although the log has its transaction's marker.
+    GrantNotRechecked,
+    /// A leader appends a marker again, which may end the producer's next transaction.
+    MarkerRepeated,
+    /// A leader confirms a repeated marker before the first copy is committed.
+    RepeatedMarkerNotAwaited,
 }
 
 /// Whether `$holder.plant` enables a bug, given as a variant of `ReplicationPlant` or as the full path of another

@@ -12,12 +12,19 @@ use crate::{
     telemetry::{metrics::Metrics, spans::Tracer},
 };
 use cairn_base::{clock::SharedClock, ids::MetadataIndex};
-use cairn_coordinator::{Coordinator, CoordinatorParts, GroupOptions, Worker};
+use cairn_coordinator::{
+    Coordinator, CoordinatorParts, GroupOptions, Worker,
+    transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
+};
 use cairn_disk::{DataDirectory, SharedDisk};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use std::{sync::Arc, time::Duration};
-use tokio::sync::{Semaphore, watch};
+use tokio::{
+    sync::{Semaphore, mpsc, watch},
+    task::JoinSet,
+};
+use tokio_util::sync::CancellationToken;
 
 /// The dependencies of a [`Broker`].
 pub(super) struct BrokerSetup<'a> {
@@ -34,11 +41,38 @@ pub(super) struct BrokerSetup<'a> {
     pub(super) metrics: Metrics,
 }
 
-/// The broker, its background thread, and the task of its consumer groups.
-pub(super) fn broker(setup: BrokerSetup<'_>) -> Result<(Broker, MaintenanceThread, Worker), StartError> {
+/// The background work of both coordinators.
+pub(super) struct CoordinatorTasks {
+    groups: Worker,
+    transactions: TransactionWorker,
+    calls: mpsc::UnboundedReceiver<Outgoing>,
+}
+
+impl CoordinatorTasks {
+    /// The coordinators serve until `resign` is cancelled, and complete what is in flight until `stop` is.
+    pub(super) fn spawn(
+        self,
+        tasks: &mut JoinSet<()>,
+        broker: &Broker,
+        [resign, stop]: [&CancellationToken; 2],
+    ) {
+        tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
+        tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
+        // A transport of its own, so that transactions share no connection with the quorum.
+        let peers = GrpcTransport::new(broker.security().certificates().clone());
+        tasks.spawn(broker.clone().send_transaction_calls(self.calls, peers, stop.clone()));
+    }
+}
+
+/// The broker, its background thread, and the tasks of its coordinators.
+pub(super) fn broker(
+    setup: BrokerSetup<'_>,
+) -> Result<(Broker, MaintenanceThread, CoordinatorTasks), StartError> {
     let meta = setup.directory.meta();
     let maintenance = Maintenance::default();
-    let (coordinator, worker) = coordinator(&setup, &maintenance);
+    let parts = coordinator_parts(&setup, &maintenance);
+    let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
+    let (coordinator, groups) = Coordinator::new(parts);
     let (replicas, waker) = (setup.replicas.clone(), maintenance.clone());
     replicas.wake_on_pushes(move || waker.wake());
     let thread = maintenance
@@ -58,6 +92,7 @@ pub(super) fn broker(setup: BrokerSetup<'_>) -> Result<(Broker, MaintenanceThrea
         images: setup.images,
         applied_everywhere: setup.applied_everywhere,
         coordinator,
+        transactions,
         replicas: setup.replicas,
         maintenance,
         readiness: setup.readiness,
@@ -68,7 +103,7 @@ pub(super) fn broker(setup: BrokerSetup<'_>) -> Result<(Broker, MaintenanceThrea
         directory: directory_info(setup.directory, setup.disk),
         settings: broker_settings::from_config(setup.config),
     });
-    Ok((broker, thread, worker))
+    Ok((broker, thread, CoordinatorTasks { groups, transactions: transaction_worker, calls }))
 }
 
 /// Builds the part of the broker that is available before registration.
@@ -93,8 +128,7 @@ fn directory_info(directory: &DataDirectory, disk: SharedDisk) -> DirectoryInfo 
     DirectoryInfo { id: directory.meta().directory, path: directory.path().to_path_buf(), disk }
 }
 
-/// The coordinator of consumer groups, and its task.
-fn coordinator(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> (Coordinator, Worker) {
+fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> CoordinatorParts {
     let config = setup.config;
     let maintenance = maintenance.clone();
     let groups = GroupOptions {
@@ -102,8 +136,9 @@ fn coordinator(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> (Coordinat
         session_timeout_max: Duration::from_millis(config.group_session_timeout_max_ms),
         initial_rebalance_delay: Duration::from_millis(config.group_initial_rebalance_delay_ms),
         members_max: config.group_members_max,
+        ..GroupOptions::default()
     };
-    Coordinator::new(CoordinatorParts {
+    CoordinatorParts {
         broker: setup.directory.meta().broker,
         replicas: setup.replicas.clone(),
         clock: Arc::clone(&setup.clock),
@@ -111,7 +146,7 @@ fn coordinator(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> (Coordinat
         on_written: Arc::new(move || maintenance.wake()),
         groups,
         retention: Duration::from_millis(config.offsets_retention_ms),
-    })
+    }
 }
 
 fn limits(config: &Config) -> Limits {

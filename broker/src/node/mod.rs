@@ -182,7 +182,7 @@ impl Node {
             // It fails only if this process is replaced or its metadata closes, which `Node::failed` reports.
             tasks.spawn(async move { drop(stop.run_until_cancelled(announcement.run()).await) });
         }
-        let (broker, maintenance, groups) = components::broker(components::BrokerSetup {
+        let (broker, maintenance, coordinators) = components::broker(components::BrokerSetup {
             config: &config,
             clock,
             disk: Arc::clone(&disk),
@@ -196,7 +196,7 @@ impl Node {
             metrics,
         })?;
         tasks.spawn(events::open(&disk, &directory).await?.run(stop_tasks.clone()));
-        tasks.spawn(groups.run(stop.clone(), stop_tasks.clone()));
+        coordinators.spawn(&mut tasks, &broker, [&stop, &stop_tasks]);
         tasks.spawn(broker.clone().watch_catch_up(stop_tasks.clone()));
         tasks.spawn(broker.clone().count_partition_changes(stop_tasks.clone()));
         tasks.spawn(broker.clone().report_disk_load(heartbeats.clone(), stop_tasks.clone()));

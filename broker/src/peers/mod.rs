@@ -13,6 +13,7 @@ mod leaders;
 mod messages;
 mod ranges;
 mod replication_streams;
+mod transactions;
 mod transport;
 mod waker;
 
@@ -23,5 +24,6 @@ pub use ranges::GrpcRangeSource;
 pub(crate) use ranges::decode_range_request;
 pub(crate) use replication_streams::REPLICATE_PATH;
 pub use replication_streams::ReplicationStreams;
+pub(crate) use transactions::{decode_call, encode_result};
 pub use transport::GrpcTransport;
 pub(crate) use waker::NotifyWaker;

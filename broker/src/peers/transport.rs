@@ -4,6 +4,7 @@
 mod lag;
 
 mod probe;
+mod transactions;
 
 use super::{
     channels::{Channels, Purpose},

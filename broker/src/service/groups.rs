@@ -5,9 +5,7 @@
 //! then the group holds its data, under the group's own limit.
 
 use super::admin::audit::Audit;
-use super::{
-    AdmissionError, Broker, Context, MemoryPermit, NewTopic, TopicError, offsets_topic, with_timeout,
-};
+use super::{AdmissionError, Broker, Context, MemoryPermit, TopicError, offsets_topic, with_timeout};
 use crate::service::Access;
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
@@ -18,8 +16,6 @@ use cairn_coordinator::{
     native::{AssignmentUpdate, NativeHeartbeat},
     record::CommittedOffset,
 };
-use cairn_metadata::ProposeError;
-use cairn_metadata::Rejection;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -209,13 +205,30 @@ impl Broker {
         group: &str,
         partitions: Option<&[PartitionKey]>,
     ) -> Result<CommittedOffsets, GroupCallError> {
+        self.admit_offset_fetch(context, group, partitions)?;
+        Ok(self.visible_offsets(context, self.coordinator().offsets(group, partitions)?)?)
+    }
+
+    pub(super) fn admit_offset_fetch(
+        &self,
+        context: &Context,
+        group: &str,
+        partitions: Option<&[PartitionKey]>,
+    ) -> Result<(), AdmissionError> {
         self.admission().admit(context, Access::group(Operation::Describe, group))?;
         self.admit_topics(
             context,
             Operation::Describe,
             partitions.into_iter().flatten().map(|(topic, _)| topic),
-        )?;
-        let mut found = self.coordinator().offsets(group, partitions)?;
+        )
+    }
+
+    /// Drops the offsets of topics that were deleted, or that the caller may not describe.
+    pub(super) fn visible_offsets(
+        &self,
+        context: &Context,
+        mut found: CommittedOffsets,
+    ) -> Result<CommittedOffsets, AdmissionError> {
         let view = self.view(context)?;
         let is_present = |(topic, _): &PartitionKey, committed: &mut CommittedOffset| {
             view.visible_topic(topic).is_some_and(|topic| topic.id == committed.topic)
@@ -329,7 +342,7 @@ impl Broker {
     }
 
     /// Ensures that the group has a coordinator and waits for it to load. Returns the timeout of the whole call.
-    async fn prepare_group(
+    pub(super) async fn prepare_group(
         &self,
         context: &Context,
         group: &str,
@@ -349,25 +362,11 @@ impl Broker {
 
     /// Creates the internal offsets topic unless it exists.
     pub(super) async fn ensure_offsets_topic(&self, timeout: Duration) -> Result<(), TopicError> {
-        if self.image().topic_by_name(OFFSETS_TOPIC).is_some() {
-            return Ok(());
-        }
-        let new = NewTopic {
-            name: OFFSETS_TOPIC.to_owned(),
-            partitions: Some(self.limits().offsets_topic_partitions),
-            replication_factor: None,
-            assignment: Vec::new(),
-            configs: offsets_topic::configs(),
-            validate_only: false,
-        };
-        match self.propose_topic(timeout, new, true).await {
-            // Another request created it first.
-            Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => Ok(()),
-            Err(error) => Err(error),
-        }
+        let topic = (OFFSETS_TOPIC, self.limits().offsets_topic_partitions, offsets_topic::configs());
+        self.ensure_internal_topic(topic, timeout).await
     }
 }
 
-fn timeout_error() -> CoordinatorError {
+pub(super) fn timeout_error() -> CoordinatorError {
     CoordinatorError::OutcomeUnknown("timed out waiting for the record to become durable".into())
 }

@@ -14,6 +14,7 @@ mod produce;
 pub(crate) mod security;
 mod status;
 pub(super) mod tasks;
+mod transactions;
 
 pub use admin::broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
 pub use admin::config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
@@ -49,6 +50,8 @@ pub use tasks::isr_changes::IsrProposer;
 pub use tasks::maintenance::{Maintenance, MaintenanceThread};
 pub use tasks::repair::Repair;
 pub use tasks::topic_defaults::DefaultsReporter;
+pub(crate) use transactions::serve_calls;
+pub use transactions::{Exchanged, TransactionCallError, TransactionPeers};
 
 use crate::telemetry::{
     metrics::{Metrics, PartitionChanges, RequestMeters},
@@ -58,7 +61,7 @@ use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerId, MetadataIndex},
 };
-use cairn_coordinator::Coordinator;
+use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use produce::producer_ids::ProducerIds;
@@ -80,6 +83,8 @@ pub struct BrokerParts {
     pub applied_everywhere: watch::Receiver<MetadataIndex>,
     /// The group coordinator.
     pub coordinator: Coordinator,
+    /// The transaction coordinator.
+    pub transactions: TransactionCoordinator,
     /// This broker's partition replicas.
     pub replicas: Replicas,
     /// Admission control and its limits.

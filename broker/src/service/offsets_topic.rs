@@ -1,9 +1,10 @@
-//! Settings of the internal offsets topic. It is compacted, so it keeps only the latest state of each group and offset.
+//! Creates internal topics, and defines the settings of the offsets topic. It is compacted, so it keeps only the latest state of each group and offset.
 //! An existing offsets topic without compaction is converted.
 
+use super::{Broker, NewTopic, TopicError};
 use cairn_coordinator::OFFSETS_TOPIC;
-use cairn_metadata::{ClusterState, Command, topic_config::CLEANUP_POLICY};
-use std::collections::BTreeMap;
+use cairn_metadata::{ClusterState, Command, ProposeError, Rejection, topic_config::CLEANUP_POLICY};
+use std::{collections::BTreeMap, time::Duration};
 
 const COMPACT: &str = "compact";
 /// Matches Kafka's `offsets.topic.segment.bytes`. The active segment is never compacted.
@@ -31,6 +32,33 @@ pub(super) fn config_correction(image: &ClusterState) -> Option<Command> {
         set: configs(),
         reset: Vec::new(),
     })
+}
+
+impl Broker {
+    /// Creates an internal topic with this name, partition count and settings, unless it exists.
+    pub(super) async fn ensure_internal_topic(
+        &self,
+        (name, partitions, configs): (&str, u32, BTreeMap<String, String>),
+        timeout: Duration,
+    ) -> Result<(), TopicError> {
+        if self.image().topic_by_name(name).is_some() {
+            return Ok(());
+        }
+        let (name, partitions, assignment) = (name.to_owned(), Some(partitions), Vec::new());
+        let new = NewTopic {
+            name,
+            partitions,
+            replication_factor: None,
+            assignment,
+            configs,
+            validate_only: false,
+        };
+        match self.propose_topic(timeout, new, true).await {
+            // Another request created it first.
+            Ok(_) | Err(TopicError::Propose(ProposeError::Rejected(Rejection::TopicExists { .. }))) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(crate) use process::ProcessUsage;
 pub(crate) use requests::{ApiMeter, ApiTotals, RequestMeters};
 pub(crate) use values::{
     BrokerState, ClusterValues, GroupValues, LagValues, Limited, PartitionChanges, Snapshot, TopicValues,
+    TransactionValues,
 };
 pub use values::{PartitionScrape, Scrape};
 

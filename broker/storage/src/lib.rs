@@ -36,7 +36,7 @@ mod tests;
 pub use engine::clock_errors::ClockErrors;
 pub use error::{AppendError, OpenError, ReadError, RepairError, StoreFailure, TruncateError};
 pub use journal::SyncStats;
-pub use log::{Log, MissingRange, Repair, Residency, Urgency};
+pub use log::{Log, MissingRange, Repair, Residency, TransactionalProducer, Urgency};
 pub use options::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
     WriteBufferOptions,
@@ -44,6 +44,7 @@ pub use options::{
 };
 pub use state::cleaning::Cleaning;
 pub use state::producers::ProducerInfo;
+pub use state::transactions::{AbortedTransaction, OpenTransaction};
 pub use status::{
     CompactionStatus, DamagedRange, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage, VerifyProgress,
     VerifyReport,

@@ -52,6 +52,8 @@ pub struct GroupOptions {
     pub initial_rebalance_delay: Duration,
     /// Maximum number of members in one group.
     pub members_max: usize,
+    /// The planted bug to enable.
+    pub planted: crate::Planted,
 }
 
 impl Default for GroupOptions {
@@ -61,6 +63,7 @@ impl Default for GroupOptions {
             session_timeout_max: Duration::from_secs(30 * 60),
             initial_rebalance_delay: Duration::from_secs(3),
             members_max: 10_000,
+            planted: crate::Planted::default(),
         }
     }
 }
@@ -260,7 +263,7 @@ impl Group {
     }
 
     /// Returns the member after validating its member id, instance id and generation.
-    fn validate_member(
+    pub(crate) fn validate_member(
         &mut self,
         member_id: &str,
         instance_id: Option<&str>,

@@ -15,12 +15,27 @@ pub enum DeleteGroupError {
     /// The group does not exist.
     #[error("the group does not exist")]
     NotFound,
-    /// The group has members.
-    #[error("the group has members: stop them first")]
+    /// The group has members, or offsets in an open transaction.
+    #[error("the group has members or an open transaction: stop them first")]
     NotEmpty,
 }
 
 impl Groups {
+    /// Returns a group's committed offsets for the `wanted` partitions, or all of them if `wanted` is `None`.
+    pub(crate) fn copy_offsets(
+        &self,
+        group: &str,
+        wanted: Option<&[PartitionKey]>,
+    ) -> BTreeMap<PartitionKey, CommittedOffset> {
+        let owned = |(key, committed): (&PartitionKey, &CommittedOffset)| (key.clone(), committed.clone());
+        match wanted {
+            None => self.offsets(group).map(owned).collect(),
+            Some(keys) => {
+                keys.iter().filter_map(|key| Some((key, self.offset(group, key)?))).map(owned).collect()
+            }
+        }
+    }
+
     /// Describes one group. Returns `None` if it does not exist.
     pub(crate) fn describe(&self, group: &str) -> Option<Description> {
         self.groups.get(group).map(Entry::describe)
@@ -56,6 +71,9 @@ impl Groups {
         &mut self,
         group: &str,
     ) -> Result<(Vec<Record>, Vec<PartitionKey>), DeleteGroupError> {
+        if self.pending.has_group(group) {
+            return Err(DeleteGroupError::NotEmpty);
+        }
         let entry = self.groups.get_mut(group).ok_or(DeleteGroupError::NotFound)?;
         if !entry.has_no_member() {
             return Err(DeleteGroupError::NotEmpty);

@@ -46,6 +46,7 @@ impl Groups {
             }
             Key::Offset { group, topic, partition } => {
                 let committed = value.map(decode_offset).transpose()?;
+                self.supersede_pending(&group, &(topic.clone(), partition));
                 let entry = self.groups.entry(group).or_insert_with(|| Entry::new(&options));
                 match committed {
                     Some(committed) => {

@@ -4,6 +4,7 @@ mod native_groups;
 
 use super::*;
 use crate::group::Assignor;
+use bytes::Bytes;
 use cairn_base::ids::TopicId;
 
 const fn at(seconds: u64) -> Monotonic {

@@ -22,7 +22,7 @@ impl Coordinator {
         group: &str,
         mut heartbeat: NativeHeartbeat,
     ) -> Result<AssignmentUpdate, CoordinatorError> {
-        let image = Arc::clone(&self.inner.context.images.borrow());
+        let image = Arc::clone(&self.context.host.images.borrow());
         let lookup = |name: &str| -> Option<(TopicId, u32)> {
             let topic = image.topic_by_name(name).filter(|topic| !topic.internal)?;
             Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
@@ -70,7 +70,7 @@ impl Coordinator {
                 return Ok(checked.rejected);
             }
             let action = AfterWrite::Commit { group: group.to_string(), offsets: checked.offsets, responder };
-            shard.write(&self.inner.context, &checked.records, action);
+            shard.write(&self.context, &checked.records, action);
             checked.rejected
         };
         await_response(receiver).await?;
@@ -84,14 +84,14 @@ impl Coordinator {
         update: impl FnOnce(&mut ShardState, Monotonic) -> (T, Vec<NativeEffect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.named_shard(group)?;
-        let context = &self.inner.context;
+        let context = &self.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         let before = state.groups.next_deadline();
-        let (outcome, effects) = update(&mut state, context.clock.now());
+        let (outcome, effects) = update(&mut state, context.host.clock.now());
         let effects = effects.into_iter().map(|effect| (group.to_string(), effect));
         shard.perform_native(&mut state, context, effects);
-        self.wake_if_earlier(before, state.groups.next_deadline());
+        context.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
     }
 }

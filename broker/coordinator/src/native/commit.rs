@@ -2,6 +2,7 @@
 //! or a later one.
 
 use super::{NativeError, NativeGroup};
+use crate::group::GroupError;
 use cairn_base::ids::TopicPartition;
 
 /// The result of commit validation for one partition.
@@ -36,5 +37,21 @@ impl NativeGroup {
             CommitCheck { partition, is_allowed: since.is_some_and(|since| since <= epoch) }
         };
         Ok(partitions.map(check).collect())
+    }
+
+    /// Checks that the member may commit all of these partitions in a transaction.
+    ///
+    /// # Errors
+    /// The member is unknown, or has not owned one of the partitions since `epoch`.
+    pub(crate) fn check_transactional_commit(
+        &self,
+        (member_id, epoch): (&str, i32),
+        mut partitions: impl Iterator<Item = TopicPartition>,
+    ) -> Result<(), GroupError> {
+        let member = self.members.get(member_id).ok_or(GroupError::UnknownMember)?;
+        let owns_all =
+            partitions.all(|partition| member.owned_since(partition).is_some_and(|since| since <= epoch));
+        let current = member.epoch;
+        if owns_all && epoch <= current { Ok(()) } else { Err(GroupError::IllegalGeneration { current }) }
     }
 }

@@ -2,17 +2,24 @@
 //! an attempted write by its rejection.
 
 use super::*;
-use crate::{groups::PartitionKey, record::CommittedOffset, shard::AfterWrite};
+use crate::{
+    groups::{Groups, PartitionKey},
+    partitioned::{Event, Machine as _},
+    record::CommittedOffset,
+    shard::{AfterWrite, Shard},
+};
 use cairn_base::{
-    clock::Clock,
-    ids::{LeaderEpoch, TopicId},
+    clock::{Clock, Monotonic},
+    ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::Topic;
 use cairn_replication::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
+const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A clock whose wall and monotonic times the test advances separately.
@@ -66,7 +73,7 @@ fn worker(path: &std::path::Path, clock: SharedClock) -> Worker {
         workers: AppendWorkers::Inline,
     })
     .expect("the replicas open");
-    let (_, images) = watch::channel(Arc::new(cluster_with("kept")));
+    let (_, images) = watch::channel(Arc::new(cluster_with("topic")));
     let (_, worker) = Coordinator::new(CoordinatorParts {
         broker: BrokerId(1),
         replicas,
@@ -97,9 +104,15 @@ fn unused_group(now_ms: i64) -> Groups {
 /// Gives the worker a shard that is still loading and has replayed these groups so far.
 fn add_shard(worker: &Worker, groups: Groups) -> Arc<Shard> {
     let partition = TopicPartition { topic: TopicId(Uuid::from_u128(2)), partition: PartitionIndex(0) };
-    let shard = Shard::new(partition, LeaderEpoch(1), groups);
-    worker.coordinator.inner.shards.write().led.insert(partition.partition, Arc::clone(&shard));
-    shard
+    let mut state = ShardState::new(&worker.0.context.options, partition.partition, LeaderEpoch(1));
+    state.groups = groups;
+    worker.0.add_shard(partition, state)
+}
+
+fn finish_loading(worker: &Worker, shard: &Arc<Shard>) {
+    let mut state = shard.state.lock();
+    state.finish_loading(shard, &worker.0.context);
+    state.is_loaded = true;
 }
 
 #[test]
@@ -107,11 +120,11 @@ fn forward_clock_jump_does_not_expire_offsets_early() {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
-    add_shard(&worker, unused_group(clock.wall_ms())).finish_loading(clock.now());
+    finish_loading(&worker, &add_shard(&worker, unused_group(clock.wall_ms())));
     let mut expires = |wall, monotonic| {
         clock.advance(wall, monotonic);
-        worker.expire();
-        worker.outcomes.try_recv().is_ok()
+        worker.0.expire();
+        worker.0.events.try_recv().is_ok()
     };
     assert!(!expires(EXPIRE_EVERY, EXPIRE_EVERY), "the group was used today");
     assert!(!expires(DAY * 8, EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
@@ -130,11 +143,11 @@ fn groups_do_not_expire_while_loading() {
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
     let shard = add_shard(&worker, unused_group(clock.wall_ms()));
     clock.advance(DAY * 8, DAY * 8);
-    worker.expire();
-    assert!(worker.outcomes.try_recv().is_err(), "later records may show that the group is in use");
-    shard.finish_loading(clock.now());
-    worker.expire();
-    assert!(worker.outcomes.try_recv().is_ok(), "the group expires once loaded");
+    worker.0.expire();
+    assert!(worker.0.events.try_recv().is_err(), "later records may show that the group is in use");
+    finish_loading(&worker, &shard);
+    worker.0.expire();
+    assert!(worker.0.events.try_recv().is_ok(), "the group expires once loaded");
 }
 
 #[test]
@@ -144,16 +157,16 @@ fn only_offsets_of_deleted_topics_are_removed() {
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
     let mut groups = unused_group(clock.wall_ms());
     let committed = groups.offsets("idle").next().expect("an offset").1.clone();
-    groups.on_committed("idle", [(("kept".to_string(), 0), committed)].into(), clock.wall_ms());
+    groups.on_committed("idle", [(("deleted".to_string(), 0), committed)].into(), clock.wall_ms());
     let shard = add_shard(&worker, groups);
-    worker.delete_orphaned_offsets();
-    assert!(worker.outcomes.try_recv().is_err(), "nothing is deleted while loading");
-    shard.finish_loading(clock.now());
-    worker.delete_orphaned_offsets();
-    let outcome = worker.outcomes.try_recv().expect("a deletion is written");
-    let AfterWrite::DeleteOffsets { group, keys, .. } = outcome.action else {
+    worker.0.expire();
+    assert!(worker.0.events.try_recv().is_err(), "nothing is deleted while loading");
+    finish_loading(&worker, &shard);
+    worker.0.expire();
+    let outcome = worker.0.events.try_recv().expect("a deletion is written");
+    let Event::Written(_, AfterWrite::DeleteOffsets { group, keys, .. }, _) = outcome else {
         panic!("expected an offset deletion")
     };
-    assert_eq!((group.as_str(), keys), ("idle", vec![("topic".to_string(), 0)]));
-    assert!(worker.outcomes.try_recv().is_err(), "no other write");
+    assert_eq!((group.as_str(), keys), ("idle", vec![("deleted".to_string(), 0)]));
+    assert!(worker.0.events.try_recv().is_err(), "no other write");
 }

@@ -57,8 +57,8 @@ impl<J: Send + 'static> WorkerPool<J> {
         Ok(pool)
     }
 
-    /// Queues a job on the worker for `key`.
-    pub(crate) fn submit(&self, key: u64, job: J) -> Result<(), SubmitError<J>> {
+    /// Queues a job on the worker for `key`. Only a job that `is_limited` is rejected by a full queue.
+    pub(crate) fn submit(&self, key: u64, job: J, is_limited: bool) -> Result<(), SubmitError<J>> {
         let count = self.workers.len() as u64;
         let number = key.checked_rem(count).and_then(|number| usize::try_from(number).ok());
         let Some(worker) = number.and_then(|number| self.workers.get(number)) else {
@@ -68,7 +68,7 @@ impl<J: Send + 'static> WorkerPool<J> {
         if queue.closed {
             return Err(SubmitError::Closed(job));
         }
-        if queue.jobs.len() >= self.jobs_max {
+        if is_limited && queue.jobs.len() >= self.jobs_max {
             return Err(SubmitError::Full(job));
         }
         queue.jobs.push_back(job);
@@ -135,7 +135,7 @@ mod tests {
         let workers =
             WorkerPool::start(3, 1000, move |job: (u64, u32)| sink.lock().push(job)).expect("threads");
         for number in 0..300 {
-            assert!(workers.submit(u64::from(number % 5), (u64::from(number % 5), number)).is_ok());
+            assert!(workers.submit(u64::from(number % 5), (u64::from(number % 5), number), true).is_ok());
         }
         workers.close();
         let seen = seen.lock();
@@ -145,7 +145,7 @@ mod tests {
                 seen.iter().filter(|(k, _)| *k == key).map(|(_, number)| *number).collect();
             assert!(of_key.is_sorted(), "{of_key:?}");
         }
-        assert!(matches!(workers.submit(0, (0, 0)), Err(SubmitError::Closed(_))));
+        assert!(matches!(workers.submit(0, (0, 0), true), Err(SubmitError::Closed(_))));
     }
 
     #[test]
@@ -153,10 +153,10 @@ mod tests {
         let gate = Arc::new(Mutex::new(()));
         let (inner, held) = (Arc::clone(&gate), gate.lock());
         let workers = WorkerPool::start(1, 2, move |(): ()| drop(inner.lock())).expect("a thread");
-        let accepted = (0..4).filter(|_| workers.submit(0, ()).is_ok()).count();
+        let accepted = (0..4).filter(|_| workers.submit(0, (), true).is_ok()).count();
         // Two jobs are queued, and the worker may already have taken one.
         assert!((2..=3).contains(&accepted), "{accepted}");
-        assert!(matches!(workers.submit(0, ()), Err(SubmitError::Full(()))) || accepted == 2);
+        assert!(matches!(workers.submit(0, (), true), Err(SubmitError::Full(()))) || accepted == 2);
         drop(held);
         workers.close();
     }

@@ -354,6 +354,7 @@ impl Cluster {
             last_epoch: None,
             bytes_max: 1 << 20,
             from_follower: true,
+            isolation: crate::Isolation::ReadUncommitted,
         };
         self.member(broker).replicas.read(&request, Residency::MayBlock)
     }

@@ -10,11 +10,12 @@ pub(crate) mod repair;
 pub(crate) mod sender;
 pub(crate) mod stats;
 pub(crate) mod table;
+pub(crate) mod transactions;
 
 use crate::{
-    AppendWorkers, DeleteRecordsError, FetchError, FetchWaker, OffsetLookup, OffsetQuery, OnDeleted,
-    OnProduced, PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup,
-    ReplicasStatus, ReplicationError,
+    AppendWorkers, DeleteRecordsError, FetchError, FetchWaker, Isolation, OffsetLookup, OffsetQuery,
+    OnDeleted, OnProduced, PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup,
+    ReplicasStatus, ReplicationError, TransactionalWriter,
     partition::{Partition, SharedState},
 };
 use append_workers::{SubmitError, WorkerPool};
@@ -178,13 +179,14 @@ impl Replicas {
     /// Queues a batch on its partition's append worker. Never blocks, except with [`AppendWorkers::Inline`]. Reports errors
     /// only through `done`.
     pub fn produce(&self, request: ProduceRequest, done: OnProduced) {
-        self.produce_observed(request, None, done);
+        self.produce_observed(request, None, None, done);
     }
 
-    /// Like [`Replicas::produce`], and reports the batch's progress to `observer`.
+    /// Like [`Replicas::produce`], and reports the batch's progress to `observer`. A transactional batch needs a `writer`.
     pub fn produce_observed(
         &self,
         request: ProduceRequest,
+        writer: Option<TransactionalWriter>,
         observer: Option<Arc<dyn crate::ProduceObserver>>,
         done: OnProduced,
     ) {
@@ -193,7 +195,7 @@ impl Replicas {
         }
         match self.inner.table.get(request.partition) {
             Some(partition) => {
-                self.submit(&partition.clone(), Job::Produce { partition, request, observer, done })
+                self.submit(&partition.clone(), Job::Produce { partition, request, writer, observer, done })
             }
             None => {
                 self.record_rejection(&request.batch);
@@ -211,7 +213,9 @@ impl Replicas {
 
     fn submit(&self, partition: &Partition, job: Job) {
         let Some(workers) = &self.inner.workers else { return self.inner.runner.run(job) };
-        match workers.submit(partition.log_id.get(), job) {
+        // The batches that wait for transaction work hold memory, so a full queue must not reject it.
+        let is_limited = !matches!(job, Job::Transaction { .. });
+        match workers.submit(partition.log_id.get(), job, is_limited) {
             Ok(()) => {}
             Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
             Err(SubmitError::Closed(job)) => job.reject(None),
@@ -241,16 +245,16 @@ impl Replicas {
         self.inner.table.get(partition).is_some_and(|partition| partition.follower_has(follower, offset))
     }
 
-    /// Registers `waker` to be called once with `token` when `offset` becomes readable, or when the partition changes
+    /// Registers `waker` to be called once with `token` when the offset becomes readable, or when the partition changes
     /// leadership or is deleted. Returns `false`, and registers nothing, if a read would already return something.
     pub fn wait_readable(
         &self,
         partition: TopicPartition,
-        offset: Offset,
+        position: (Offset, Isolation),
         waker: &Arc<dyn FetchWaker>,
         token: u64,
     ) -> bool {
-        self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(offset, waker, token))
+        self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(position, waker, token))
     }
 
     /// Cancels a [`Replicas::wait_readable`]. A wake-up that is in flight may still arrive.
@@ -270,7 +274,20 @@ impl Replicas {
         query: OffsetQuery,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetLookup, FetchError> {
-        self.partition(partition)?.list_offset(query, leader_epoch)
+        self.list_offset_in(partition, (query, Isolation::ReadUncommitted), leader_epoch)
+    }
+
+    /// Like [`Replicas::list_offset`], among the records that a consumer with this isolation may read.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub fn list_offset_in(
+        &self,
+        partition: TopicPartition,
+        (query, isolation): (OffsetQuery, Isolation),
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<OffsetLookup, FetchError> {
+        self.partition(partition)?.list_offset(query, isolation, leader_epoch)
     }
 
     /// Looks up the end of a leader epoch (KIP-101). Returns that epoch, or the largest one below it, and the offset
@@ -289,7 +306,7 @@ impl Replicas {
         self.partition(partition)?.epoch_end(epoch, leader_epoch, residency)
     }
 
-    /// Advances the log start to `before`, or to the high watermark. Never blocks. Calls `done` once the deletion is
+    /// Advances the log start to `before`, or to the last stable offset. Never blocks. Calls `done` once the deletion is
     /// durable. A log start that is already beyond `before` is a success.
     pub fn delete_records(&self, partition: TopicPartition, before: Option<Offset>, done: OnDeleted) {
         if self.inner.stopping.load(Ordering::Acquire) {

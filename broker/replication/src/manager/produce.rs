@@ -1,13 +1,17 @@
 //! Processes requests on an append worker. A batch is validated before the partition's lock is taken and before
 //! anything is appended.
 
-use super::table::ReplicaTable;
+use super::{table::ReplicaTable, transactions::TransactionJob};
 use crate::{
-    DeleteRecordsError, OnDeleted, OnProduced, ProduceError, ProduceObserver, ProduceRequest,
-    partition::{Partition, Settings},
+    Acks, DeleteRecordsError, OnDeleted, OnProduced, ProduceError, ProduceObserver, ProduceRequest,
+    TransactionRejection, TransactionalWriter,
+    partition::{Accepted, Partition, Settings},
 };
 use bytes::Bytes;
-use cairn_base::{clock::SharedClock, ids::Offset};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{Offset, ProducerId},
+};
 use cairn_record::{Batch, BatchError, BatchHeader, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem};
 use cairn_storage::Store;
 use std::sync::Arc;
@@ -20,8 +24,13 @@ pub(crate) enum Job {
     Produce {
         partition: Arc<Partition>,
         request: ProduceRequest,
+        writer: Option<TransactionalWriter>,
         observer: Option<Arc<dyn ProduceObserver>>,
         done: OnProduced,
+    },
+    Transaction {
+        partition: Arc<Partition>,
+        job: TransactionJob,
     },
     DeleteRecords {
         partition: Arc<Partition>,
@@ -45,6 +54,7 @@ impl Job {
                 done(Err(DeleteRecordsError::Overloaded { waiting }))
             }
             (Self::DeleteRecords { done, .. }, None) => done(Err(DeleteRecordsError::ShuttingDown)),
+            (Self::Transaction { partition, job }, _) => job.reject(&partition),
         }
     }
 }
@@ -60,8 +70,12 @@ pub(crate) struct JobRunner {
 impl JobRunner {
     pub(crate) fn run(&self, job: Job) {
         match job {
-            Job::Produce { partition, request, observer, done } => {
-                self.produce(&partition, request, observer, done)
+            Job::Produce { partition, request, writer, observer, done } => {
+                self.produce(&partition, (request, writer), observer, done)
+            }
+            Job::Transaction { partition, job } => {
+                job.run(&partition);
+                self.table.track_retention(&partition);
             }
             Job::DeleteRecords { partition, before, done } => match self.delete_records(&partition, before) {
                 Ok(start) => partition.await_deletion(start, done),
@@ -73,7 +87,7 @@ impl JobRunner {
     fn produce(
         &self,
         partition: &Arc<Partition>,
-        request: ProduceRequest,
+        (request, writer): (ProduceRequest, Option<TransactionalWriter>),
         observer: Option<Arc<dyn ProduceObserver>>,
         done: OnProduced,
     ) {
@@ -82,13 +96,19 @@ impl JobRunner {
         }
         let settings = partition.settings();
         let header = BatchHeader::parse(&request.batch);
-        let batch = self.validate(&settings, request.batch);
+        let batch = self.validate(&settings, request.batch, writer.as_ref());
         match batch.and_then(|batch| self.recompress(&settings, batch)) {
             Ok(batch) => {
                 if let Some(observer) = &observer {
                     observer.validated(&batch, self.limit);
                 }
-                partition.append(&batch, (request.leader_epoch, request.acks), observer, done);
+                let writer = writer.filter(|_| batch.header().is_transactional());
+                let acks = if writer.is_some() { Acks::All } else { request.acks };
+                let accepted = Accepted { batch, sent: request.leader_epoch, acks, observer, done };
+                match writer {
+                    Some(writer) => partition.append_transactional(accepted, writer),
+                    None => partition.append(accepted),
+                }
                 self.table.track_retention(partition);
             }
             Err(error) => {
@@ -100,15 +120,26 @@ impl JobRunner {
         }
     }
 
-    fn validate(&self, settings: &Settings, bytes: Bytes) -> Result<Batch, ProduceError> {
+    fn validate(
+        &self,
+        settings: &Settings,
+        bytes: Bytes,
+        writer: Option<&TransactionalWriter>,
+    ) -> Result<Batch, ProduceError> {
         let bytes_max = settings.log.batch_bytes_max;
         if bytes.len() > bytes_max {
             return Err(ProduceError::TooLarge { bytes: bytes.len(), bytes_max });
         }
         let batch = Batch::parse(bytes).map_err(ProduceError::Corrupt)?;
         if batch.header().is_transactional() {
-            batch.check_crc().map_err(ProduceError::Corrupt)?;
-            return Err(ProduceError::Transactional);
+            match writer.filter(|_| ProducerId(batch.header().producer_id).is_transactional()) {
+                Some(writer) if writer.is_internal => return Ok(batch),
+                Some(_) => {}
+                None => {
+                    batch.check_crc().map_err(ProduceError::Corrupt)?;
+                    return Err(TransactionRejection::NoTransactionalId.into());
+                }
+            }
         }
         // Check this before decompressing anything.
         self.check_not_ahead(settings, &batch)?;

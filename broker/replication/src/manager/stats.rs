@@ -133,6 +133,7 @@ impl Replicas {
                 last_epoch: None,
                 bytes_max: 1,
                 from_follower: false,
+                isolation: crate::Isolation::ReadUncommitted,
             };
             let is_wanted = offset < high_watermark && query.known != Some(offset);
             let timestamp_ms = is_wanted.then(|| budget.timestamp_ms(&partition, &request)).flatten();

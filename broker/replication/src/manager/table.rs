@@ -70,6 +70,11 @@ impl ReplicaTable {
         self.maps.read().by_log.values().cloned().collect()
     }
 
+    /// Visits all partitions under the table's read lock, and collects the results.
+    pub(crate) fn filter_map<T>(&self, visit: impl Fn(&Partition) -> Option<T>) -> Vec<T> {
+        self.maps.read().by_log.values().filter_map(|partition| visit(partition)).collect()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.maps.read().by_log.len()
     }

@@ -4,32 +4,50 @@ use super::{
     Effects, Partition, Role, unsynced_error,
     waiters::{Completion, Parked},
 };
-use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced};
-use cairn_base::ids::LeaderEpoch;
+use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
+use cairn_base::ids::{LeaderEpoch, ProducerId};
 use cairn_record::{Batch, BatchHeader};
 use cairn_storage::{AppendError, Appended, Log};
 use std::sync::Arc;
 
+/// A validated batch on its way into the log.
+pub(crate) struct Accepted {
+    pub(crate) batch: Batch,
+    /// The leader epoch that the client knows.
+    pub(crate) sent: Option<LeaderEpoch>,
+    pub(crate) acks: Acks,
+    pub(crate) observer: Option<Arc<dyn ProduceObserver>>,
+    pub(crate) done: OnProduced,
+}
+
 impl Partition {
-    /// Appends a validated batch, in call order, and acknowledges or parks it.
-    pub(crate) fn append(
-        self: &Arc<Self>,
-        batch: &Batch,
-        (sent, acks): (Option<LeaderEpoch>, Acks),
-        observer: Option<Arc<dyn ProduceObserver>>,
-        done: OnProduced,
-    ) {
+    /// Appends a batch that belongs to no transaction, in call order, and acknowledges or parks it.
+    pub(crate) fn append(self: &Arc<Self>, accepted: Accepted) {
         let _appending = self.appending.lock();
-        match self.try_append(batch, sent, acks) {
-            Ok((appended, epoch, log)) => self.ack_or_park(&appended, (epoch, log), observer, (acks, done)),
-            Err(error) => {
-                // A sequence error says nothing about which batch is the producer's oldest.
-                if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
-                    self.record_rejection(batch.header());
-                }
-                done(Err(error));
-            }
+        let producer_id = accepted.batch.header().producer_id;
+        let log = self.log.as_ref().filter(|_| ProducerId(producer_id).is_transactional());
+        if log.is_some_and(|log| log.transactional_producer(producer_id).open.is_some()) {
+            return self.reject_batch(accepted, TransactionRejection::PlainBatch.into());
         }
+        self.append_accepted(accepted, true);
+    }
+
+    /// Appends a batch under `appending`. Unless it `may_resume`, a producer that the log does not know must start at sequence 0.
+    pub(super) fn append_accepted(self: &Arc<Self>, accepted: Accepted, may_resume: bool) {
+        match self.try_append(&accepted, may_resume) {
+            Ok((appended, epoch, log)) => {
+                self.ack_or_park(&appended, (epoch, log), accepted.observer, (accepted.acks, accepted.done));
+            }
+            Err(error) => self.reject_batch(accepted, error),
+        }
+    }
+
+    pub(super) fn reject_batch(&self, accepted: Accepted, error: ProduceError) {
+        // A sequence error says nothing about which batch is the producer's oldest.
+        if !matches!(error, ProduceError::OutOfOrderSequence { .. }) {
+            self.record_rejection(accepted.batch.header());
+        }
+        (accepted.done)(Err(error));
     }
 
     /// Records that a batch for this partition was not appended.
@@ -39,14 +57,15 @@ impl Partition {
 
     fn try_append(
         &self,
-        batch: &Batch,
-        sent: Option<LeaderEpoch>,
-        acks: Acks,
+        Accepted { batch, sent, acks, .. }: &Accepted,
+        may_resume: bool,
     ) -> Result<(Appended, LeaderEpoch, &Log), ProduceError> {
-        let epoch = self.admit(sent, acks)?;
+        let epoch = self.admit(*sent, *acks)?;
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
         let appended = match log.append(batch, epoch) {
-            Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => self.resume(log, batch, epoch)?,
+            Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => {
+                self.resume(log, batch, (epoch, may_resume))?
+            }
             result => result.map_err(produce_error)?,
         };
         if !appended.duplicate {
@@ -57,7 +76,7 @@ impl Partition {
         Ok((appended, epoch, log))
     }
 
-    fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
+    pub(super) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
         if let Some(failure) = self.shared.failure.get() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
@@ -72,7 +91,7 @@ impl Partition {
     /// Acknowledges or parks an appended batch. A duplicate waits like its original: it gets the original offset, and
     /// not before that is committed (I25). Followers receive the batch immediately, so that all disks sync it in
     /// parallel.
-    fn ack_or_park(
+    pub(super) fn ack_or_park(
         self: &Arc<Self>,
         appended: &Appended,
         (epoch, log): (LeaderEpoch, &Log),

@@ -248,7 +248,7 @@ impl Partition {
         // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
         let is_unreported = followed.log_start < log.start();
         let high_watermark = followed.state.high_watermark;
-        state.fetches.take_readable(high_watermark, &mut effects.wakes);
+        state.fetches.take_readable((high_watermark, log.stable_offset(high_watermark)), &mut effects.wakes);
         drop(state);
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {

@@ -79,7 +79,7 @@ impl Partition {
     /// Becomes the leader under the given record, or applies an update of it. Ignores older records.
     pub(crate) fn lead(self: &Arc<Self>, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
-        let _appending = self.appending.lock();
+        let mut appending = self.appending.lock();
         let metadata = PartitionMetadata::of(record);
         let update = match &self.state.lock().role {
             Role::Leader(leading) => leading.state.classify_update(&metadata),
@@ -92,6 +92,7 @@ impl Partition {
         if update == MetadataUpdate::NewEpoch {
             // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
             log.begin_epoch(record.leader_epoch);
+            self.drop_grants(&mut appending);
         }
         let (now, mut effects) = (self.shared.clock.now(), Effects::default());
         let mut state = self.state.lock();
@@ -152,14 +153,14 @@ impl Partition {
     /// Runs after any change of the leader state: completes waiters, announces a pending ISR change and schedules a
     /// tick if needed.
     fn after_change(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
-        complete_waiters(state, effects);
+        let Some(log) = &self.log else { return };
+        complete_waiters(state, log, effects);
         let Role::Leader(leading) = &mut state.role else { return };
         self.update_floor(leading);
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
             self.shared.queue_isr_change(self);
         }
-        let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
-        if leading.state.needs_tick(log_end) {
+        if leading.state.needs_tick(log.end()) {
             self.watch(leading);
         }
     }

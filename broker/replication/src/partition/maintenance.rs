@@ -19,11 +19,11 @@ impl Partition {
             && !self.in_retention.swap(true, Ordering::Relaxed)
     }
 
-    /// Deletes old segments below the high watermark. Time-based retention is suspended while the wall clock is not
+    /// Deletes old segments below the last stable offset. Time-based retention is suspended while the wall clock is not
     /// trusted.
     pub(crate) fn apply_retention(self: &Arc<Self>) {
         let Ok((log, leader)) = self.read_view(None, false) else { return };
-        match log.apply_retention(leader.high_watermark) {
+        match log.apply_retention(log.stable_offset(leader.high_watermark)) {
             Ok(None) => {}
             Ok(Some(_)) => self.notify_followers(),
             Err(error) => {

@@ -11,13 +11,15 @@ pub(crate) mod read;
 mod resume;
 mod settings;
 mod streams;
+mod transactions;
 pub(crate) mod waiters;
 
+pub(crate) use append::Accepted;
 pub(crate) use settings::Settings;
 pub(crate) use streams::SendOutcome;
 
 use crate::{
-    DeleteRecordsError, FetchError, FetchWaker, OnDeleted, ProduceError,
+    DeleteRecordsError, FetchError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
     stream::{handles::PartitionHandle, receiver, registry, sender},
     traffic::PartitionTraffic,
 };
@@ -30,6 +32,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
+use transactions::Grants;
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 
 // The types of `stream`, with `Arc<Partition>` as their partition handle.
@@ -110,8 +113,9 @@ pub(crate) struct Partition {
     in_retention: AtomicBool,
     /// Whether the high watermark has advanced since it was last passed to the log.
     advanced: AtomicBool,
-    appending: Mutex<()>,
+    appending: Mutex<Grants>,
     state: Mutex<State>,
+    marker_watcher: Mutex<Option<MarkerWatcher>>,
 }
 
 impl PartitionHandle for Arc<Partition> {
@@ -163,9 +167,9 @@ impl Partition {
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
         let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
-        let (appending, state) = (Mutex::new(()), Mutex::new(state));
+        let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);
-        Self { id, log_id, log, traffic, shared, in_retention, advanced, appending, state }
+        Self { id, log_id, log, traffic, shared, in_retention, advanced, appending, state, marker_watcher }
     }
 
     /// Returns the topic's current settings.
@@ -189,7 +193,8 @@ impl Partition {
 
     /// Stops leading or following. With `is_deleted`, also marks the partition as deleted.
     pub(crate) fn stop(&self, is_deleted: bool) {
-        let _appending = self.appending.lock();
+        let mut appending = self.appending.lock();
+        self.drop_grants(&mut appending);
         let mut effects = Effects::default();
         let mut state = self.state.lock();
         let reason = if is_deleted { "the topic was deleted" } else { "the partition has no leader now" };
@@ -228,7 +233,7 @@ impl Partition {
                 if leading.on_own_offset(own, log.end()) {
                     self.mark_advanced();
                 }
-                complete_waiters(&mut state, effects);
+                complete_waiters(&mut state, log, effects);
             }
             Role::Follower(followed) => self.queue_report(followed, effects),
             _ => {}
@@ -260,6 +265,7 @@ impl Partition {
 
     /// Fails all waiters at shutdown, because this process will commit nothing more.
     pub(crate) fn abandon(&self, effects: &mut Effects) {
+        self.drop_grants(&mut self.appending.lock());
         fail_all(&mut self.state.lock(), effects, "the broker stopped before the batch was committed");
     }
 
@@ -286,18 +292,23 @@ impl Partition {
     }
 
     /// See [`Replicas::wait_readable`](crate::Replicas::wait_readable).
-    pub(crate) fn park_fetch(&self, offset: Offset, waker: &Arc<dyn FetchWaker>, token: u64) -> bool {
+    pub(crate) fn park_fetch(
+        &self,
+        (offset, isolation): (Offset, Isolation),
+        waker: &Arc<dyn FetchWaker>,
+        token: u64,
+    ) -> bool {
+        let Some(log) = &self.log else { return false };
+        let is_unreadable = |high_watermark| read::readable_end(log, high_watermark, isolation) <= offset;
         let mut state = self.state.lock();
         let waits = match &state.role {
             // Nothing is readable at any offset until the leader has a visible high watermark.
-            Role::Leader(leading) => {
-                leading.state.visible_high_watermark().is_none_or(|visible| visible <= offset)
-            }
-            Role::Follower(followed) => followed.state.high_watermark <= offset,
+            Role::Leader(leading) => leading.state.visible_high_watermark().is_none_or(is_unreadable),
+            Role::Follower(followed) => is_unreadable(followed.state.high_watermark),
             _ => false,
         };
         if waits {
-            state.fetches.push(offset, waker, token);
+            state.fetches.push((offset, isolation), waker, token);
         }
         waits
     }
@@ -307,7 +318,7 @@ impl Partition {
     }
 
     /// Blocks appends while the caller changes the log start.
-    pub(crate) fn lock_appends(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_appends(&self) -> MutexGuard<'_, Grants> {
         self.appending.lock()
     }
 
@@ -367,7 +378,7 @@ fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str
 }
 
 /// Completes the waiters that the leader's offsets now cover.
-fn complete_waiters(state: &mut State, effects: &mut Effects) {
+fn complete_waiters(state: &mut State, log: &Log, effects: &mut Effects) {
     let State { role: Role::Leader(leading), acks, outbox, fetches, .. } = state else { return };
     let leader = &leading.state;
     acks.report_synced(leader.own());
@@ -385,7 +396,7 @@ fn complete_waiters(state: &mut State, effects: &mut Effects) {
         effects.outboxes.push(Arc::clone(outbox));
     }
     if let Some(readable) = leader.visible_high_watermark() {
-        fetches.take_readable(readable, &mut effects.wakes);
+        fetches.take_readable((readable, log.stable_offset(readable)), &mut effects.wakes);
     }
     leading.complete_deletes(effects);
 }

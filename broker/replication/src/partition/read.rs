@@ -5,11 +5,11 @@
 mod records;
 
 use super::Partition;
-use crate::{DeleteRecordsError, FetchError};
+use crate::{DeleteRecordsError, FetchError, Isolation};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_storage::{DeletionCause, Log, ReadError, Residency, TruncateError};
-use records::read_records;
+use cairn_storage::{AbortedTransaction, DeletionCause, Log, ReadError, Residency, TruncateError};
+use records::read_with_aborted;
 
 /// A read of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct ReadRequest {
     pub bytes_max: usize,
     /// Whether an in-sync follower may serve the read, up to its own high watermark.
     pub from_follower: bool,
+    /// Whether the read stops at the last stable offset and lists aborted transactions.
+    pub isolation: Isolation,
 }
 
 /// The result of a read.
@@ -42,10 +44,22 @@ pub struct Read {
     pub high_watermark: Offset,
     /// The exclusive end of what `read_committed` consumers see.
     pub last_stable_offset: Offset,
+    /// For a `read_committed` consumer, the aborted transactions that overlap `batches`, by first offset.
+    pub aborted: Vec<AbortedTransaction>,
     /// The first offset of the log.
     pub log_start: Offset,
     /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
+}
+
+impl Read {
+    /// Returns the end of what a consumer with this isolation could read.
+    pub fn readable_end(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => self.last_stable_offset,
+        }
+    }
 }
 
 /// The offset to look up.
@@ -53,7 +67,7 @@ pub struct Read {
 pub enum OffsetQuery {
     /// The log start.
     Earliest,
-    /// The high watermark.
+    /// The high watermark, or for a `read_committed` consumer the last stable offset.
     Latest,
     /// The first record with this timestamp or a later one, in ms.
     Timestamp(i64),
@@ -93,11 +107,14 @@ impl Partition {
             // A follower may just be lagging.
             return Err(if view.is_leader { out_of_range } else { FetchError::NotAvailable });
         }
-        let (batches, next_offset) = if offset >= high_watermark || request.bytes_max == 0 {
-            (Bytes::new(), offset)
+        let last_stable_offset = log.stable_offset(high_watermark);
+        let is_committed = request.isolation == Isolation::ReadCommitted;
+        let bound = if is_committed { last_stable_offset } else { high_watermark };
+        let (batches, next_offset, aborted) = if offset >= bound || request.bytes_max == 0 {
+            (Bytes::new(), offset, Vec::new())
         } else {
-            let run = read_records(log, (offset, high_watermark), request.bytes_max, residency);
-            let run = run.map_err(|error| match self.client_read_error(error) {
+            let run = read_with_aborted(log, request, bound, residency);
+            let (run, aborted) = run.map_err(|error| match self.client_read_error(error) {
                 // The log start has advanced in the meantime. Report the high watermark as the end, because nothing
                 // above it is readable.
                 FetchError::OutOfRange { offset, start, .. } => {
@@ -106,13 +123,14 @@ impl Partition {
                 error => error,
             })?;
             assert!(run.next_offset <= high_watermark, "I28: read up to {:?}", run.next_offset);
-            (run.bytes, run.next_offset)
+            (run.bytes, run.next_offset, aborted)
         };
         Ok(Read {
             batches,
             next_offset,
             high_watermark,
-            last_stable_offset: high_watermark,
+            last_stable_offset,
+            aborted,
             log_start: start,
             leader_epoch: view.leader_epoch,
         })
@@ -121,6 +139,7 @@ impl Partition {
     pub(crate) fn list_offset(
         &self,
         query: OffsetQuery,
+        isolation: Isolation,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetLookup, FetchError> {
         let (log, leader) = self.read_view(leader_epoch, false)?;
@@ -129,7 +148,8 @@ impl Partition {
             timestamp_ms: None,
             leader_epoch: Some(leader.leader_epoch),
         };
-        let bound = || leader.visible_high_watermark.ok_or(FetchError::NotAvailable);
+        let readable = leader.visible_high_watermark.map(|visible| readable_end(log, visible, isolation));
+        let bound = || readable.ok_or(FetchError::NotAvailable);
         let found = match query {
             OffsetQuery::Earliest => return Ok(current(log.start())),
             OffsetQuery::Latest => return Ok(current(bound()?)),
@@ -207,7 +227,7 @@ impl Partition {
         if !self.settings().deletes {
             return Err(DeleteRecordsError::CompactOnly);
         }
-        let (start, high_watermark) = (log.start(), leader.high_watermark);
+        let (start, high_watermark) = (log.start(), log.stable_offset(leader.high_watermark));
         let before = before.unwrap_or(high_watermark);
         if before > high_watermark || before < Offset::ZERO {
             return Err(DeleteRecordsError::OutOfRange { offset: before, start, high_watermark });
@@ -217,6 +237,14 @@ impl Partition {
             moved.map_err(|error| delete_error(error, high_watermark))?;
         }
         Ok(log.start())
+    }
+}
+
+/// Returns the end of what a consumer may read.
+pub(super) fn readable_end(log: &Log, high_watermark: Offset, isolation: Isolation) -> Offset {
+    match isolation {
+        Isolation::ReadUncommitted => high_watermark,
+        Isolation::ReadCommitted => log.stable_offset(high_watermark),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::{Partition, append::produce_error};
 use crate::{ProduceError, protocol::rejections::Resumption, setup::is_planted};
-use cairn_base::ids::LeaderEpoch;
+use cairn_base::ids::{LeaderEpoch, ProducerId};
 use cairn_record::{Batch, BatchHeader};
 use cairn_storage::{Appended, Log};
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ impl Partition {
         &self,
         log: &Log,
         batch: &Batch,
-        epoch: LeaderEpoch,
+        (epoch, may_resume): (LeaderEpoch, bool),
     ) -> Result<Appended, ProduceError> {
         let header = batch.header();
         let BatchHeader { producer_id, producer_epoch, base_sequence: sequence, .. } = *header;
@@ -32,7 +32,7 @@ impl Partition {
             || (is_planted!(shared, RejectionsIgnored) && self.may_have_written_before(log, 0));
         let resumption = if is_unchecked {
             Resumption::Accept
-        } else if self.may_have_written_before(log, producer_id) {
+        } else if may_resume && self.may_have_written_before(log, producer_id) {
             shared.rejections.lock().resumption(self.id, header, is_only_broker, now)
         } else {
             // librdkafka fails fatally if a batch that it has retried gets UNKNOWN_PRODUCER_ID.
@@ -47,7 +47,7 @@ impl Partition {
     }
 
     fn may_have_written_before(&self, log: &Log, producer_id: i64) -> bool {
-        producer_id < self.settings().earlier_producers_below.get()
+        ProducerId(producer_id).allocated() < self.settings().earlier_producers_below
             || self.shared.any_topic_may_be_recreated.load(Ordering::Relaxed)
             || log.may_have_forgotten(producer_id)
     }

@@ -1,7 +1,7 @@
 //! Requests that wait on a partition: acknowledgements by their batch's end offset, and fetches by their offset. Each
 //! parked request is removed exactly once. The thread that removes it completes it outside the partition's lock.
 
-use crate::{Acks, FetchWaker, OnProduced, ProduceError, ProduceObserver, Produced};
+use crate::{Acks, FetchWaker, Isolation, OnProduced, ProduceError, ProduceObserver, Produced};
 use cairn_base::ids::Offset;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc};
@@ -133,6 +133,7 @@ impl AckWaiters {
 
 struct ParkedFetch {
     offset: Offset,
+    isolation: Isolation,
     waker: Arc<dyn FetchWaker>,
     token: u64,
 }
@@ -155,18 +156,26 @@ impl Wake {
 
 impl FetchWaiters {
     /// Parks a fetch, replacing any with the same waker and token.
-    pub(crate) fn push(&mut self, offset: Offset, waker: &Arc<dyn FetchWaker>, token: u64) {
+    pub(crate) fn push(
+        &mut self,
+        (offset, isolation): (Offset, Isolation),
+        waker: &Arc<dyn FetchWaker>,
+        token: u64,
+    ) {
         self.remove(waker, token);
-        self.0.push(ParkedFetch { offset, waker: Arc::clone(waker), token });
+        self.0.push(ParkedFetch { offset, isolation, waker: Arc::clone(waker), token });
     }
 
     pub(crate) fn remove(&mut self, waker: &Arc<dyn FetchWaker>, token: u64) {
         self.0.retain(|parked| parked.token != token || !Arc::ptr_eq(&parked.waker, waker));
     }
 
-    /// Removes the fetches that have records to read below `readable`, in the order in which they were parked.
-    pub(crate) fn take_readable(&mut self, readable: Offset, into: &mut Vec<Wake>) {
-        let ready = self.0.extract_if(.., |parked| parked.offset < readable);
+    /// Removes the fetches that have records to read, in the order in which they were parked.
+    pub(crate) fn take_readable(&mut self, (high_watermark, stable): (Offset, Offset), into: &mut Vec<Wake>) {
+        let ready = self.0.extract_if(.., |parked| match parked.isolation {
+            Isolation::ReadUncommitted => parked.offset < high_watermark,
+            Isolation::ReadCommitted => parked.offset < stable,
+        });
         into.extend(ready.map(|ParkedFetch { waker, token, .. }| Wake { waker, token }));
     }
 

@@ -4,7 +4,7 @@
 
 use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
 use crate::{
-    ReplicasOptions,
+    ReplicasOptions, RequestGrant,
     protocol::{leader::IsrContext, rejections::Rejections},
     traffic::BrokerTraffic,
 };
@@ -43,6 +43,7 @@ pub(crate) struct SharedState<P> {
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
     pub(crate) rejections: Mutex<Rejections>,
+    pub(crate) request_grant: OnceLock<RequestGrant>,
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
     pub(crate) any_topic_may_be_recreated: AtomicBool,
     brokers: RwLock<OrdMap<BrokerId, BrokerRecord>>,
@@ -80,6 +81,7 @@ impl<P: PartitionHandle> SharedState<P> {
             plant: options.plant,
             traffic: BrokerTraffic::default(),
             rejections: Mutex::default(),
+            request_grant: OnceLock::new(),
             any_topic_may_be_recreated: AtomicBool::new(false),
             brokers: RwLock::default(),
             senders: RwLock::default(),

@@ -2,6 +2,7 @@
 
 use super::Services;
 use crate::service::{AdmissionError, Broker, Context};
+use cairn_proto::transactions::TRANSACTIONAL_ID_HEADER;
 use std::time::Duration;
 use tonic::{Extensions, Request, Status, metadata::MetadataMap};
 
@@ -45,6 +46,15 @@ pub(super) async fn while_logged_in(
 pub(super) fn keepalive_interval(metadata: &MetadataMap) -> Option<Duration> {
     let interval_ms: u32 = header(metadata, cairn_proto::keepalive::INTERVAL_HEADER)?.parse().ok()?;
     Some(Duration::from_millis(interval_ms.into()).max(KEEPALIVE_INTERVAL_MIN))
+}
+
+/// The transactional id of a produce stream, if it has one.
+pub(super) fn transactional_id(metadata: &MetadataMap) -> Result<Option<String>, Status> {
+    let Some(value) = metadata.get_bin(TRANSACTIONAL_ID_HEADER) else { return Ok(None) };
+    let id = value.to_bytes().ok().and_then(|bytes| String::from_utf8(bytes.into()).ok());
+    id.map(Some).ok_or_else(|| {
+        Status::invalid_argument(format!("the header {TRANSACTIONAL_ID_HEADER} must hold UTF-8 text"))
+    })
 }
 
 fn header<'a>(metadata: &'a MetadataMap, name: &str) -> Option<&'a str> {

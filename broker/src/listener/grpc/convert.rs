@@ -2,7 +2,9 @@
 
 use super::error_code::ToErrorCode;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_proto::v1;
 use cairn_proto::v1::ErrorCode;
+use cairn_replication::{AbortedTransaction, Isolation};
 
 /// A request field with an invalid value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,4 +62,20 @@ pub(super) fn count(field: &'static str, count: i32) -> Result<Option<u32>, Inva
 /// Converts a count for a response, saturating at `u32::MAX`.
 pub(super) fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+pub(super) fn isolation(given: i32) -> Result<Isolation, InvalidField> {
+    match v1::Isolation::try_from(given) {
+        Ok(v1::Isolation::ReadUncommitted) => Ok(Isolation::ReadUncommitted),
+        Ok(v1::Isolation::ReadCommitted) => Ok(Isolation::ReadCommitted),
+        Err(_) => Err(invalid("isolation", given, "0 (read uncommitted) or 1 (read committed)")),
+    }
+}
+
+pub(super) fn aborted(aborted: &[AbortedTransaction]) -> Vec<v1::AbortedTransaction> {
+    let encode = |aborted: &AbortedTransaction| v1::AbortedTransaction {
+        producer_id: aborted.producer_id,
+        first_offset: aborted.first_offset.get(),
+    };
+    aborted.iter().map(encode).collect()
 }

@@ -162,6 +162,7 @@ impl FetchTask {
                     last_stable_offset: read.last_stable_offset.get(),
                     log_start_offset: read.log_start.get(),
                     leader_epoch: read.leader_epoch.get(),
+                    aborted: convert::aborted(&read.aborted),
                     batches: read.batches,
                     ..empty(subscription)
                 }
@@ -213,11 +214,6 @@ fn empty(subscription_id: u32) -> v1::FetchResponse {
 }
 
 fn parse_subscription(subscribe: &v1::Subscribe) -> Result<Subscription, convert::InvalidField> {
-    // Without transactions, both isolation levels see the same records.
-    if v1::Isolation::try_from(subscribe.isolation).is_err() {
-        let allowed = "0 (read uncommitted) or 1 (read committed)";
-        return Err(convert::invalid("isolation", subscribe.isolation, allowed));
-    }
     Ok(Subscription {
         id: subscribe.subscription_id,
         bytes_requested: usize::try_from(subscribe.batch_bytes_max).unwrap_or(usize::MAX),
@@ -227,6 +223,7 @@ fn parse_subscription(subscribe: &v1::Subscribe) -> Result<Subscription, convert
             leader_epoch: convert::epoch("leader_epoch", subscribe.leader_epoch)?,
             last_epoch: convert::epoch("last_epoch", subscribe.last_epoch)?,
             from_follower: subscribe.from_follower,
+            isolation: convert::isolation(subscribe.isolation)?,
             bytes_max: 0,
         },
     })

@@ -1,7 +1,7 @@
 //! The `Groups` service: membership for gRPC consumers, and administration of all groups.
 
-mod requests;
-mod responses;
+pub(super) mod requests;
+pub(super) mod responses;
 
 use super::{
     Services,
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::service::{Access, AdmissionError, Context, GroupCallError};
 use cairn_access::Operation;
+use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
     CommittedOffsets, CoordinatorError,
     group::{Description, GroupError},
@@ -181,6 +182,15 @@ impl Groups for Services {
 impl Services {
     async fn coordinator_of(&self, context: &Context, group: &str) -> Result<(u32, String), Failure> {
         let broker = self.broker.find_coordinator(context, group).await?;
+        Ok(self.with_address(context, broker)?)
+    }
+
+    /// Returns a broker's id and the address at which this client reaches it.
+    pub(super) fn with_address(
+        &self,
+        context: &Context,
+        broker: BrokerId,
+    ) -> Result<(u32, String), AdmissionError> {
         let view = self.broker.view(context)?;
         let address = view.broker(broker).and_then(|record| record.endpoints.grpc_at(view.listener));
         Ok((broker.get(), address.unwrap_or_default().to_owned()))
@@ -269,7 +279,7 @@ impl Services {
     }
 }
 
-fn partition_count(topics: &[v1::TopicPartitions]) -> usize {
+pub(super) fn partition_count(topics: &[v1::TopicPartitions]) -> usize {
     topics.iter().map(|topic| topic.partitions.len()).sum()
 }
 
@@ -309,6 +319,7 @@ impl ToErrorCode for CoordinatorError {
             Self::Delete(DeleteGroupError::NotFound) => ErrorCode::UnknownGroup,
             Self::Delete(DeleteGroupError::NotEmpty) => ErrorCode::GroupNotEmpty,
             Self::Native(error) => error.code(),
+            Self::Transaction(rejection) => rejection.code(),
         }
     }
 }

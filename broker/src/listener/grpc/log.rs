@@ -117,6 +117,7 @@ fn parse_query(query: &v1::OffsetQuery) -> Result<OffsetRequest, convert::Invali
         partition: convert::topic_partition(&query.topic_id, query.partition)?,
         leader_epoch: convert::epoch("leader_epoch", query.leader_epoch)?,
         query: at,
+        isolation: convert::isolation(query.isolation)?,
     })
 }
 

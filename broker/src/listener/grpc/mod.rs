@@ -22,6 +22,7 @@ mod security;
 mod silence;
 mod streams;
 mod topic_defaults;
+mod transactions;
 mod waiting;
 
 pub use waiting::serve_waiting;
@@ -35,7 +36,7 @@ use crate::{
 use cairn_proto::v1::{
     admin_server::AdminServer, cluster_server::ClusterServer, groups_server::GroupsServer,
     log_server::LogServer, security_server::SecurityServer, telemetry_server::TelemetryServer,
-    topic_defaults_server::TopicDefaultsServer,
+    topic_defaults_server::TopicDefaultsServer, transactions_server::TransactionsServer,
 };
 use connection::Connection;
 use records::RecordsService;
@@ -107,6 +108,9 @@ pub async fn serve(
         .add_service(
             TelemetryServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
         )
+        .add_service(
+            TransactionsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+        )
         .add_service(diagnostics::start(&services, &stop))
         .add_service(reflection().build_v1().map_err(invalid_descriptors)?)
         .add_service(reflection().build_v1alpha().map_err(invalid_descriptors)?)
@@ -161,6 +165,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         AdminServer::<Services>::NAME,
         ClusterServer::<Services>::NAME,
         GroupsServer::<Services>::NAME,
+        TransactionsServer::<Services>::NAME,
         TopicDefaultsServer::<Services>::NAME,
         SecurityServer::<Services>::NAME,
         TelemetryServer::<Services>::NAME,

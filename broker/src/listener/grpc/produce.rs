@@ -3,7 +3,7 @@
 
 use super::{
     Services,
-    call::{keepalive_interval, rejection_status, shutting_down, while_logged_in},
+    call::{keepalive_interval, rejection_status, shutting_down, transactional_id, while_logged_in},
     convert::{self, InvalidField},
     error_code::ToErrorCode,
     leader_hint::{HintedError, with_leader_hint},
@@ -87,7 +87,11 @@ pub(super) fn open(
     metadata: &MetadataMap,
     requests: Messages<v1::ProduceRequest>,
 ) -> Result<ProduceReplies, Status> {
-    let session = services.broker.produce(&context).map_err(|rejection| rejection_status(&rejection))?;
+    let session = match transactional_id(metadata)? {
+        Some(id) => services.broker.produce_in_transactions(&context, &id),
+        None => services.broker.produce(&context),
+    };
+    let session = session.map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, replies) = unbounded_channel();
     let end = Arc::new(OnceLock::new());
     let reader = Reader { services: services.clone(), context: Arc::new(context), session, to_client };

@@ -98,6 +98,8 @@ fn client_id(request: &[u8]) -> Option<String> {
 
 /// The state of one client connection.
 pub(super) struct Connection {
+    /// Higher for each new connection.
+    number: u64,
     pub(super) shared: Arc<Shared>,
     pub(super) stream: Socket<TcpStream>,
     pub(super) client: Arc<Client>,
@@ -129,6 +131,7 @@ impl Connection {
         let frames = FrameReader::new(limits, options.connections.handshake_timeout);
         let draining = shared.broker.admission().draining().clone();
         Self {
+            number: shared.connections.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
             shared,
             stream,
             client,
@@ -254,7 +257,7 @@ impl Connection {
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }
-        match request.start(&self.shared, principal).await? {
+        match request.start(&self.shared, (principal, self.number)).await? {
             (Reply::Pending(produce), throttle) => {
                 self.pending.push_back(produce);
                 self.apply_throttle(throttle).await;

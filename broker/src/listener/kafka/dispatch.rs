@@ -22,7 +22,13 @@ use cairn_proto::kafka::{
     RequestHeader, ResponseBody, api_versions::ApiVersionsResponse, response_frame,
 };
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 /// A decoded request may use `DECODED_FACTOR` times its frame size plus `DECODED_BYTES`, up to `DECODED_BYTES_MAX`.
 /// Batches do not count. The limit fits 200,000 partitions.
@@ -46,6 +52,8 @@ pub(super) enum DispatchError {
     Encode(#[from] EncodeError),
     #[error("a batch with acks=0 was rejected")]
     NoAckRejected,
+    #[error("an EndTxn request came on an older connection than its transaction")]
+    StaleConnection,
     #[error(transparent)]
     Rejected(#[from] AdmissionError),
 }
@@ -179,7 +187,7 @@ impl Request {
     pub(super) async fn start(
         self,
         shared: &Arc<Shared>,
-        principal: Principal,
+        (principal, connection): (Principal, u64),
     ) -> Result<(Reply, Option<Box<Throttle>>), DispatchError> {
         let Self { header, body, api, client_id, bytes, memory } = self;
         let (context, security) = (context(client_id, principal), shared.broker.security());
@@ -190,8 +198,10 @@ impl Request {
                 context,
                 version: header.version,
                 correlation_id: header.correlation_id,
+                connection,
                 api,
                 memory,
+                is_stale: AtomicBool::new(false),
             };
             return Ok((Reply::Deferred(call, body), None));
         };
@@ -209,10 +219,13 @@ pub(super) struct Call {
     pub(super) shared: Arc<Shared>,
     pub(super) context: Context,
     pub(super) version: i16,
+    /// A number that is higher for each new connection.
+    pub(super) connection: u64,
     correlation_id: i32,
     api: i16,
     /// The request's memory permit, unless a handler has taken it.
     memory: Mutex<Option<MemoryPermit>>,
+    is_stale: AtomicBool,
 }
 
 impl Call {
@@ -239,6 +252,11 @@ impl Call {
         self.memory.lock().take()
     }
 
+    /// Closes the connection instead of responding. A client that still uses it repeats the request on a new one.
+    pub(super) fn close_connection(&self) {
+        self.is_stale.store(true, Ordering::Relaxed);
+    }
+
     /// Runs the handler, encodes its response and counts the request.
     pub(super) async fn respond(self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
         let started = self.shared.broker.clock().now();
@@ -261,6 +279,9 @@ impl Call {
             }
             body => security.run_metered(&self.context, caller.scope(handlers::answer(self, body))).await,
         };
+        if self.is_stale.load(Ordering::Relaxed) {
+            return Err(DispatchError::StaleConnection);
+        }
         let (mut response, is_fetch) = (response?, self.api == ApiKey::Fetch.number());
         if is_fetch {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));

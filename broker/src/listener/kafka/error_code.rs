@@ -98,7 +98,7 @@ impl ToErrorCode for ProduceError {
             Self::Invalid(_) => ErrorCode::INVALID_RECORD,
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::INVALID_TIMESTAMP,
-            Self::Transactional => ErrorCode::INVALID_TXN_STATE,
+            Self::Transaction(rejection) => rejection.code(),
             // Clients restart their sequence on this code, and give up on the next one.
             Self::OutOfOrderSequence { is_known: false, .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -244,6 +244,7 @@ impl ToErrorCode for CoordinatorError {
             Self::Group(error) => error.code(),
             Self::Delete(error) => error.code(),
             Self::Native(error) => error.code(),
+            Self::Transaction(rejection) => rejection.code(),
         }
     }
 }

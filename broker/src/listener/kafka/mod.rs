@@ -51,6 +51,8 @@ struct Shared {
     options: KafkaOptions,
     fetch_sessions: FetchSessions,
     meters: ApiMeters,
+    /// Counts the connections so far.
+    connections: std::sync::atomic::AtomicU64,
     /// When a request over a limit was last logged.
     warned_at: Mutex<Option<Monotonic>>,
 }
@@ -83,8 +85,14 @@ pub async fn serve(
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
     let mut accepted = accept_clients(listeners, &options.connections, &[], broker.metrics());
     let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::new(None));
-    let shared =
-        Arc::new(Shared { meters: ApiMeters::new(&broker), broker, options, fetch_sessions, warned_at });
+    let shared = Arc::new(Shared {
+        meters: ApiMeters::new(&broker),
+        connections: Default::default(),
+        broker,
+        options,
+        fetch_sessions,
+        warned_at,
+    });
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {

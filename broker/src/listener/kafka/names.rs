@@ -10,6 +10,7 @@ use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::{BrokerRecord, TOPIC_NAME_LENGTH_MAX, Topic};
 use cairn_proto::kafka::ErrorCode;
+use cairn_replication::Isolation;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -112,6 +113,11 @@ pub(super) fn reachable_leader(view: &ClusterView<'_>, leader: Option<BrokerId>)
         true => Ok(broker_number(leader)),
         false => Err(ErrorCode::LISTENER_NOT_FOUND),
     }
+}
+
+/// Converts an isolation level: 1 is `read_committed`.
+pub(super) fn isolation(level: i8) -> Isolation {
+    if level == 1 { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ fn fetch_request(partitions: &[TopicPartition]) -> FetchOnce {
         last_epoch: None,
         bytes_max: 1,
         from_follower: false,
+        isolation: cairn_replication::Isolation::ReadUncommitted,
     };
     let partitions = partitions.iter().map(from_start).collect();
     FetchOnce { partitions, bytes_max: 1 << 20, bytes_min: 1, wait_max: TIMEOUT }

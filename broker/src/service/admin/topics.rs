@@ -11,7 +11,7 @@ use crate::service::security::TopicAccessError;
 use crate::service::{AdmissionError, Broker, Context, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
-use cairn_coordinator::OFFSETS_TOPIC;
+use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{
     BrokerSet, ClusterState, Command, Outcome, Reason, Rejection, Topic, explain,
@@ -99,7 +99,7 @@ impl Broker {
     /// See [`TopicError`].
     pub async fn create_topic(&self, context: &Context, new: NewTopic) -> Result<CreatedTopic, TopicError> {
         let timeout = self.admission().admit(context, Access::CreateTopic(&new.name))?;
-        if new.name == OFFSETS_TOPIC {
+        if [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&new.name.as_str()) {
             return Err(TopicError::Internal { name: new.name });
         }
         self.propose_topic(timeout, new, false).await

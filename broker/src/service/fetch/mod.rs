@@ -12,7 +12,7 @@ pub(super) mod ready_queue;
 use super::{AdmissionError, Broker, admission::Context};
 use crate::service::Access;
 use cairn_base::ids::{Offset, TopicPartition};
-use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
+use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest, Residency};
 use ready_queue::ReadyQueue;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -224,16 +224,16 @@ impl FetchSession {
             // Later reads continue from this log's own data, so only the first needs the divergence check.
             request.last_epoch = None;
         }
-        let offset = request.offset;
+        let position = (request.offset, request.isolation);
         let first = !std::mem::replace(&mut active.has_responded, true);
         self.credit_bytes =
             self.credit_bytes.saturating_sub(i64::try_from(read.batches.len()).unwrap_or(i64::MAX));
-        self.wait_or_queue(partition, offset, token);
+        self.wait_or_queue(partition, position, token);
         (first || !read.batches.is_empty()).then_some(Push { subscription, partition, outcome: Ok(read) })
     }
 
-    fn wait_or_queue(&self, partition: TopicPartition, offset: Offset, token: u64) {
-        if !self.broker.replicas().wait_readable(partition, offset, &self.waker, token) {
+    fn wait_or_queue(&self, partition: TopicPartition, position: (Offset, Isolation), token: u64) {
+        if !self.broker.replicas().wait_readable(partition, position, &self.waker, token) {
             self.ready.push(token);
         }
     }

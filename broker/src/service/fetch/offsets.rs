@@ -4,7 +4,7 @@
 use crate::service::Access;
 use crate::service::{AdmissionError, Broker, Context, ListenerKind, with_timeout};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_replication::{FetchError, OffsetLookup, OffsetQuery, Residency};
+use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery, Residency};
 
 /// One offset lookup.
 #[derive(Clone, Debug)]
@@ -15,6 +15,8 @@ pub struct OffsetRequest {
     pub leader_epoch: Option<LeaderEpoch>,
     /// The offset to look up.
     pub query: OffsetQuery,
+    /// Whether only the records below the last stable offset count.
+    pub isolation: Isolation,
 }
 
 /// Why a whole offset request failed.
@@ -105,7 +107,11 @@ impl Broker {
             let _permit = permit;
             let lookup = |request: OffsetRequest| {
                 let partition = request.partition;
-                let result = broker.replicas().list_offset(partition, request.query, request.leader_epoch);
+                let result = broker.replicas().list_offset_in(
+                    partition,
+                    (request.query, request.isolation),
+                    request.leader_epoch,
+                );
                 result.map_err(|error| broker.map_not_leader(partition, error))
             };
             requests.into_iter().map(lookup).collect()

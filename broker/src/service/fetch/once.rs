@@ -74,7 +74,9 @@ impl PartitionFetch {
     /// The offset to wait on, if the partition is read to its end and only new data can change the result.
     fn wait_offset(&self) -> Option<Offset> {
         match &self.outcome {
-            Ok(read) => (read.next_offset >= read.high_watermark).then_some(read.next_offset),
+            Ok(read) => {
+                (read.next_offset >= read.readable_end(self.request.isolation)).then_some(read.next_offset)
+            }
             // Wake as soon as the records before the requested offset are committed.
             Err(FetchError::NotAvailable) => Some(Offset(self.request.offset.get().saturating_sub(1))),
             Err(_) => None,
@@ -134,7 +136,7 @@ impl<'a> Fetch<'a> {
             && let Ok(read) = &mut entry.outcome
             && read.batches.len() > left
         {
-            (read.batches, read.next_offset) = (Bytes::new(), request.offset);
+            (read.batches, read.next_offset, read.aborted) = (Bytes::new(), request.offset, Vec::new());
             self.is_full = true;
         }
         entry.bytes()
@@ -189,7 +191,12 @@ impl<'a> Fetch<'a> {
         let Some(offset) = entry.wait_offset() else { return };
         let token = u64::try_from(index).unwrap_or(u64::MAX);
         let replicas = self.broker.replicas();
-        entry.parked = replicas.wait_readable(entry.request.partition, offset, &self.waker, token);
+        entry.parked = replicas.wait_readable(
+            entry.request.partition,
+            (offset, entry.request.isolation),
+            &self.waker,
+            token,
+        );
         if !entry.parked {
             self.ready.push(token);
         }

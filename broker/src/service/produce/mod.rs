@@ -8,9 +8,12 @@
 pub(super) mod once;
 pub(super) mod producer_ids;
 
-use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
+use super::{
+    AdmissionError, AppliedImages, Broker, Context, MemoryPermit, Principal, admission::acquire_bytes,
+};
 use crate::service::Access;
-use cairn_replication::{ProduceError, ProduceRequest, Produced};
+use cairn_access::Operation;
+use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -26,6 +29,8 @@ pub struct ProduceSession {
     broker: Broker,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
+    /// The stream's transactional id, and the client that must have permission for it.
+    transaction: Option<(Arc<str>, Principal)>,
 }
 
 impl Broker {
@@ -40,6 +45,23 @@ impl Broker {
             broker: self.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
+            transaction: None,
+        })
+    }
+
+    /// Opens a stream that accepts the batches of this transactional id.
+    ///
+    /// # Errors
+    /// The caller may not write with this id, or the broker is shutting down.
+    pub fn produce_in_transactions(
+        &self,
+        context: &Context,
+        id: &str,
+    ) -> Result<ProduceSession, AdmissionError> {
+        self.admission().admit(context, Access::transactional_id(Operation::Write, id))?;
+        Ok(ProduceSession {
+            transaction: Some((id.into(), context.principal.clone())),
+            ..self.produce(context)?
         })
     }
 }
@@ -48,7 +70,7 @@ impl Broker {
     /// Hands a client's batch to its partition. `done` is called exactly once.
     pub(super) fn append(
         &self,
-        request: ProduceRequest,
+        (request, writer): (ProduceRequest, Option<TransactionalWriter>),
         done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
     ) {
         let is_internal = |images: &AppliedImages| {
@@ -57,7 +79,9 @@ impl Broker {
         if is_internal(&self.inner.parts.images) {
             return done(Err(ProduceError::InternalTopic));
         }
-        let Some(tracer) = self.tracer() else { return self.replicas().produce(request, Box::new(done)) };
+        let Some(tracer) = self.tracer() else {
+            return self.replicas().produce_observed(request, writer, None, Box::new(done));
+        };
         let image = self.image();
         let trace =
             tracer.begin(image.topic(request.partition.topic).map_or("", |topic| &topic.name), &request);
@@ -66,7 +90,7 @@ impl Broker {
             trace.finish(&outcome);
             done(outcome);
         };
-        self.replicas().produce_observed(request, Some(observer), Box::new(done));
+        self.replicas().produce_observed(request, writer, Some(observer), Box::new(done));
     }
 }
 
@@ -113,7 +137,23 @@ impl ProduceSession {
             broker.maintenance().wake();
             done(outcome);
         };
-        self.broker.append(request, complete);
+        self.broker.append((request, self.writer()), complete);
+    }
+
+    /// Returns the stream's transactional id, unless the permission for it has been revoked.
+    fn writer(&self) -> Option<TransactionalWriter> {
+        let (id, principal) = self.transaction.as_ref()?;
+        let is_allowed = self
+            .broker
+            .security()
+            .permissions(principal)
+            .check(Access::transactional_id(Operation::Write, id))
+            .is_ok();
+        is_allowed.then(|| TransactionalWriter {
+            transactional_id: Arc::clone(id),
+            registers: true,
+            is_internal: false,
+        })
     }
 
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need. A

@@ -6,7 +6,7 @@
 use crate::service::Access;
 use crate::service::{AdmissionError, Broker, Context};
 use cairn_base::clock::Monotonic;
-use cairn_replication::{ProduceError, ProduceRequest, Produced};
+use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::oneshot;
@@ -38,6 +38,16 @@ impl Broker {
         context: &Context,
         requests: Vec<ProduceRequest>,
     ) -> Result<PendingBatches, AdmissionError> {
+        self.produce_batches_as(context, requests, None)
+    }
+
+    /// Like [`Broker::produce_batches`], for a caller that has checked the permission for the writer's transactional id.
+    pub(crate) fn produce_batches_as(
+        &self,
+        context: &Context,
+        requests: Vec<ProduceRequest>,
+        writer: Option<&TransactionalWriter>,
+    ) -> Result<PendingBatches, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
         let admitted = self.clock().now();
         let (sender, complete) = oneshot::channel();
@@ -51,7 +61,7 @@ impl Broker {
             metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
             let (broker, shared) = (self.clone(), Arc::clone(&shared));
             let done = move |outcome| broker.record_outcome(&shared, (index, outcome), admitted);
-            self.append(request, done);
+            self.append((request, writer.cloned()), done);
         }
         Ok(PendingBatches { shared, complete })
     }

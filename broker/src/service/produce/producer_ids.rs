@@ -138,7 +138,7 @@ impl Broker {
         Ok(ProducerIdentity { producer: fresh?, epoch: 0 })
     }
 
-    async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
+    pub(in crate::service) async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
         let mut block = self.producer_ids().block.lock().await;
         let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().has_quorum_contact();
         if !is_outdated && let Some(id) = block.ids.next() {

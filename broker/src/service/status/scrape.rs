@@ -108,6 +108,7 @@ impl Broker {
             }),
             groups: Limited::new(groups.into_iter().map(group_values).collect(), |group| group.members),
             lags: Limited::new(lags, |lag: &LagValues| lag.records),
+            transactions: self.transaction_values(),
             certificates: self.security().certificates().expiries(),
             process: ProcessUsage::read(),
             start_time: self.inner.start_time,

@@ -3,7 +3,7 @@
 
 use super::{
     ApiTotals, BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, Scrape,
-    Snapshot, TopicValues,
+    Snapshot, TopicValues, TransactionValues,
     writer::{
         Counter, Gauge,
         Label::{Number, Text},
@@ -23,6 +23,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     storage(out, snapshot)?;
     topics(out, &snapshot.topics.kept)?;
     groups(out, &snapshot.groups.kept, &snapshot.lags.kept)?;
+    transactions(out, &snapshot.transactions)?;
     security(out, metrics, snapshot)?;
     process(out, snapshot)?;
     partitions(out, if snapshot.omit_partitions { &[] } else { &snapshot.scrape.partitions })
@@ -149,6 +150,18 @@ fn topics(out: &mut Writer<'_>, topics: &[TopicValues]) -> fmt::Result {
     out.family("cairn_topic_fetched_records_total", "Records sent to consumers. Counts offsets, so it includes records that compaction removed", ["topic"], count(|traffic| traffic.fetched_records))?;
     let sizes = topics.iter().map(|topic| ([Text(&topic.topic)], Gauge(topic.size_bytes)));
     out.family("cairn_topic_size_bytes", "Bytes of the topic's replicas on this broker", ["topic"], sizes)
+}
+
+#[rustfmt::skip]
+fn transactions(out: &mut Writer<'_>, values: &TransactionValues) -> fmt::Result {
+    out.section("Transactions", "The first two come from a transaction's coordinator, and the others from the leaders of its partitions.")?;
+    let counts = &values.counts;
+    let outcomes = [("committed", counts.committed), ("aborted", counts.aborted), ("timed_out", counts.timed_out), ("fenced", counts.fenced)];
+    let outcomes = outcomes.map(|(outcome, count)| ([Text(outcome)], Counter(count)));
+    out.family("cairn_transactions_total", "Ended transactions by outcome: committed, aborted by the producer, timed_out, or fenced by a new instance or an operator", ["outcome"], outcomes)?;
+    out.single("cairn_transactions_open", "Open transactions", Gauge(counts.open))?;
+    out.single("cairn_transaction_oldest_open_seconds", "Age of the oldest transaction that holds back a last stable offset, or 0 if there is none", Gauge(values.oldest_open.as_secs_f64()))?;
+    out.single("cairn_last_stable_offset_lag_records", "Committed offsets that open transactions hide from read_committed consumers, summed over the partitions", Gauge(values.unstable_records))
 }
 
 #[rustfmt::skip]

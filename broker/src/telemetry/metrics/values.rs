@@ -67,6 +67,15 @@ pub struct PartitionScrape {
     pub size_bytes: u64,
 }
 
+/// The transactions that a broker coordinates, and those that are open in the partitions that it leads.
+#[derive(Debug, Default)]
+pub(crate) struct TransactionValues {
+    pub(crate) counts: cairn_coordinator::transaction::TransactionCounts,
+    pub(crate) oldest_open: Duration,
+    /// The offsets between the last stable offsets and the high watermarks.
+    pub(crate) unstable_records: i64,
+}
+
 /// Everything that one scrape reports, other than the counters in [`Metrics`](super::Metrics).
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
@@ -78,6 +87,7 @@ pub(crate) struct Snapshot {
     pub(crate) cluster: ClusterValues,
     pub(crate) is_controller: bool,
     pub(crate) leader_partitions: usize,
+    pub(crate) transactions: TransactionValues,
     pub(crate) changes: PartitionChanges,
     pub(crate) followers: BTreeMap<BrokerId, FollowerLag>,
     pub(crate) produced_records: u64,

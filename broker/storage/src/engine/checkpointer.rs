@@ -14,6 +14,7 @@ mod rollback;
 use super::{Engine, LogCore};
 use crate::{
     CommitDriver, StoreFailure,
+    options::StoreBug,
     segment::{
         Segment,
         files::OpenSegment,
@@ -188,6 +189,13 @@ impl Engine {
         plan.needs_dir_sync |= !plan.small_files.is_empty();
         state.plan_cleaning();
         plan.entry = state.encode();
+        if self.has_bug(StoreBug::AbortedNotCheckpointed) {
+            let producers = state.producers.clone();
+            let end = state.end;
+            state.producers.transactions.forget_aborted_below(end);
+            plan.entry = state.encode();
+            state.producers = producers;
+        }
         plan
     }
 
@@ -224,7 +232,9 @@ impl Engine {
         }
         let mut changed = Vec::new();
         state.producers.encode_since(state.snapshot_base.unwrap_or(Offset::ZERO), &mut changed);
-        if changed.len() > PRODUCERS_BYTES_MAX || self.is_closed() && !state.producers.is_empty() {
+        // A snapshot repeats the whole aborted index, so a long one is rewritten only after it has grown by a thirty-second.
+        let bytes_max = PRODUCERS_BYTES_MAX.max(state.producers.transactions.aborted_count());
+        if changed.len() > bytes_max || self.is_closed() && !state.producers.is_empty() {
             let end = state.end;
             plan.small_files.push((LogFile::Producers(end), state.producers.encode_snapshot(end)));
             state.snapshot_base = Some(end);

@@ -1,6 +1,7 @@
 //! The part of one log that its handles, checkpoints and maintenance share: the locked state and lock-free copies of its
 //! offsets.
 
+use super::published_transactions::PublishedTransactions;
 use crate::{
     journal::commits::JournaledEnds,
     state::{LogState, cleaning::CleaningOffsets, load},
@@ -28,6 +29,7 @@ pub(crate) struct LogCore {
     pub(crate) first_damaged: AtomicI64,
     pub(crate) journaled: Arc<JournaledEnds>,
     pub(crate) cleaning: CleaningOffsets,
+    pub(crate) transactions: PublishedTransactions,
     /// The high watermark recovered when the store was opened.
     pub(crate) stored_high_watermark: AtomicI64,
     /// Serializes changes to the log. Taken before the state lock, which a writer may release midway: a truncation does
@@ -41,8 +43,12 @@ pub(crate) struct LogCore {
 
 impl LogCore {
     pub(crate) fn new(id: LogId, mut state: LogState) -> Arc<Self> {
+        state.prune_transactions();
+        let transactions = PublishedTransactions::default();
+        transactions.publish(&state);
         Arc::new(Self {
             id,
+            transactions,
             start: AtomicI64::new(state.start.get()),
             end: AtomicI64::new(state.end.get()),
             first_damaged: AtomicI64::new(state.first_damaged().get()),
@@ -55,9 +61,9 @@ impl LogCore {
         })
     }
 
-    /// Publishes the state's start, end and first corrupt offset to lock-free readers. Returns whether corruption went
-    /// away.
+    /// Publishes the state's offsets and transactions to lock-free readers. Returns whether corruption went away.
     pub(super) fn publish(&self, state: &LogState) -> bool {
+        self.transactions.publish(state);
         self.start.store(state.start.get(), Ordering::Release);
         self.end.store(state.end.get(), Ordering::Release);
         let (before, first_damaged) = (load(&self.first_damaged), state.first_damaged());

@@ -11,6 +11,7 @@ pub(crate) mod copy_on_write;
 pub(crate) mod deletions;
 mod full_disk_warnings;
 mod log_core;
+mod published_transactions;
 pub(crate) mod reserve;
 pub(crate) mod work;
 
@@ -321,7 +322,10 @@ impl Engine {
         (body, location): (FrameBody, BatchLocation),
     ) -> Result<u64, StoreFailure> {
         self.work.schedule_write_back(log, state);
-        let in_place_allowed = state.reused_by.is_none() || self.has_bug(StoreBug::InPlaceReused);
+        // A marker's outcome is in its record, and replay reads no segment.
+        let is_marker = matches!(&body, FrameBody::Append { batch, .. } if batch.header().is_control());
+        let in_place_allowed =
+            !is_marker && (state.reused_by.is_none() || self.has_bug(StoreBug::InPlaceReused));
         self.enqueue_frame(
             log,
             state,

@@ -12,7 +12,7 @@ use crate::{
 };
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
-use cairn_record::{Batch, StampedBatch};
+use cairn_record::{Batch, Marker, StampedBatch};
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 
@@ -55,7 +55,8 @@ impl Log {
         let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
-        self.check_size(batch.total_bytes(), state.options.batch_bytes_max)?;
+        let bytes_max = if batch.header().is_control() { usize::MAX } else { state.options.batch_bytes_max };
+        self.check_size(batch.total_bytes(), bytes_max)?;
         let end = state.end;
         if state.latest_epoch().is_some_and(|latest| epoch < latest) {
             return Err(AppendError::NotContiguous { base_offset: end, leader_epoch: epoch, log_end: end });
@@ -162,7 +163,10 @@ impl Log {
             state.epochs.assign(epoch, base.max(state.start));
             state.epoch_frame_due = true;
         }
-        state.record_batch(batch.header(), batch.total_bytes(), now_ms);
+        state.record_batch(batch.header(), Marker::parse(batch.header(), batch.body()), now_ms);
+        if self.engine.has_bug(StoreBug::StableAtMarkerAppend) {
+            state.producers.transactions.on_high_watermark(Offset(i64::MAX));
+        }
         // Publish before queuing the frame, so that the durable end never exceeds the log end. If queuing fails, the
         // directory is fenced and this batch is never acknowledged.
         self.engine.publish(&self.core, state);

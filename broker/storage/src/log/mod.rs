@@ -6,10 +6,12 @@ mod cleaning;
 mod damage;
 mod follow;
 mod read;
+mod rebuild;
 mod repair;
 pub(crate) mod rewrite;
 mod start;
 mod timestamps;
+mod transactions;
 mod truncate;
 
 use crate::{
@@ -22,8 +24,10 @@ use std::sync::Arc;
 
 pub use follow::Urgency;
 pub(crate) use read::ReadPlan;
+pub(crate) use rebuild::rebuild_producers;
 pub use repair::{MissingRange, Repair};
-pub(crate) use truncate::{rebuild_producers, truncate_index, truncation_point};
+pub use transactions::TransactionalProducer;
+pub(crate) use truncate::{truncate_index, truncation_point};
 
 /// Whether a read may touch pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +164,10 @@ impl Log {
         let mut state = self.core.state.lock();
         let clamped = high_watermark.clamp(state.start, state.end);
         state.high_watermark = clamped;
+        if self.core.transactions.has_unstable() {
+            state.prune_transactions();
+            self.core.transactions.publish(&state);
+        }
     }
 
     /// Returns the high watermark recovered when the store was opened, at most the log end.

@@ -5,7 +5,7 @@
 
 mod prefix;
 
-use super::{Log, start::PRODUCERS_SENT_MAX};
+use super::{Log, rebuild_producers, start::PRODUCERS_SENT_MAX};
 use crate::{
     DeletionCause, TruncateError,
     journal::frame::FrameBody,
@@ -21,13 +21,10 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
-use cairn_disk::{Caching, DiskErrorKind, DiskResult, OpenMode, read_file};
-use cairn_record::BatchHeader;
+use cairn_disk::{Caching, DiskErrorKind, DiskResult, OpenMode};
+use cairn_record::Batch;
 use prefix::copy_prefix;
 use std::path::PathBuf;
-
-/// A snapshot of a million producers is smaller than this.
-const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
 impl Log {
     /// Removes everything at or above `end`. The truncation is durable on return.
@@ -86,8 +83,11 @@ impl Log {
         let mut state = self.core.state.lock();
         (state.covers, state.truncating) = (sequence + 1, None);
         engine.mark_dirty(log, &mut state);
-        if let Some(producers) = producers {
-            (state.producers, state.snapshot_base) = (producers, None);
+        if let Some(mut producers) = producers {
+            if engine.has_bug(StoreBug::TransactionsKeptByTruncation) {
+                producers.transactions = state.producers.transactions.clone();
+            }
+            state.replace_producers(producers);
         }
         self.swap(&mut state, end, position, copy).map_err(|error| engine.fail(error))?;
         engine.publish(&self.core, &state);
@@ -303,96 +303,42 @@ pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Seg
     let from = segment.index.truncate(segment.bytes);
     let (offset, _) = segment.index.lookup_position(from);
     (segment.index_complete, segment.index_on_disk) = (true, 0);
-    for_each_batch(segment, &open, (offset, from), |segment, header, position| {
-        segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
+    for_each_batch(segment, &open, (offset, from), |segment, found| {
+        if let Found::Batch(batch, position) = found {
+            let header = batch.header();
+            segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
+        }
     })
-    .map(|_damage| ())
 }
 
-/// Visits each batch from a given one to the end of its segment, skipping corruption. Returns the first corruption.
-fn for_each_batch(
+/// What a walk through a segment finds.
+pub(super) enum Found<'a> {
+    /// An intact batch and its position.
+    Batch(&'a Batch, u64),
+    /// Corruption, and the offset at which the walk resumes.
+    Damage(&'a BadBatch, Offset),
+}
+
+/// Visits each batch and each corrupt range, from a given batch to the end of its segment.
+pub(super) fn for_each_batch(
     segment: &mut Segment,
     open: &OpenSegment,
     (offset, position): (Offset, u64),
-    mut visit: impl FnMut(&mut Segment, &BatchHeader, u64),
-) -> DiskResult<Option<BadBatch>> {
-    let (mut walk, mut damage) = (Walk::new(&*open.file, byte_range_of(segment, offset, position)), None);
+    mut visit: impl FnMut(&mut Segment, Found<'_>),
+) -> DiskResult<()> {
+    let mut walk = Walk::new(&*open.file, byte_range_of(segment, offset, position));
     loop {
-        match walk.peek_verified() {
-            Ok(Some(header)) => {
-                visit(segment, &header, walk.position);
-                walk.advance(&header);
+        match walk.peek().and_then(|header| header.map(|header| walk.batch(&header, None)).transpose()) {
+            Ok(Some(batch)) => {
+                visit(segment, Found::Batch(&batch, walk.position));
+                walk.advance(batch.header());
             }
-            Ok(None) | Err(WalkError::WouldBlock) => return Ok(damage),
+            Ok(None) | Err(WalkError::WouldBlock) => return Ok(()),
             Err(WalkError::Bad(bad)) => {
                 walk.resume_at(next_readable(segment, open, &bad));
-                damage.get_or_insert(*bad);
+                visit(segment, Found::Damage(&bad, walk.offset));
             }
             Err(WalkError::Disk(error)) => return Err(error),
         }
     }
-}
-
-/// Rebuilds the producer state at `end` before the log is truncated there. Uses the newest readable snapshot, the
-/// batches after it, and the current state's entries for deleted batches. Corrupt batches are skipped, so their
-/// producers may duplicate a batch; the corruption report is the sign of that. If any batch is unavailable, every
-/// producer counts as possibly forgotten.
-pub(crate) fn rebuild_producers(
-    files: &SegmentFiles,
-    log: LogId,
-    state: &mut LogState,
-    (end, now_ms): (Offset, i64),
-) -> DiskResult<Producers> {
-    let (mut producers, from) = newest_snapshot(files, log, state, end);
-    let first_stored = state.segments.first().map_or(state.start, |first| first.base);
-    let mut is_complete = from >= first_stored && state.compacted_to <= from.max(state.start);
-    let is_needed = |segment: &&mut Segment| segment.end > from && segment.base < end;
-    for segment in state.segments.iter_mut().filter(is_needed) {
-        let open = match segment.file(files, log) {
-            Err(error) if error.kind == DiskErrorKind::NotFound => {
-                tracing::error!(%log, %error, "producer state is built without a missing segment");
-                is_complete = false;
-                continue;
-            }
-            other => other?,
-        };
-        let point = segment.index.lookup(from);
-        let damage = for_each_batch(segment, &open, point, |_, header, _| {
-            if header.base_offset >= from.get() && header.next_offset() <= end.get() {
-                producers.record(header, now_ms);
-            }
-        })?;
-        if let Some(BadBatch { position, offset, detail, .. }) = damage.filter(|bad| bad.offset < end) {
-            tracing::error!(%log, %offset, position, detail, "producer state is built without the damaged batches");
-            is_complete = false;
-        }
-    }
-    if !is_complete {
-        producers.merge(Producers::lost());
-    }
-    producers.merge(state.producers.as_of(end, usize::MAX));
-    Ok(producers)
-}
-
-fn newest_snapshot(files: &SegmentFiles, log: LogId, state: &LogState, bound: Offset) -> (Producers, Offset) {
-    // A snapshot that no checkpoint has written yet is newer than those on disk.
-    if let Some((end, content)) = state.snapshots_due.iter().rev().find(|(end, _)| *end <= bound)
-        && let Ok(producers) = Producers::decode_snapshot(content, *end)
-    {
-        return (producers, *end);
-    }
-    for end in state.snapshots.iter().rev().filter(|end| **end <= bound) {
-        let path = files.file(log, LogFile::Producers(*end));
-        let decoded =
-            read_file(&*files.disk, &path, SNAPSHOT_BYTES_MAX).map_err(|error| error.to_string()).and_then(
-                |content| Producers::decode_snapshot(&content, *end).map_err(|error| error.to_string()),
-            );
-        match decoded {
-            Ok(producers) => return (producers, *end),
-            Err(problem) => {
-                tracing::warn!(file = %path.display(), problem, "skipping an unusable producer snapshot")
-            }
-        }
-    }
-    (Producers::default(), Offset::ZERO)
 }

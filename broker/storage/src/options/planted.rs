@@ -28,6 +28,14 @@ pub enum StoreBug {
     WriteBufferNotSynced,
     /// The log caches four batches per idempotent producer instead of five.
     FourBatchesKnown,
+    /// A transaction stops holding back the last stable offset when its marker is appended.
+    StableAtMarkerAppend,
+    /// A checkpoint omits the aborted transactions.
+    AbortedNotCheckpointed,
+    /// A truncation keeps the state of the transactions that it removes.
+    TransactionsKeptByTruncation,
+    /// Compaction lets an aborted record supersede earlier ones.
+    AbortedSupersedes,
 }
 
 /// The planted bug that a store has enabled, if any.

@@ -20,7 +20,7 @@ use crate::{
 use bytes::Bytes;
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
-use cairn_record::{BatchHeader, StampedBatch};
+use cairn_record::{BatchHeader, Marker, StampedBatch};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -110,7 +110,7 @@ impl Replay<'_> {
             }
             FrameBody::InPlace { segment_base, position, header } => {
                 if self.check_continues((log, sequence), state, (segment_base, position), &header) {
-                    self.record_in_place(state, segment_base, &header);
+                    self.record_in_place(state, segment_base, &header, None);
                 }
             }
             FrameBody::Truncate { end, position, producers } => {
@@ -178,13 +178,14 @@ impl Replay<'_> {
         segment_base: Offset,
         batch: &StampedBatch,
     ) -> Result<(), OpenError> {
+        let marker = Marker::parse(batch.header(), batch.body());
         if self.removals.removes_segment(log, segment_base) {
             let version =
                 state.segments.last().filter(|last| last.base == segment_base).map_or(0, |last| last.version);
             let file = self.files.file(log, LogFile::Segment(SegmentId { base: segment_base, version }));
             // Do not recreate a deleted segment: other files may have taken its space by now.
             if !self.files.disk.exists(&file)? {
-                self.record_in_place(state, segment_base, batch.header());
+                self.record_in_place(state, segment_base, batch.header(), marker);
                 return Ok(());
             }
         }
@@ -195,15 +196,21 @@ impl Replay<'_> {
             let position = state.segments.last().map_or(0, |segment| segment.bytes);
             open.file.write_at(position, &[batch.header_bytes(), batch.body()])
         })?;
-        state.record_batch(batch.header(), bytes, self.now_ms);
+        state.record_batch(batch.header(), marker, self.now_ms);
         Ok(())
     }
 
     /// Records a batch that was durable in its segment before the frame was written. If the segment is missing, either
     /// a later frame removed it, or recovery detects the loss when it compares the directory with the logs.
-    fn record_in_place(&self, state: &mut LogState, segment_base: Offset, header: &BatchHeader) {
+    fn record_in_place(
+        &self,
+        state: &mut LogState,
+        segment_base: Offset,
+        header: &BatchHeader,
+        marker: Option<Marker>,
+    ) {
         self.enter_segment(state, segment_base);
-        state.record_batch(header, header.total_bytes(), self.now_ms);
+        state.record_batch(header, marker, self.now_ms);
         if let Some(segment) = state.segments.last_mut() {
             // This process has not verified these bytes.
             segment.fresh_from = segment.bytes;
@@ -298,8 +305,8 @@ impl Replay<'_> {
         }
         if snapshot.is_some() || state.producers.reaches_beyond(end) {
             let rebuild = || rebuild_at_startup(self.files, log, state, (end, self.now_ms));
-            state.producers = snapshot.map_or_else(rebuild, Ok)?;
-            state.snapshot_base = None;
+            let producers = snapshot.map_or_else(rebuild, Ok)?;
+            state.replace_producers(producers);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::{
 };
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
-use cairn_record::BatchHeader;
+use cairn_record::{Batch, BatchHeader};
 use std::path::PathBuf;
 
 /// The location of a batch according to its append frame. Recovery must extend the log exactly to it.
@@ -187,6 +187,7 @@ impl Replay<'_> {
         ));
         state.end = hole.to;
         state.record_damage(range);
+        state.producers.transactions.skip_lost(hole.from..hole.to);
         state.holes.push(hole);
     }
 
@@ -250,10 +251,11 @@ impl Replay<'_> {
             paging: Paging::Read,
         };
         let mut walk = Walk::new(&*open.file, byte_range);
-        while let Some(header) = next_intact(&mut walk, state.latest_epoch())? {
+        while let Some(batch) = next_intact(&mut walk, state.latest_epoch())? {
+            let header = *batch.header();
             let begins_epoch = state.latest_epoch().is_none_or(|latest| latest.get() < header.leader_epoch);
             walk.advance(&header);
-            state.record_batch(&header, header.total_bytes(), self.now_ms);
+            state.record_batch(&header, batch.marker(), self.now_ms);
             state.dirty = true;
             self.missing.recovered += if begins_epoch { 2 } else { 1 };
         }
@@ -266,8 +268,8 @@ fn segment_path(files: &SegmentFiles, log: LogId, base: Offset) -> PathBuf {
     files.file(log, LogFile::Segment(SegmentId::original(base)))
 }
 
-/// Returns the header of the next batch if the batch is intact and its leader epoch may follow `latest`.
-fn next_intact(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<Option<BatchHeader>> {
+/// Returns the next batch if it is intact and its leader epoch may follow `latest`.
+fn next_intact(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<Option<Batch>> {
     let header = match walk.peek() {
         Ok(header) => header,
         Err(WalkError::Disk(error)) => return Err(error),
@@ -276,7 +278,7 @@ fn next_intact(walk: &mut Walk<'_>, latest: Option<LeaderEpoch>) -> DiskResult<O
     let may_follow = |epoch: i32| epoch >= 0 && latest.is_none_or(|latest| latest.get() <= epoch);
     let Some(header) = header.filter(|header| may_follow(header.leader_epoch)) else { return Ok(None) };
     match walk.batch(&header, None) {
-        Ok(_) => Ok(Some(header)),
+        Ok(batch) => Ok(Some(batch)),
         Err(WalkError::Disk(error)) => Err(error),
         Err(WalkError::Bad(_) | WalkError::WouldBlock) => Ok(None),
     }

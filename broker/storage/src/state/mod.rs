@@ -8,6 +8,7 @@ pub(crate) mod epochs;
 pub(crate) mod producers;
 pub(crate) mod retention;
 pub(crate) mod tombstones;
+pub(crate) mod transactions;
 
 use crate::{
     DamagedRange, LogOptions,
@@ -15,7 +16,7 @@ use crate::{
     segment::{Segment, hole::Hole, layout::SegmentId, write_buffer::LogActivity},
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
-use cairn_record::BatchHeader;
+use cairn_record::{BatchHeader, Marker};
 use cleaning::CleaningState;
 use epochs::EpochCache;
 use producers::Producers;
@@ -46,6 +47,8 @@ pub(crate) struct LogState {
     /// Whether the latest epoch's frame still has to be queued.
     pub(crate) epoch_frame_due: bool,
     pub(crate) producers: Producers,
+    /// Increases whenever entries may have left the aborted index.
+    pub(crate) aborted_version: u64,
     /// End offsets of the producer snapshots on disk, ascending.
     pub(crate) snapshots: Vec<Offset>,
     /// The snapshot that the producer state in the checkpoint is a delta against.
@@ -100,6 +103,7 @@ impl LogState {
             epochs: EpochCache::default(),
             epoch_frame_due: false,
             producers: Producers::default(),
+            aborted_version: 0,
             snapshots: Vec::new(),
             snapshot_base: None,
             snapshots_due: Vec::new(),
@@ -177,12 +181,12 @@ impl LogState {
     }
 
     /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
-    pub(crate) fn record_batch(&mut self, header: &BatchHeader, total_bytes: usize, now_ms: i64) {
+    pub(crate) fn record_batch(&mut self, header: &BatchHeader, marker: Option<Marker>, now_ms: i64) {
         let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
         let Some(segment) = self.segments.last_mut() else {
             panic!("a batch was written to a log without a segment");
         };
-        segment.record_batch(header, total_bytes as u64, now_ms);
+        segment.record_batch(header, header.total_bytes() as u64, now_ms);
         let epoch = LeaderEpoch(header.leader_epoch);
         if self.epochs.latest().is_some_and(|latest| latest.epoch > epoch) {
             // The latest epoch never got a record, because this broker became a follower first. Replay reaches this
@@ -193,7 +197,23 @@ impl LogState {
             self.epochs.assign(epoch, base.max(self.start));
         }
         self.producers.record(header, now_ms);
+        self.producers.transactions.record(header, marker, now_ms);
         self.end = end;
+    }
+
+    /// Replaces the producer state with one that was rebuilt from the batches.
+    pub(crate) fn replace_producers(&mut self, producers: Producers) {
+        (self.producers, self.snapshot_base) = (producers, None);
+        self.aborted_version += 1;
+    }
+
+    /// Forgets the transactions that no reader needs any more. The caller publishes the state afterwards.
+    pub(crate) fn prune_transactions(&mut self) {
+        let transactions = &mut self.producers.transactions;
+        transactions.on_high_watermark(self.high_watermark);
+        if transactions.forget_aborted_below(self.start.max(self.compacted_to)) {
+            self.aborted_version += 1;
+        }
     }
 
     /// Returns whether a batch from the leader can be appended next. If an empty log starts in the middle of a batch,
@@ -214,6 +234,7 @@ impl LogState {
         self.epochs.truncate_from_start(self.start);
         self.damaged.retain(|range| range.to > start);
         self.holes.retain(|hole| hole.to > start);
+        self.prune_transactions();
         let removed = self.segments.partition_point(|segment| segment.end <= self.start);
         self.segments.drain(..removed).collect()
     }
@@ -222,8 +243,8 @@ impl LogState {
     /// history.
     fn clear_history(&mut self) {
         self.epochs = EpochCache::default();
-        (self.epoch_frame_due, self.producers) = (false, Producers::default());
-        self.snapshot_base = None;
+        self.epoch_frame_due = false;
+        self.replace_producers(Producers::default());
         self.snapshots_due.clear();
     }
 

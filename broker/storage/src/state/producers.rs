@@ -4,9 +4,10 @@
 
 mod snapshot;
 
+use super::transactions::{Transactions, is_in_transaction};
 use crate::AppendError;
 use cairn_base::{
-    ids::Offset,
+    ids::{Offset, ProducerId},
     levels::{Feature, FeatureLevel},
 };
 use cairn_record::{BatchHeader, TimestampType};
@@ -51,8 +52,6 @@ struct Producer {
     batches: VecDeque<CachedBatch>,
     /// The end of its newest batch, control batches included.
     end_offset: Offset,
-    /// Where its open transaction began.
-    transaction_start: Option<Offset>,
     /// When its newest batch was recorded, by this broker's wall clock. Used only for expiry.
     recorded_ms: i64,
 }
@@ -66,8 +65,7 @@ impl Producer {
         let batches: VecDeque<_> =
             self.batches.iter().filter(|batch| batch.end_offset <= end).copied().collect();
         let end_offset = batches.back()?.end_offset;
-        let transaction_start = self.transaction_start.filter(|start| *start < end_offset);
-        Some(Self { batches, end_offset, transaction_start, ..*self })
+        Some(Self { batches, end_offset, ..*self })
     }
 }
 
@@ -90,14 +88,15 @@ pub struct ProducerInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     by_id: BTreeMap<i64, Producer>,
-    /// No forgotten producer has a higher id. `None` if none was forgotten; [`ANY_ID`] if the ids are not known.
+    /// No forgotten producer has a higher allocated id. `None` if none was forgotten; [`ANY_ID`] if the ids are not known.
     forgotten_max: Option<i64>,
+    pub(crate) transactions: Transactions,
 }
 
 impl Producers {
     /// The state of a log whose earlier producers are not known.
     pub(crate) fn lost() -> Self {
-        Self { by_id: BTreeMap::new(), forgotten_max: Some(ANY_ID) }
+        Self { forgotten_max: Some(ANY_ID), ..Self::default() }
     }
 
     /// Checks whether a batch is its producer's next one, a duplicate, or neither. An unknown producer must start at
@@ -109,8 +108,10 @@ impl Producers {
         if header.producer_id < 0 {
             return Ok(SequenceCheck::Append);
         }
+        // Markers have no sequence, and neither have the offsets that a group coordinator writes for a transaction.
+        let has_no_sequence = header.is_control() || (is_in_transaction(header) && header.base_sequence < 0);
         let Some(producer) = self.by_id.get(&header.producer_id) else {
-            let accepted = header.is_control() || resumes;
+            let accepted = has_no_sequence || resumes;
             return if accepted { Ok(SequenceCheck::Append) } else { check_sequence(header, 0, false) };
         };
         if header.producer_epoch < producer.epoch {
@@ -120,7 +121,7 @@ impl Producers {
                 current_epoch: producer.epoch,
             });
         }
-        if header.is_control() {
+        if has_no_sequence {
             return Ok(SequenceCheck::Append);
         }
         if header.producer_epoch > producer.epoch {
@@ -149,7 +150,6 @@ impl Producers {
             epoch: header.producer_epoch,
             batches: VecDeque::new(),
             end_offset: Offset::ZERO,
-            transaction_start: None,
             recorded_ms: now_ms,
         });
         if base_offset < producer.end_offset || header.producer_epoch < producer.epoch {
@@ -161,14 +161,7 @@ impl Producers {
         }
         producer.end_offset = end_offset;
         producer.recorded_ms = now_ms;
-        if header.is_control() {
-            producer.transaction_start = None;
-            return;
-        }
-        if header.is_transactional() {
-            producer.transaction_start.get_or_insert(base_offset);
-        }
-        if header.base_sequence < 0 {
+        if header.is_control() || header.base_sequence < 0 {
             return;
         }
         if producer.batches.len() == BATCHES_MAX {
@@ -185,14 +178,14 @@ impl Producers {
     }
 
     /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
-    /// producers.
+    /// producers. It has no transactions: only the batches can undo a marker.
     pub(crate) fn as_of(&self, end: Offset, producers_max: usize) -> Self {
         let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.as_of(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
         let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
         newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
         newest.truncate(producers_max);
-        Self { by_id: newest.into_iter().collect(), forgotten_max }
+        Self { by_id: newest.into_iter().collect(), forgotten_max, ..Self::default() }
     }
 
     /// [`Producers::as_of`] for a replica that will never see the batches before `end`. A producer that wrote there, but
@@ -202,14 +195,14 @@ impl Producers {
         let has_history =
             |producer: &Producer| producer.batches.front().is_some_and(|first| first.base_sequence != 0);
         let left_out =
-            self.by_id.iter().rev().find(|(id, producer)| !known.contains(**id) && has_history(producer));
-        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| *id));
+            self.by_id.iter().filter(|(id, producer)| !known.contains(**id) && has_history(producer));
+        known.forgotten_max = known.forgotten_max.max(left_out.map(|(id, _)| allocated(*id)).max());
         known
     }
 
     /// Whether an unknown producer with this id may have written to the log.
     pub(crate) fn may_have_forgotten(&self, producer_id: i64) -> bool {
-        Some(producer_id) <= self.forgotten_max
+        Some(allocated(producer_id)) <= self.forgotten_max
     }
 
     /// Reduces the state to what may be stored at `level`: level 1 has only a flag for forgotten producers.
@@ -235,13 +228,14 @@ impl Producers {
     pub(crate) fn expire(&mut self, now_ms: i64, expiry_ms: i64) -> usize {
         let before = self.by_id.len();
         self.by_id.retain(|id, producer| {
-            let is_kept = producer.transaction_start.is_some()
+            let is_kept = self.transactions.open(*id).is_some()
                 || now_ms.saturating_sub(producer.recorded_ms) <= expiry_ms;
             if !is_kept {
-                self.forgotten_max = self.forgotten_max.max(Some(*id));
+                self.forgotten_max = self.forgotten_max.max(Some(allocated(*id)));
             }
             is_kept
         });
+        self.transactions.retain_producers(|id| self.by_id.contains_key(&id));
         before - self.by_id.len()
     }
 
@@ -255,7 +249,7 @@ impl Producers {
     /// Returns whether any state comes from batches at or after `end`. If so, truncating there requires a rebuild from
     /// a snapshot and the remaining batches.
     pub(crate) fn reaches_beyond(&self, end: Offset) -> bool {
-        self.by_id.values().any(|producer| producer.end_offset > end)
+        self.by_id.values().any(|producer| producer.end_offset > end) || self.transactions.reaches_beyond(end)
     }
 
     /// Returns the known producers by ascending id.
@@ -265,7 +259,7 @@ impl Producers {
             epoch: producer.epoch,
             last_sequence: producer.batches.back().map(|newest| newest.last_sequence),
             recorded_ms: producer.recorded_ms,
-            transaction_start: producer.transaction_start,
+            transaction_start: self.transactions.open(*producer_id).map(|open| open.first_offset),
         };
         self.by_id.iter().map(info).collect()
     }
@@ -275,9 +269,9 @@ impl Producers {
         self.by_id.contains_key(&producer_id)
     }
 
-    /// Where the oldest open transaction begins.
-    pub(crate) fn first_open_transaction(&self) -> Option<Offset> {
-        self.by_id.values().filter_map(|producer| producer.transaction_start).min()
+    /// Returns the producer's current epoch.
+    pub(crate) fn epoch(&self, producer_id: i64) -> Option<i16> {
+        self.by_id.get(&producer_id).map(|producer| producer.epoch)
     }
 
     /// Returns the number of known producers.
@@ -288,8 +282,12 @@ impl Producers {
 
     /// Whether no producer is known and none was forgotten: there is nothing to persist.
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty() && self.forgotten_max.is_none()
+        self.by_id.is_empty() && self.forgotten_max.is_none() && self.transactions.is_empty()
     }
+}
+
+fn allocated(producer_id: i64) -> i64 {
+    ProducerId(producer_id).allocated().get()
 }
 
 /// Returns the next sequence number, wrapping from 2³¹−1 to 0.

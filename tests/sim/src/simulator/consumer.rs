@@ -76,6 +76,7 @@ impl Consumer {
                 last_epoch: self.last_epoch,
                 bytes_max: env.random.random_range(1..4_000),
                 from_follower: false,
+                isolation: cairn_replication::Isolation::ReadUncommitted,
             }),
         };
         self.in_flight = self.session.send(request, env).map(|number| (number, now));

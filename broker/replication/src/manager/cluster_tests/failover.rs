@@ -120,7 +120,10 @@ fn fetches_on_a_new_leader_wait_until_it_knows_what_is_committed() {
     let woken = Arc::new(WakeRecorder::default());
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let new = cluster.member(cluster.leader(partition)).replicas.clone();
-    assert!(new.wait_readable(partition, Offset(0), &waker, 1), "even the first record is not visible yet");
+    assert!(
+        new.wait_readable(partition, (Offset(0), crate::Isolation::ReadUncommitted), &waker, 1),
+        "even the first record is not visible yet"
+    );
     cluster.run_until_idle();
     assert_eq!(woken.0.load(Ordering::Relaxed), 1);
 }

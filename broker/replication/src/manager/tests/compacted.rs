@@ -19,7 +19,15 @@ fn append_compacted(node: &Node, partition: TopicPartition, kept: i64) {
 
 fn request(partition: TopicPartition, offset: i64, bytes_max: usize) -> ReadRequest {
     let offset = Offset(offset);
-    ReadRequest { partition, offset, leader_epoch: None, last_epoch: None, bytes_max, from_follower: false }
+    ReadRequest {
+        partition,
+        offset,
+        leader_epoch: None,
+        last_epoch: None,
+        bytes_max,
+        from_follower: false,
+        isolation: crate::Isolation::ReadUncommitted,
+    }
 }
 
 /// Returns each batch's base offset and record count, and the next offset.

@@ -133,6 +133,7 @@ impl Node {
             last_epoch: None,
             bytes_max: 1 << 20,
             from_follower: false,
+            isolation: crate::Isolation::ReadUncommitted,
         };
         self.replicas.read(&request, Residency::MayBlock)
     }

@@ -5,21 +5,45 @@
 //! Invariant: if there are records below the bound that the client has not seen, it gets some, and every returned batch
 //! has records. Otherwise it gets the last batch, whose end offset tells it where to continue.
 
+use crate::{Isolation, ReadRequest};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchHeader, Compression, DecompressLimit};
-use cairn_storage::{Log, ReadError, ReadRun, Residency};
+use cairn_storage::{AbortedTransaction, Log, ReadError, ReadRun, Residency};
 
 /// Runs without new records that a non-blocking read may skip. Skipping more needs a thread that may block.
 const SKIPPED_RUNS_MAX: usize = 16;
 /// The most that any broker accepts from a producer.
 const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
 
+/// Reads records and, for a `read_committed` consumer, lists the aborted transactions among them.
+///
+/// # Errors
+/// See [`ReadError`].
+pub(super) fn read_with_aborted(
+    log: &Log,
+    request: &ReadRequest,
+    bound: Offset,
+    residency: Residency,
+) -> Result<(ReadRun, Vec<AbortedTransaction>), ReadError> {
+    loop {
+        let version = log.aborted_version();
+        let run = read_records(log, (request.offset, bound), request.bytes_max, residency)?;
+        let is_committed = request.isolation == Isolation::ReadCommitted;
+        let Some(first) = is_committed.then(|| BatchHeader::parse(&run.bytes).ok()).flatten() else {
+            return Ok((run, Vec::new()));
+        };
+        if let Some(aborted) = log.aborted(Offset(first.base_offset)..run.next_offset, version, residency)? {
+            return Ok((run, aborted));
+        }
+    }
+}
+
 /// Like [`Log::read`], with the guarantee in the module documentation.
 ///
 /// # Errors
 /// See [`ReadError`]. The error may concern offsets after `offset`, if no new record precedes them.
-pub(super) fn read_records(
+fn read_records(
     log: &Log,
     (offset, bound): (Offset, Offset),
     bytes_max: usize,

@@ -54,13 +54,13 @@ fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let mut waiters = FetchWaiters::default();
     for (offset, token) in [(5, 1), (6, 2), (5, 3), (7, 4), (5, 3)] {
-        waiters.push(Offset(offset), &waker, token);
+        waiters.push((Offset(offset), Isolation::ReadUncommitted), &waker, token);
     }
     waiters.remove(&waker, 1);
     let mut wakes = Vec::new();
-    waiters.take_readable(Offset(5), &mut wakes);
+    waiters.take_readable((Offset(5), Offset::ZERO), &mut wakes);
     assert!(wakes.is_empty());
-    waiters.take_readable(Offset(7), &mut wakes);
+    waiters.take_readable((Offset(7), Offset::ZERO), &mut wakes);
     wakes.drain(..).for_each(Wake::wake);
     assert_eq!(*woken.0.lock(), [2, 3]);
     waiters.take_all(&mut wakes);

@@ -62,7 +62,7 @@ pub(super) fn heartbeat(
 }
 
 /// Returns the offsets to commit, and separately the partitions that do not exist.
-pub(super) fn offsets(
+pub(in crate::listener::grpc) fn offsets(
     given: Vec<v1::OffsetToCommit>,
     view: &ClusterView<'_>,
     now_ms: i64,
@@ -92,7 +92,9 @@ pub(super) fn offsets(
 
 /// Expands the topics into partitions, each with a copy of the topic name. The caller must check the count first,
 /// because a short message can name very many.
-pub(super) fn partition_keys(topics: Vec<v1::TopicPartitions>) -> Result<Vec<PartitionKey>, InvalidField> {
+pub(in crate::listener::grpc) fn partition_keys(
+    topics: Vec<v1::TopicPartitions>,
+) -> Result<Vec<PartitionKey>, InvalidField> {
     let mut keys = Vec::new();
     for v1::TopicPartitions { topic, partitions } in topics {
         let topic = name("topic", topic)?;

@@ -31,7 +31,7 @@ pub(super) fn directive(directive: AssignmentUpdate) -> v1::GroupHeartbeatRespon
     }
 }
 
-pub(super) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
+pub(in crate::listener::grpc) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
     let encode =
         |((topic, partition), committed): (PartitionKey, cairn_coordinator::record::CommittedOffset)| {
             Some(v1::FetchedOffset {
@@ -47,7 +47,9 @@ pub(super) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
     found.into_iter().filter_map(encode).collect()
 }
 
-pub(super) fn places(places: impl IntoIterator<Item = PartitionKey>) -> Vec<v1::TopicPartitions> {
+pub(in crate::listener::grpc) fn places(
+    places: impl IntoIterator<Item = PartitionKey>,
+) -> Vec<v1::TopicPartitions> {
     let mut topics: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for (topic, partition) in places {
         topics.entry(topic).or_default().extend(u32::try_from(partition));

@@ -21,14 +21,19 @@ use tonic::{
 
 /// Rejects all calls until it is opened. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct ForwardedLog(Arc<OnceLock<LogService>>);
+pub struct ForwardedLog(Arc<OnceLock<(LogService, Broker)>>);
 
 impl ForwardedLog {
     /// Starts serving. The streams end when the broker starts to shut down.
     pub fn open(&self, broker: Broker, request_bytes_max: usize) {
-        let services = Services { broker, streams: TaskTracker::new() };
-        self.0
-            .get_or_init(|| LogService::new(services, request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX)));
+        let services = Services { broker: broker.clone(), streams: TaskTracker::new() };
+        let log = LogService::new(services, request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX));
+        self.0.get_or_init(|| (log, broker));
+    }
+
+    /// Returns the broker, once this service is open.
+    pub(super) fn broker(&self) -> Option<&Broker> {
+        self.0.get().map(|(_, broker)| broker)
     }
 }
 
@@ -42,7 +47,7 @@ impl Service<http::Request<Body>> for ForwardedLog {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let Some(log) = self.0.get() else {
+        let Some((log, _)) = self.0.get() else {
             return Box::pin(ready(Ok(Status::unavailable("this broker is starting").into_http())));
         };
         let context = guard::context(request.headers(), Principal::Session(Arc::new(Session::of_broker())));

@@ -6,6 +6,7 @@
 mod forwarded_log;
 mod lag_service;
 mod replica_service;
+mod transaction_service;
 
 pub use forwarded_log::ForwardedLog;
 
@@ -25,6 +26,7 @@ use cairn_proto::internal_v1::{
     self as wire, Envelope,
     lag_server::LagServer,
     peer_server::{Peer, PeerServer},
+    transaction_peer_server::TransactionPeerServer,
 };
 use cairn_quorum::{BoxStream, Handle};
 use cairn_replication::Replicas;
@@ -57,7 +59,7 @@ pub struct InternalServices {
     pub metadata: Handle,
     /// The replicas, set once they are recovered. Quorum votes do not wait for recovery.
     pub replicas: Arc<OnceLock<Replicas>>,
-    /// Serves the calls that other brokers forward.
+    /// Serves the calls that other brokers forward, and holds the broker once it has registered.
     pub forwarded: ForwardedLog,
     /// Decides whether connections use TLS.
     pub certificates: Certificates,
@@ -113,6 +115,9 @@ pub async fn serve(
         .add_service(peer)
         .add_service(services.forwarded.clone())
         .add_service(LagServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(
+            TransactionPeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
+        )
         .add_service(ReplicaService::new(services, stop.clone()))
         .serve_with_incoming_shutdown(incoming, stop.cancelled())
         .await;

@@ -10,6 +10,7 @@ use cairn_proto::{
     v1,
 };
 use prost::Message as _;
+use std::collections::BTreeSet;
 
 /// The leader limited each batch's decompressed size when it appended the batch, so this only has to be no lower.
 const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 30 };
@@ -39,25 +40,42 @@ pub(super) struct Unreadable {
     reason: String,
 }
 
-/// Returns the records of `batches` from `start` on. Fails only if the first of them is unreadable.
-pub(super) fn records(batches: Bytes, start: Position, bounds: Bounds) -> Result<Page, Unreadable> {
+/// Returns the records of `batches` from `start` on, except those of the `aborted` transactions. Fails only if the first
+/// of them is unreadable.
+pub(super) fn records(
+    (batches, aborted): (Bytes, &[v1::AbortedTransaction]),
+    start: Position,
+    bounds: Bounds,
+) -> Result<Page, Unreadable> {
     let mut page = Page { records: Vec::new(), next: start, bytes: 0, headers: 0 };
-    match page.fill(batches, bounds) {
+    match page.fill(batches, aborted, bounds) {
         Err(unreadable) if page.records.is_empty() => Err(unreadable),
         _ => Ok(page),
     }
 }
 
 impl Page {
-    fn fill(&mut self, mut batches: Bytes, bounds: Bounds) -> Result<(), Unreadable> {
+    fn fill(
+        &mut self,
+        mut batches: Bytes,
+        aborted: &[v1::AbortedTransaction],
+        bounds: Bounds,
+    ) -> Result<(), Unreadable> {
+        let (mut aborted, mut aborting) = (aborted.iter().peekable(), BTreeSet::new());
         while let Some(batch) =
             Batch::split_first(&mut batches).map_err(|error| self.unreadable(0, &error))?
         {
             let (end, last_epoch) = (batch.header().next_offset(), batch.header().leader_epoch);
             let last_epoch = (last_epoch >= 0).then_some(last_epoch);
             batch.check_crc().map_err(|error| self.unreadable(end, &error))?;
+            while let Some(begun) = aborted.next_if(|aborted| aborted.first_offset < end) {
+                aborting.insert(begun.producer_id);
+            }
+            let header = batch.header();
             // Control batches hold transaction markers and no application data.
-            if !batch.header().is_control() {
+            if header.is_control() {
+                aborting.remove(&header.producer_id);
+            } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
                 for record in batch.records(DECOMPRESS_LIMIT).map_err(|error| self.unreadable(end, &error))? {
                     let record = record.map_err(|error| self.unreadable(end, &error))?;
                     if record.offset >= self.next.offset && !self.push(record, last_epoch, bounds)? {
@@ -133,7 +151,7 @@ mod tests {
     }
 
     fn read(batches: &[Vec<u8>], offset: i64, bounds: Bounds) -> Result<Summary, (i64, i64)> {
-        let page = records(batches.concat().into(), Position { offset, last_epoch: None }, bounds);
+        let page = records((batches.concat().into(), &[]), Position { offset, last_epoch: None }, bounds);
         let page = page.map_err(|unreadable| (unreadable.from, unreadable.to))?;
         Ok((
             page.records.iter().map(|record| record.offset).collect(),

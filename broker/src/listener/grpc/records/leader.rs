@@ -16,7 +16,7 @@ use cairn_base::{
     levels::Feature,
 };
 use cairn_proto::v1::{self, ErrorCode, offset_query::At};
-use cairn_replication::{Acks, FetchError, OffsetQuery, ProduceRequest, ReadRequest};
+use cairn_replication::{Acks, FetchError, Isolation, OffsetQuery, ProduceRequest, ReadRequest};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -142,7 +142,12 @@ impl Call<'_> {
         };
         let attempt = |route: Route| async move {
             let Route::Remote(leader) = route else {
-                let request = OffsetRequest { partition, leader_epoch: None, query };
+                let request = OffsetRequest {
+                    partition,
+                    leader_epoch: None,
+                    query,
+                    isolation: Isolation::ReadCommitted,
+                };
                 let mut results = self.broker().list_offsets(&self.context, vec![request]).await?;
                 let found = results.pop().unwrap_or(Err(FetchError::NotAvailable))?;
                 return Ok(found.offset.map(Offset::get));
@@ -151,6 +156,7 @@ impl Call<'_> {
                 topic_id: topic_id(partition),
                 partition: partition.partition.get(),
                 leader_epoch: -1,
+                isolation: v1::Isolation::ReadCommitted.into(),
                 at: Some(at),
                 ..v1::OffsetQuery::default()
             };
@@ -175,6 +181,7 @@ impl Call<'_> {
                 Route::Local => self.fetch_locally(partition, (position, bytes_max), wait()).await?,
                 Route::Remote(leader) => {
                     let subscribe = v1::Subscribe {
+                        isolation: v1::Isolation::ReadCommitted.into(),
                         topic_id: topic_id(partition),
                         partition: partition.partition.get(),
                         offset: position.offset,
@@ -211,6 +218,7 @@ impl Call<'_> {
             last_epoch: position.last_epoch.map(LeaderEpoch),
             bytes_max,
             from_follower: false,
+            isolation: Isolation::ReadCommitted,
         };
         let fetch = FetchOnce { partitions: vec![request], bytes_max, bytes_min: 1, wait_max };
         let outcome = self.broker().fetch_once(&self.context, fetch).await?.pop();
@@ -223,7 +231,8 @@ impl Call<'_> {
                 metrics.fetch_bytes.inc_by(u64::try_from(read.batches.len()).unwrap_or(u64::MAX));
                 (response.log_start_offset, response.high_watermark) =
                     (read.log_start.get(), read.high_watermark.get());
-                response.batches = read.batches;
+                (response.aborted, response.batches) =
+                    (crate::listener::grpc::convert::aborted(&read.aborted), read.batches);
             }
             Err(error) if error.is_not_leader() => {
                 return Err(Failure::new(ErrorCode::NotLeader, error.to_string()));

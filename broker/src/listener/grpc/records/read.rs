@@ -46,20 +46,25 @@ impl Call<'_> {
             let response = failed(Failure::new(fetched.error(), fetched.message), (damaged_from, damaged_to));
             return Ok(v1::ReadRecordsResponse { log_start_offset, high_watermark, ..response });
         }
-        Ok(match self.convert(move || Ok(decode::records(fetched.batches, position, bounds))).await? {
-            Ok(page) => v1::ReadRecordsResponse {
-                records: page.records,
-                next_offset: page.next.offset,
-                last_epoch: page.next.last_epoch,
-                log_start_offset,
-                high_watermark,
-                ..v1::ReadRecordsResponse::default()
+        Ok(
+            match self
+                .convert(move || Ok(decode::records((fetched.batches, &fetched.aborted), position, bounds)))
+                .await?
+            {
+                Ok(page) => v1::ReadRecordsResponse {
+                    records: page.records,
+                    next_offset: page.next.offset,
+                    last_epoch: page.next.last_epoch,
+                    log_start_offset,
+                    high_watermark,
+                    ..v1::ReadRecordsResponse::default()
+                },
+                Err(unreadable) => failed(
+                    Failure::new(ErrorCode::Damaged, unreadable.to_string()),
+                    (unreadable.from, unreadable.to),
+                ),
             },
-            Err(unreadable) => failed(
-                Failure::new(ErrorCode::Damaged, unreadable.to_string()),
-                (unreadable.from, unreadable.to),
-            ),
-        })
+        )
     }
 
     async fn start_position(

@@ -5,20 +5,23 @@ use super::Call;
 use crate::{
     ids::{BrokerId, Offset, TopicPartition},
     listener::kafka::{
-        leader_hint::LeaderHints,
         error_code::ToErrorCode as _,
         fetch_sessions::Entry,
-        names::{TopicKey, broker_number, known_epoch, partition},
+        leader_hint::LeaderHints,
+        names::{TopicKey, broker_number, isolation, known_epoch, partition},
     },
     metadata::Topic,
-    replication::{FetchError, Read, ReadRequest},
-    service::{FetchOnce, NotLeader as _, AdmissionError},
+    replication::{FetchError, Isolation, Read, ReadRequest},
+    service::{AdmissionError, FetchOnce, NotLeader as _},
 };
 use bytes::Bytes;
 use cairn_access::{Operation, QuotaKey};
 use cairn_proto::kafka::{
     ErrorCode,
-    fetch::{EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData},
+    fetch::{
+        AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
+        PartitionData,
+    },
     leader::NodeEndpoint,
 };
 use std::time::Duration;
@@ -29,15 +32,17 @@ const BY_ID_SINCE: i16 = 13;
 const DIVERGING_SINCE: i16 = 12;
 /// The first version in which a client sends its rack and can be redirected to a nearby replica (KIP-392).
 const RACKS_SINCE: i16 = 11;
-/// The `read_committed` isolation level.
-const COMMITTED: i8 = 1;
 
 pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, AdmissionError> {
     let sessions = &call.shared.fetch_sessions;
     let by_id = call.version >= BY_ID_SINCE;
     let (broker, security) = (&call.shared.broker, call.shared.broker.security());
     // Another connection of this client may have used up the quota.
-    broker.admission().draining().run_until_cancelled(security.await_quota(&call.context, QuotaKey::ConsumerByteRate)).await;
+    broker
+        .admission()
+        .draining()
+        .run_until_cancelled(security.await_quota(&call.context, QuotaKey::ConsumerByteRate))
+        .await;
     let context = match sessions.begin(&request, call.context.principal.name(), by_id) {
         Ok(context) => context,
         Err(error_code) => return Ok(FetchResponse { error_code, ..Default::default() }),
@@ -58,20 +63,27 @@ async fn read(
     entries: &[Entry],
 ) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), AdmissionError> {
     let broker = &call.shared.broker;
-    let view = call.view()?;
+    let (view, isolation) = (call.view()?, isolation(request.isolation_level));
     let mut requests = Vec::with_capacity(entries.len());
-    let mut resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> = Vec::with_capacity(entries.len());
-    for same_topic in entries.chunk_by(|left, right| (&left.topic, left.topic_id) == (&right.topic, right.topic_id)) {
+    let mut resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
+        Vec::with_capacity(entries.len());
+    for same_topic in
+        entries.chunk_by(|left, right| (&left.topic, left.topic_id) == (&right.topic, right.topic_id))
+    {
         let mut topic = None;
         for entry in same_topic {
-            let topic = *topic.get_or_insert_with(|| topic_key(entry, call.version).find(&view, Operation::Read));
-            resolved.push(topic.and_then(|topic| read_request(topic, entry, call.version)).map(|query| {
-                let preferred = view.replica_in_rack(broker, (query.partition, query.offset), &request.rack_id);
-                if preferred.is_none() {
-                    requests.push(query);
-                }
-                (query.partition, preferred)
-            }));
+            let topic =
+                *topic.get_or_insert_with(|| topic_key(entry, call.version).find(&view, Operation::Read));
+            resolved.push(topic.and_then(|topic| read_request(topic, entry, call.version, isolation)).map(
+                |query| {
+                    let preferred =
+                        view.replica_in_rack(broker, (query.partition, query.offset), &request.rack_id);
+                    if preferred.is_none() {
+                        requests.push(query);
+                    }
+                    (query.partition, preferred)
+                },
+            ));
         }
     }
     let quota_bytes_max = broker.security().fetch_bytes_max(&call.context);
@@ -82,7 +94,6 @@ async fn read(
         partitions: requests,
     };
     let mut reads = broker.fetch_once(&call.context, fetch).await?.into_iter();
-    let committed = request.isolation_level == COMMITTED;
     let mut hints = LeaderHints::new(view.listener);
     let mut encode = |(entry, resolved): (&Entry, Result<(TopicPartition, Option<BrokerId>), ErrorCode>)| {
         let index = entry.params.partition;
@@ -102,7 +113,8 @@ async fn read(
             },
             Err(code) => failed(index, code),
         };
-        PartitionData { aborted_transactions: committed.then(Vec::new), ..data }
+        let aborted = data.aborted_transactions.filter(|_| isolation == Isolation::ReadCommitted);
+        PartitionData { aborted_transactions: aborted, ..data }
     };
     let results = entries.iter().zip(resolved).map(&mut encode).collect();
     Ok((results, hints.endpoints))
@@ -161,7 +173,12 @@ fn topic_key(entry: &Entry, version: i16) -> TopicKey<'_> {
     if version >= BY_ID_SINCE { TopicKey::Id(entry.topic_id) } else { TopicKey::Name(&entry.topic) }
 }
 
-fn read_request(topic: &Topic, entry: &Entry, version: i16) -> Result<ReadRequest, ErrorCode> {
+fn read_request(
+    topic: &Topic,
+    entry: &Entry,
+    version: i16,
+    isolation: Isolation,
+) -> Result<ReadRequest, ErrorCode> {
     let requested = &entry.params;
     if requested.fetch_offset < 0 {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
@@ -173,6 +190,7 @@ fn read_request(topic: &Topic, entry: &Entry, version: i16) -> Result<ReadReques
         last_epoch: known_epoch(requested.last_fetched_epoch),
         // A client that supports redirects may read from a follower.
         from_follower: version >= RACKS_SINCE,
+        isolation,
         bytes_max: size(requested.partition_max_bytes).max(1),
     })
 }
@@ -184,6 +202,15 @@ fn partition_data(partition_index: i32, outcome: Result<Read, FetchError>, versi
             high_watermark: read.high_watermark.get(),
             last_stable_offset: read.last_stable_offset.get(),
             log_start_offset: read.log_start.get(),
+            aborted_transactions: Some(
+                read.aborted
+                    .iter()
+                    .map(|aborted| AbortedTransaction {
+                        producer_id: aborted.producer_id,
+                        first_offset: aborted.first_offset.get(),
+                    })
+                    .collect(),
+            ),
             records: Some(read.batches),
             ..failed(partition_index, ErrorCode::NONE)
         },
@@ -201,6 +228,7 @@ fn failed(partition_index: i32, error_code: ErrorCode) -> PartitionData {
         partition_index,
         error_code,
         high_watermark: -1,
+        aborted_transactions: Some(Vec::new()),
         records: Some(Bytes::new()),
         ..Default::default()
     }

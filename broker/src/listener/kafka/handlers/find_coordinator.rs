@@ -1,17 +1,18 @@
-//! `FindCoordinator`: returns a group's coordinator. For a transactional id it returns this broker, because any broker
-//! can issue producer ids.
+//! `FindCoordinator`: returns the coordinator of a group or a transactional id. Until the feature level allows
+//! transactions, the latter is this broker, because any broker can issue ordinary producer ids.
 
 use super::Call;
+use crate::service::Access;
 use crate::{
     ids::BrokerId,
     listener::kafka::{
         error_code::{ToErrorCode as _, api_error},
         names::{NONE, broker_number, kafka_brokers},
     },
-    service::{Context, AdmissionError},
+    service::{AdmissionError, Context},
 };
-use crate::service::Access;
 use cairn_access::Operation;
+use cairn_base::levels::Feature;
 use cairn_proto::kafka::{
     ErrorCode,
     find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
@@ -51,9 +52,13 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
             let found = call.shared.broker.find_coordinator(context, &key).await;
             found.map_err(|error| (error.code(), error.to_string()))
         }
-        TRANSACTIONAL_ID => {
-            call.authorize(Access::transactional_id(Operation::Describe, &key)).map(|()| call.shared.broker.id()).map_err(api_error)
+        TRANSACTIONAL_ID if call.shared.broker.feature_level().allows(Feature::Transactions) => {
+            call.shared.broker.find_transaction_coordinator(context, &key).await.map_err(api_error)
         }
+        TRANSACTIONAL_ID => call
+            .authorize(Access::transactional_id(Operation::Describe, &key))
+            .map(|()| call.shared.broker.id())
+            .map_err(api_error),
         other => Err((ErrorCode::INVALID_REQUEST, format!("unsupported coordinator type {other}"))),
     };
     match found.and_then(|id| address(call, id)) {

@@ -1,15 +1,15 @@
 //! `ListOffsets`: looks up offsets by timestamp, and the earliest and latest offsets.
 
 use super::Call;
+use crate::service::security::ClusterView;
 use crate::{
     listener::kafka::{
         error_code::ToErrorCode as _,
-        names::{NONE, TopicKey, known_epoch, partition},
+        names::{NONE, TopicKey, isolation, known_epoch, partition},
     },
-    replication::{FetchError, OffsetLookup, OffsetQuery},
-    service::{OffsetRequest, AdmissionError},
+    replication::{FetchError, Isolation, OffsetLookup, OffsetQuery},
+    service::{AdmissionError, OffsetRequest},
 };
-use crate::service::security::ClusterView;
 use cairn_access::Operation;
 use cairn_proto::kafka::{
     ErrorCode,
@@ -27,7 +27,10 @@ const NOT_AVAILABLE_SINCE: i16 = 5;
 
 type LookupResult = Result<OffsetLookup, FetchError>;
 
-pub(super) async fn handle(call: &Call, request: ListOffsetsRequest) -> Result<ListOffsetsResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: ListOffsetsRequest,
+) -> Result<ListOffsetsResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let view = call.view()?;
     // Invalid partitions get an error at their position. The valid ones are looked up together.
@@ -35,7 +38,12 @@ pub(super) async fn handle(call: &Call, request: ListOffsetsRequest) -> Result<L
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let parse = |requested: &ListOffsetsPartition| {
-            let query = offset_request(&view, &topic.name, requested, call.version);
+            let query = offset_request(
+                &view,
+                &topic.name,
+                requested,
+                (call.version, isolation(request.isolation_level)),
+            );
             let outcome = query.map(|query| requests.push(query));
             (requested.partition_index, outcome)
         };
@@ -65,7 +73,7 @@ fn offset_request(
     view: &ClusterView<'_>,
     topic: &str,
     requested: &ListOffsetsPartition,
-    version: i16,
+    (version, isolation): (i16, Isolation),
 ) -> Result<OffsetRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(view, Operation::Describe)?;
     let partition = partition(topic, requested.partition_index)?;
@@ -76,6 +84,7 @@ fn offset_request(
     Ok(OffsetRequest {
         partition,
         leader_epoch: known_epoch(requested.current_leader_epoch),
+        isolation,
         query: query(requested.timestamp, version).ok_or(ErrorCode::UNSUPPORTED_VERSION)?,
     })
 }
@@ -93,7 +102,11 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
     }
 }
 
-fn partition_response(partition_index: i32, result: LookupResult, version: i16) -> ListOffsetsPartitionResponse {
+fn partition_response(
+    partition_index: i32,
+    result: LookupResult,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
     match result {
         Ok(result) => ListOffsetsPartitionResponse {
             partition_index,

@@ -3,8 +3,10 @@
 
 mod acls;
 mod client_quotas;
+mod describe_transactions;
 pub(super) mod produce;
 mod scram_credentials;
+mod transactions;
 
 use super::dispatch::{Body, Call, Response};
 use crate::service::AdmissionError;
@@ -93,13 +95,19 @@ handlers! {
         DescribeQuorum => describe_quorum,
     }
     extended {
+        AddOffsetsToTxn => transactions::add_offsets,
+        AddPartitionsToTxn => transactions::add_partitions,
         AlterClientQuotas => client_quotas::alter,
         AlterUserScramCredentials => scram_credentials::alter,
         CreateAcls => acls::create,
         DeleteAcls => acls::delete,
         DescribeAcls => acls::describe,
         DescribeClientQuotas => client_quotas::describe,
+        DescribeTransactions => describe_transactions::describe,
         DescribeUserScramCredentials => scram_credentials::describe,
+        EndTxn => transactions::end,
+        ListTransactions => describe_transactions::list,
+        TxnOffsetCommit => transactions::commit_offsets,
     }
 }
 

@@ -2,59 +2,84 @@
 //! remaining offsets are stored atomically.
 
 use super::Call;
+use crate::service::security::ClusterView;
 use crate::{
-    coordinator::{METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset},
+    coordinator::{CommittedOffsets, METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset},
     listener::kafka::{
         error_code::ToErrorCode as _,
         names::{TopicKey, partition},
     },
     service::AdmissionError,
 };
-use crate::service::security::ClusterView;
 use cairn_access::Operation;
 use cairn_proto::kafka::{
     ErrorCode,
     offset_commit::{
-        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitResponse, OffsetCommitResponsePartition,
-        OffsetCommitResponseTopic,
+        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
+        OffsetCommitResponsePartition, OffsetCommitResponseTopic,
     },
 };
-use std::collections::BTreeMap;
 
-pub(super) async fn handle(call: &Call, request: OffsetCommitRequest) -> Result<OffsetCommitResponse, AdmissionError> {
-    let broker = &call.shared.broker;
-    let view = call.view()?;
-    let now_ms = broker.clock().wall_ms();
-    let mut offsets = BTreeMap::new();
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let mut collect = |requested: OffsetCommitRequestPartition| {
-            let index = requested.partition_index;
-            let parsed = parse_offset(&view, &topic.name, requested, now_ms);
-            let outcome = parsed.map(|committed| {
-                offsets.insert((topic.name.clone(), index), committed);
-            });
-            (index, outcome.err())
-        };
-        let partitions: Vec<_> = topic.partitions.into_iter().map(&mut collect).collect();
-        topics.push((topic.name, partitions));
-    }
+pub(super) async fn handle(
+    call: &Call,
+    request: OffsetCommitRequest,
+) -> Result<OffsetCommitResponse, AdmissionError> {
+    call.view()?;
+    let (offsets, parsed) = ParsedOffsets::parse(call, request.topics.into_iter());
     let member = MemberRef {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         generation: request.generation_id_or_member_epoch,
     };
-    let committed = broker.commit_offsets(&call.context, (&request.group_id, &member), offsets).await;
+    let committed =
+        call.shared.broker.commit_offsets(&call.context, (&request.group_id, &member), offsets).await;
     let group_code = committed.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
-    let encode = |(partition_index, partition_code): (i32, Option<ErrorCode>)| OffsetCommitResponsePartition {
-        partition_index,
-        error_code: partition_code.filter(|_| group_code != ErrorCode::GROUP_AUTHORIZATION_FAILED).unwrap_or(group_code),
-    };
-    let topics = topics.into_iter().map(|(name, partitions)| OffsetCommitResponseTopic {
-        name,
-        partitions: partitions.into_iter().map(encode).collect(),
-    });
-    Ok(OffsetCommitResponse { topics: topics.collect(), ..Default::default() })
+    Ok(OffsetCommitResponse { topics: parsed.results(group_code), ..Default::default() })
+}
+
+/// The partitions of a commit in request order, each with its own error, if it has one.
+pub(super) struct ParsedOffsets(Vec<OffsetCommitResponseTopic>);
+
+impl ParsedOffsets {
+    /// Also returns the offsets of the partitions without an error.
+    pub(super) fn parse(
+        call: &Call,
+        topics: impl Iterator<Item = OffsetCommitRequestTopic>,
+    ) -> (CommittedOffsets, Self) {
+        let (view, now_ms) =
+            (call.view().or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)), call.shared.broker.clock().wall_ms());
+        let (mut offsets, mut results) = (CommittedOffsets::new(), Vec::new());
+        for OffsetCommitRequestTopic { name, partitions } in topics {
+            let collect = |requested: OffsetCommitRequestPartition| {
+                let partition_index = requested.partition_index;
+                let parsed = view
+                    .as_ref()
+                    .map_err(|code| *code)
+                    .and_then(|view| parse_offset(view, &name, requested, now_ms));
+                let added =
+                    parsed.map(|committed| offsets.insert((name.clone(), partition_index), committed));
+                OffsetCommitResponsePartition {
+                    partition_index,
+                    error_code: added.err().unwrap_or(ErrorCode::NONE),
+                }
+            };
+            let partitions = partitions.into_iter().map(collect).collect();
+            results.push(OffsetCommitResponseTopic { name, partitions });
+        }
+        (offsets, Self(results))
+    }
+
+    /// Returns each partition's own error, or else `code`, the result of the commit. A denial of the whole commit hides the former.
+    pub(super) fn results(mut self, code: ErrorCode) -> Vec<OffsetCommitResponseTopic> {
+        let is_denied =
+            [ErrorCode::GROUP_AUTHORIZATION_FAILED, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
+                .contains(&code);
+        let partitions = self.0.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions
+            .filter(|partition| is_denied || partition.error_code.is_none())
+            .for_each(|partition| partition.error_code = code);
+        self.0
+    }
 }
 
 fn parse_offset(

@@ -2,12 +2,15 @@
 //! each requested partition, because some clients check only the partitions.
 
 use super::Call;
-use crate::{
-    coordinator::{CommittedOffsets, groups::PartitionKey},
-    listener::kafka::{error_code::ToErrorCode as _, names::{NONE, item_weight}},
-    service::{Context, AdmissionError},
-};
 use crate::service::Access;
+use crate::{
+    coordinator::{StableOffsets, groups::PartitionKey},
+    listener::kafka::{
+        error_code::ToErrorCode as _,
+        names::{NONE, item_weight},
+    },
+    service::{AdmissionError, Context},
+};
 use cairn_access::Operation;
 use cairn_proto::kafka::{
     ErrorCode,
@@ -24,8 +27,12 @@ const BATCHED_SINCE: i16 = 8;
 /// The total wait for all groups of a request to load. Clients retry afterwards.
 const READY_TIMEOUT_MS: i32 = 5_000;
 
-pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, AdmissionError> {
-    let single = request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
+pub(super) async fn handle(
+    call: &Call,
+    request: OffsetFetchRequest,
+) -> Result<OffsetFetchResponse, AdmissionError> {
+    let single =
+        request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
     let batched = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
     let batched = batched.map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
     // A group without topics requests all its committed offsets.
@@ -40,7 +47,7 @@ pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<O
         let mut groups = Vec::new();
         for group in request.groups {
             if seen.insert(group.group_id.clone()) {
-                groups.push(fetch_group(call, &context, group).await);
+                groups.push(fetch_group(call, &context, (group, request.require_stable)).await);
             }
         }
         return Ok(OffsetFetchResponse { groups, ..Default::default() });
@@ -52,7 +59,12 @@ pub(super) async fn handle(call: &Call, request: OffsetFetchRequest) -> Result<O
         });
         topics.collect()
     });
-    let group = fetch_group(call, &context, OffsetFetchRequestGroup { group_id: request.group_id, topics }).await;
+    let group = fetch_group(
+        call,
+        &context,
+        (OffsetFetchRequestGroup { group_id: request.group_id, topics }, request.require_stable),
+    )
+    .await;
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
         partitions: topic.partitions.into_iter().map(to_legacy).collect(),
@@ -71,11 +83,16 @@ fn to_legacy(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePar
     }
 }
 
-async fn fetch_group(call: &Call, context: &Context, request: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+async fn fetch_group(
+    call: &Call,
+    context: &Context,
+    (request, is_stable): (OffsetFetchRequestGroup, bool),
+) -> OffsetFetchResponseGroup {
     let OffsetFetchRequestGroup { group_id, mut topics } = request;
     dedup_partitions(topics.iter_mut().flatten());
     let is_denied = |name: &&String| call.authorize(Access::topic(Operation::Describe, name)).is_err();
-    let denied: BTreeSet<String> = topics.iter().flatten().map(|topic| &topic.name).filter(is_denied).cloned().collect();
+    let denied: BTreeSet<String> =
+        topics.iter().flatten().map(|topic| &topic.name).filter(is_denied).cloned().collect();
     let requested: Option<Vec<PartitionKey>> = topics.as_ref().map(|topics| {
         let keys = |topic: &OffsetFetchRequestTopics| {
             let name = topic.name.clone();
@@ -85,16 +102,26 @@ async fn fetch_group(call: &Call, context: &Context, request: OffsetFetchRequest
     });
     // If the coordinator is still not ready, the next call reports it.
     let _ = call.shared.broker.wait_for_group(context, &group_id).await;
-    let found = call.shared.broker.committed_offsets(&call.context, &group_id, requested.as_deref());
+    let found = match (is_stable, &call.shared.broker, requested.as_deref()) {
+        (true, broker, requested) => broker.stable_offsets(context, &group_id, requested).await,
+        (false, broker, requested) => {
+            let offsets = broker.committed_offsets(context, &group_id, requested);
+            offsets.map(|offsets| StableOffsets { offsets, ..Default::default() })
+        }
+    };
     let (found, error_code) = match found.map_err(|error| error.code()) {
         Ok(found) => (found, ErrorCode::NONE),
         // Some clients treat the first code as fatal. On the second they look up the coordinator again.
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (CommittedOffsets::new(), ErrorCode::NOT_COORDINATOR),
-        Err(error_code) => (CommittedOffsets::new(), error_code),
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (StableOffsets::default(), ErrorCode::NOT_COORDINATOR),
+        Err(error_code) => (StableOffsets::default(), error_code),
     };
     let topics = topics.unwrap_or_else(|| topics_of(&found));
     let topics = topics.into_iter().map(|topic| {
-        let error_code = if error_code.is_none() && denied.contains(&topic.name) { ErrorCode::TOPIC_AUTHORIZATION_FAILED } else { error_code };
+        let error_code = if error_code.is_none() && denied.contains(&topic.name) {
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        } else {
+            error_code
+        };
         let encode = |index: i32| partition(&found, (topic.name.clone(), index), error_code);
         let partitions = topic.partition_indexes.iter().map(|index| encode(*index)).collect();
         OffsetFetchResponseTopics { name: topic.name.clone(), partitions }
@@ -111,24 +138,33 @@ fn dedup_partitions<'a>(topics: impl Iterator<Item = &'a mut OffsetFetchRequestT
 }
 
 /// Lists the partitions that were found, in the request's format.
-fn topics_of(found: &CommittedOffsets) -> Vec<OffsetFetchRequestTopics> {
+fn topics_of(found: &StableOffsets) -> Vec<OffsetFetchRequestTopics> {
     let mut topics: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
-    for (name, index) in found.keys() {
+    for (name, index) in found.offsets.keys().chain(&found.unstable) {
         topics.entry(name).or_default().push(*index);
     }
-    let topic = |(name, partition_indexes): (&String, Vec<i32>)| {
-        OffsetFetchRequestTopics { name: name.clone(), partition_indexes }
+    let topic = |(name, partition_indexes): (&String, Vec<i32>)| OffsetFetchRequestTopics {
+        name: name.clone(),
+        partition_indexes,
     };
     topics.into_iter().map(topic).collect()
 }
 
-fn partition(found: &CommittedOffsets, key: PartitionKey, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
-    let committed = found.get(&key);
+fn partition(
+    found: &StableOffsets,
+    key: PartitionKey,
+    error_code: ErrorCode,
+) -> OffsetFetchResponsePartitions {
+    let committed = found.offsets.get(&key);
     OffsetFetchResponsePartitions {
         partition_index: key.1,
         committed_offset: committed.map_or(-1, |committed| committed.offset),
         committed_leader_epoch: committed.and_then(|committed| committed.leader_epoch).unwrap_or(NONE),
         metadata: Some(committed.map(|committed| committed.metadata.clone()).unwrap_or_default()),
-        error_code,
+        error_code: if found.unstable.contains(&key) {
+            ErrorCode::UNSTABLE_OFFSET_COMMIT
+        } else {
+            error_code
+        },
     }
 }

@@ -25,11 +25,17 @@ use cairn_proto::{
     },
     record::{BatchError, BatchHeader, Compression},
 };
-use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
+use cairn_replication::{
+    Acks, ProduceError, ProduceRequest, Produced, TransactionRejection, TransactionalWriter,
+};
 use std::{sync::Arc, time::Duration};
 
 /// The first version that allows zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;
+/// The first version that knows `TRANSACTION_ABORTABLE`.
+const ABORTABLE_SINCE: i16 = 11;
+/// The first version in which a batch adds its partition to the transaction (KIP-890).
+const REGISTERS_SINCE: i16 = 12;
 
 type ApiError = (ErrorCode, String);
 
@@ -66,7 +72,7 @@ pub(in crate::listener::kafka) fn start(
         .as_deref()
         .map(|id| view.permissions.check(Access::transactional_id(Operation::Write, id)));
     let acks = transaction.transpose().map_err(api_error).and_then(|_| acks(request.acks));
-    let rules = Rules { version: reply_header.version, transactional: request.transactional_id.is_some() };
+    let rules = Rules { version: reply_header.version };
     let mut batches = Vec::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
@@ -88,7 +94,13 @@ pub(in crate::listener::kafka) fn start(
         let partitions = partition_data.into_iter().map(&mut handle_partition).collect();
         topics.push(PendingTopic { name, partitions });
     }
-    let batches = broker.produce_batches(context, batches)?;
+    let registers = reply_header.version >= REGISTERS_SINCE;
+    let writer = request.transactional_id.map(|id| TransactionalWriter {
+        transactional_id: id.into(),
+        registers,
+        is_internal: false,
+    });
+    let batches = broker.produce_batches_as(context, batches, writer.as_ref())?;
     Ok(PendingProduce {
         reply_header,
         no_ack: request.acks == 0,
@@ -127,6 +139,11 @@ impl PendingProduce {
         let mut encode = |(index, outcome): (i32, Result<TopicPartition, ApiError>)| {
             let response = match outcome {
                 Ok(partition) => match outcomes.next().flatten() {
+                    Some(Err(error @ ProduceError::Transaction(TransactionRejection::NotRegistered)))
+                        if self.reply_header.version >= ABORTABLE_SINCE =>
+                    {
+                        not_appended(index, ErrorCode::TRANSACTION_ABORTABLE, &error)
+                    }
                     Some(Err(error)) => {
                         let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
                         PartitionProduceResponse { current_leader, ..not_appended(index, code, &error) }
@@ -194,7 +211,6 @@ fn resolve_partition(
 #[derive(Clone, Copy)]
 struct Rules {
     version: i16,
-    transactional: bool,
 }
 
 impl Rules {
@@ -204,10 +220,6 @@ impl Rules {
         }
         // The append path reports a malformed header with the precise error.
         let Ok(header) = BatchHeader::parse(&records) else { return Ok(records) };
-        if self.transactional || header.is_transactional() {
-            let message = "transactions are not supported: produce without a transactional id";
-            return Err((ErrorCode::INVALID_TXN_STATE, message.into()));
-        }
         if self.version < ZSTD_SINCE && header.compression().is_ok_and(|codec| codec == Compression::Zstd) {
             let message = format!("zstd requires Produce version {ZSTD_SINCE} or later");
             return Err((ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message));
@@ -275,20 +287,19 @@ mod tests {
         builder.finish().expect("a batch")
     }
 
-    fn check(version: i16, transactional: bool, records: Bytes) -> Option<ErrorCode> {
-        Rules { version, transactional }.check(records).err().map(|(code, _)| code)
+    fn check(version: i16, records: Bytes) -> Option<ErrorCode> {
+        Rules { version }.check(records).err().map(|(code, _)| code)
     }
 
     #[test]
-    fn transactional_empty_and_early_zstd_batches_are_rejected() {
+    fn empty_and_early_zstd_batches_are_rejected() {
         let plain = batch(BatchOptions::default());
-        assert_eq!(check(3, false, plain.clone()), None);
-        assert_eq!(check(11, true, plain), Some(ErrorCode::INVALID_TXN_STATE));
-        assert_eq!(check(11, false, Bytes::new()), Some(ErrorCode::INVALID_RECORD));
-        assert_eq!(check(11, false, Bytes::from_static(b"no header")), None);
+        assert_eq!(check(3, plain), None);
+        assert_eq!(check(11, Bytes::new()), Some(ErrorCode::INVALID_RECORD));
+        assert_eq!(check(11, Bytes::from_static(b"no header")), None);
         let zstd = batch(BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() });
-        assert_eq!(check(6, false, zstd.clone()), Some(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
-        assert_eq!(check(7, false, zstd), None);
+        assert_eq!(check(6, zstd.clone()), Some(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
+        assert_eq!(check(7, zstd), None);
     }
 
     #[test]

@@ -66,6 +66,8 @@ pub struct Repair {
     missing_range: Option<MissingRange>,
     /// Whether anything was missing so far. If not, the old file is intact.
     had_missing: bool,
+    /// Whether a supplied batch belongs to a transaction.
+    has_transactions: bool,
     /// Epochs whose start was missing too.
     epochs_found: Vec<EpochStart>,
     epoch_before: Option<LeaderEpoch>,
@@ -125,6 +127,7 @@ impl Log {
             outputs: Outputs::new(&self.engine, &self.core, replaced),
             missing_range: None,
             had_missing: false,
+            has_transactions: false,
             epochs_found: Vec::new(),
             epoch_before: None,
         };
@@ -199,6 +202,7 @@ impl Repair {
                 self.epochs_found.push(epoch_start);
             }
             self.epoch_before = Some(epoch_start.epoch);
+            self.has_transactions |= batch.header().is_transactional();
             self.outputs.push(&batch)?;
         }
         if to < missing_range.to {

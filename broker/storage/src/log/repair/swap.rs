@@ -4,11 +4,15 @@
 use super::{MissingRange, Repair, RepairTarget};
 use crate::{
     DamagedRange, RepairError,
-    log::Log,
-    segment::{Segment, layout::SegmentId},
+    log::{Log, rebuild_producers},
+    segment::{
+        Segment,
+        layout::{LogFile, SegmentId},
+    },
     state::LogState,
 };
 use cairn_base::ids::Offset;
+use cairn_disk::DiskResult;
 use std::{ops::Range, sync::Arc};
 
 /// Checkpoint attempts for one repaired part before the repair is abandoned for now.
@@ -57,10 +61,15 @@ impl Repair {
     fn install(&mut self) -> Result<Swapped, RepairError> {
         let log = self.log.clone();
         let _write_guard = log.core.write_lock.lock();
+        // No checkpoint may write a producer snapshot while outdated ones are removed.
+        let _checkpoint_guard = log.engine.checkpoint.lock();
         let mut state = log.core.state.lock();
         log.check_repairable(&state)?;
         let indexes = self.replaced_indexes(&state).ok_or(RepairError::Stale)?;
         let MissingRange { from, to } = self.offsets();
+        // The transaction state never saw the batches of a hole, and has forgotten those that compaction removed.
+        let has_hole = state.holes.iter().any(|hole| hole.from < to && from < hole.to);
+        let has_new_transactions = self.has_transactions && (has_hole || from < state.compacted_end());
         // If nothing was missing, the old file is readable again and is kept.
         if self.had_missing {
             if indexes.end == state.segments.len() && self.outputs.is_empty() {
@@ -80,6 +89,12 @@ impl Repair {
         }
         state.holes.retain(|hole| hole.to <= from || hole.from >= to);
         log.engine.mark_dirty(log.core.id, &mut state);
+        let unknown = state.producers.transactions.unknown();
+        if has_new_transactions || unknown.is_some() {
+            let outdated_from = unknown.map_or(from, |unknown| unknown.start.min(from));
+            let rebuilt = log.rebuild_after_repair(&mut state, outdated_from);
+            rebuilt.map_err(|error| RepairError::Failed(log.engine.fail(error)))?;
+        }
         let is_in = |range: &&DamagedRange| range.from >= from && range.to <= to;
         let ranges = state.damaged.iter().filter(is_in).cloned().collect();
         Ok(Swapped { ranges, replaced: state.replaced.clone() })
@@ -136,6 +151,21 @@ impl Repair {
 }
 
 impl Log {
+    /// Rebuilds the producer state, because what it says about offsets from `outdated_from` on is incomplete.
+    fn rebuild_after_repair(&self, state: &mut LogState, outdated_from: Offset) -> DiskResult<()> {
+        let (files, log) = (&self.engine.files, self.core.id);
+        state.snapshots_due.retain(|(at, _)| *at <= outdated_from);
+        for snapshot in state.snapshots.extract_if(.., |at| *at > outdated_from) {
+            files.remove(log, LogFile::Producers(snapshot))?;
+        }
+        let end = state.end;
+        let producers = rebuild_producers(files, log, state, (end, self.engine.clock.wall_ms()))?;
+        state.replace_producers(producers);
+        state.dir_changes += 1;
+        self.core.transactions.publish(state);
+        Ok(())
+    }
+
     /// Returns whether the range overlaps a hole, whose journal frames may be missing too.
     pub(super) fn has_hole_in(&self, missing_range: MissingRange) -> bool {
         let state = self.core.state.lock();

@@ -60,9 +60,8 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
             last_append_ms: segment.index.last_append_ms(),
         })
         .collect();
-    let stable = state.producers.first_open_transaction().unwrap_or(Offset(i64::MAX));
     let compacted_to = state.compacted_to.max(state.round_to);
-    let range = (compacted_to, state.high_watermark.min(stable));
+    let range = (compacted_to, state.producers.transactions.decided_below(state.high_watermark));
     let by_records = decide_by_ratio_and_lag(&infos, range, options, now_ms);
     if matches!(by_records, Decision::Due(_)) {
         return by_records;

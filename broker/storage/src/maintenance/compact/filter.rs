@@ -2,8 +2,10 @@
 //! I/O.
 
 use super::offset_map::OffsetMap;
+use crate::{AbortedTransaction, state::transactions::is_in_transaction};
 use cairn_base::ids::Offset;
 use cairn_record::{Batch, BatchError, DecompressLimit, KeyedRecord, Retained};
+use std::collections::BTreeMap;
 
 /// A stored batch that decompresses to more than this is corrupt. No broker accepts a larger one from a producer.
 pub(super) const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 256 << 20 };
@@ -22,30 +24,58 @@ pub(super) struct Round {
     pub(super) delete_retention_ms: i64,
     /// Whether all tombstones are kept, because earlier data was not examined and may hold records that they delete.
     pub(super) keeps_tombstones: bool,
-    /// Tombstones at or above this offset stay, whatever their age.
+    /// Tombstones and markers at or above this offset stay, whatever their age.
     pub(super) floor: Offset,
+    pub(super) aborted: AbortedRanges,
+}
+
+/// The marker offsets of aborted transactions, by producer id and first offset.
+#[derive(Default)]
+pub(super) struct AbortedRanges(BTreeMap<(i64, Offset), Offset>);
+
+impl FromIterator<AbortedTransaction> for AbortedRanges {
+    fn from_iter<I: IntoIterator<Item = AbortedTransaction>>(aborted: I) -> Self {
+        let entry = |aborted: AbortedTransaction| {
+            ((aborted.producer_id, aborted.first_offset), aborted.marker_offset)
+        };
+        Self(aborted.into_iter().map(entry).collect())
+    }
 }
 
 impl Round {
-    /// Returns whether a batch's records may be dropped and may supersede others. Control and transactional batches are
-    /// excluded, because compaction does not know whether their transaction committed.
-    pub(super) fn is_compactable(batch: &Batch) -> bool {
-        !batch.header().is_control() && !batch.header().is_transactional()
+    /// Returns whether a batch holds records of an aborted transaction. They are dropped and supersede nothing.
+    pub(super) fn is_aborted(&self, batch: &Batch) -> bool {
+        let (producer_id, base) = (batch.header().producer_id, Offset(batch.header().base_offset));
+        let mut begun = self.aborted.0.range((producer_id, Offset::ZERO)..=(producer_id, base));
+        is_in_transaction(batch.header()) && begun.next_back().is_some_and(|(_, marker)| base < *marker)
     }
 
-    /// Returns what compaction keeps of a batch.
+    /// Returns what compaction keeps of a batch. Kept records no longer belong to a transaction, so that its marker can
+    /// be dropped once every replica has compacted them.
     ///
     /// # Errors
     /// The records cannot be decoded although the checksum matches, or recompression makes them too large to replicate.
     pub(super) fn filter_batch(&self, batch: &Batch) -> Result<Retained, BatchError> {
-        self.filter_within(batch, REWRITTEN_BYTES_MAX)
+        let header = batch.header();
+        if header.base_offset >= self.mapped_to.get() {
+            return Ok(Retained::Whole);
+        }
+        if header.is_control() {
+            let is_needed = self.keeps_tombstones || header.base_offset >= self.floor.get();
+            return Ok(if is_needed { Retained::Whole } else { Retained::Nothing });
+        }
+        if self.is_aborted(batch) {
+            return Ok(Retained::Nothing);
+        }
+        Ok(match self.filter_within(batch, REWRITTEN_BYTES_MAX)? {
+            Retained::Whole if header.is_transactional() => Retained::Rewritten(batch.without_transaction()),
+            Retained::Rewritten(kept) => Retained::Rewritten(kept.without_transaction()),
+            other => other,
+        })
     }
 
     fn filter_within(&self, batch: &Batch, bytes_max: usize) -> Result<Retained, BatchError> {
         let header = batch.header();
-        if !Self::is_compactable(batch) || header.base_offset >= self.mapped_to.get() {
-            return Ok(Retained::Whole);
-        }
         let is_past = |now_ms: i64| header.has_delete_horizon() && header.base_timestamp_ms <= now_ms;
         let drops_tombstones = !self.keeps_tombstones && self.now_ms.is_some_and(is_past);
         // Set a delete horizon only if this round removes everything that the batch's tombstones delete.

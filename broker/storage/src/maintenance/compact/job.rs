@@ -198,7 +198,8 @@ impl Job {
         if self.has_known_producer(&batch) {
             self.recent.record(batch.header());
         }
-        if !Round::is_compactable(&batch) {
+        let is_aborted = self.round.is_aborted(&batch) && !engine.has_bug(StoreBug::AbortedSupersedes);
+        if batch.header().is_control() || is_aborted {
             return Ok(());
         }
         let (newest, mut full_at) = (&mut self.round.newest, None);
@@ -221,9 +222,12 @@ impl Job {
         Ok(())
     }
 
+    /// Returns whether the log knows the producer of this data batch.
     fn has_known_producer(&self, batch: &Batch) -> bool {
         let producer_id = batch.header().producer_id;
-        producer_id >= 0 && self.core.state.lock().producers.contains(producer_id)
+        producer_id >= 0
+            && !batch.header().is_control()
+            && self.core.state.lock().producers.contains(producer_id)
     }
 
     /// Returns whether the batch begins a leader epoch. A replica of this log derives its epochs from the batches
@@ -310,17 +314,15 @@ impl Job {
         } else {
             retained
         };
-        // A later tombstone may delete a record of this transaction, which is kept.
-        self.round.keeps_tombstones |= !Round::is_compactable(batch);
         let kept = match retained {
             Retained::Whole => Some(batch.clone()),
             Retained::Rewritten(rewritten) => Some(rewritten),
             Retained::Nothing
                 if self.recent.may_be_recent(batch.header()) && self.has_known_producer(batch) =>
             {
-                Some(batch.emptied())
+                Some(emptied(batch))
             }
-            Retained::Nothing if self.starts_epoch(batch) => Some(batch.emptied().of_nobody()),
+            Retained::Nothing if self.starts_epoch(batch) => Some(emptied(batch).of_nobody()),
             Retained::Nothing => None,
         };
         if let Some(kept) = kept.as_ref().filter(|kept| self.round.may_drop_later(kept)) {
@@ -335,7 +337,7 @@ impl Job {
                 Ok(kept.total_bytes() as u64)
             }
             None => {
-                output.skip(batch.emptied());
+                output.skip(emptied(batch));
                 Ok(0)
             }
         }
@@ -371,6 +373,11 @@ impl Job {
         self.next_group(at);
         Ok(())
     }
+}
+
+/// Returns a batch without its records, which belongs to no transaction.
+fn emptied(batch: &Batch) -> Batch {
+    batch.emptied().without_transaction()
 }
 
 /// Classifies an I/O error: lack of space before a write is retryable, and any other error fences the directory.

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 const FILE_MAGIC: [u8; 4] = *b"CPRD";
 const FILE_VERSION: u8 = 1;
-/// Minimum encoded size of a producer: id, epoch, end, transaction start, time, batch count.
+/// Minimum encoded size of a producer: id, epoch, end, an unused offset, time, batch count.
 const PRODUCER_BYTES_MIN: usize = 8 + 2 + 8 + 8 + 8 + 1;
 /// Encodes an absent offset or time.
 const NONE: i64 = -1;
@@ -17,6 +17,8 @@ const NONE: i64 = -1;
 const NONE_FORGOTTEN: u8 = 0;
 const ANY_FORGOTTEN: u8 = 1;
 const FORGOTTEN_UP_TO: u8 = 2;
+/// Set in the same byte if transaction state follows the producers. Needs feature level 2.
+const HAS_TRANSACTIONS: u8 = 0x80;
 
 impl Producers {
     /// Encodes the snapshot file of the state at log end offset `end`.
@@ -57,11 +59,12 @@ impl Producers {
     /// complete state, except that producers that expired in between reappear (and expire again). Adds no checksum.
     pub(crate) fn encode_since(&self, since: Offset, out: &mut Vec<u8>) {
         let changed = || self.by_id.iter().filter(|(_, producer)| producer.end_offset > since);
+        let flag = if self.transactions.is_empty() { 0 } else { HAS_TRANSACTIONS };
         match self.forgotten_max {
-            None => out.push(NONE_FORGOTTEN),
-            Some(ANY_ID) => out.push(ANY_FORGOTTEN),
+            None => out.push(NONE_FORGOTTEN | flag),
+            Some(ANY_ID) => out.push(ANY_FORGOTTEN | flag),
             Some(id) => {
-                out.push(FORGOTTEN_UP_TO);
+                out.push(FORGOTTEN_UP_TO | flag);
                 out.extend_from_slice(&id.to_le_bytes());
             }
         }
@@ -70,6 +73,9 @@ impl Producers {
             out.extend_from_slice(&id.to_le_bytes());
             encode_producer(producer, out);
         }
+        if flag != 0 {
+            self.transactions.encode_since(since, out);
+        }
     }
 
     /// Decodes what [`Producers::encode_since`] wrote and applies it to this state.
@@ -77,7 +83,8 @@ impl Producers {
     /// # Errors
     /// The data ends early or describes an impossible state. Part of it may have been applied.
     pub(crate) fn decode_onto(&mut self, bytes: &mut Cursor<'_>) -> Result<(), DecodeError> {
-        let forgotten_max = match bytes.u8()? {
+        let first = bytes.u8()?;
+        let forgotten_max = match first & !HAS_TRANSACTIONS {
             NONE_FORGOTTEN => None,
             ANY_FORGOTTEN => Some(ANY_ID),
             FORGOTTEN_UP_TO => Some(bytes.i64()?),
@@ -95,14 +102,14 @@ impl Producers {
             last_id = id;
             self.by_id.insert(id, decode_producer(bytes)?);
         }
-        Ok(())
+        if first & HAS_TRANSACTIONS == 0 { Ok(()) } else { self.transactions.decode_onto(bytes) }
     }
 }
 
 fn encode_producer(producer: &Producer, out: &mut Vec<u8>) {
     out.extend_from_slice(&producer.epoch.to_le_bytes());
     out.extend_from_slice(&producer.end_offset.get().to_le_bytes());
-    out.extend_from_slice(&producer.transaction_start.map_or(NONE, Offset::get).to_le_bytes());
+    out.extend_from_slice(&NONE.to_le_bytes());
     out.extend_from_slice(&producer.recorded_ms.to_le_bytes());
     // At most BATCHES_MAX.
     out.push(u8::try_from(producer.batches.len()).unwrap_or(u8::MAX));
@@ -120,11 +127,10 @@ fn decode_producer(bytes: &mut Cursor<'_>) -> Result<Producer, DecodeError> {
     let start = *bytes;
     let epoch = bytes.i16()?;
     let end_offset = Offset(bytes.i64()?);
-    let transaction_start = match bytes.i64()? {
-        NONE => None,
-        offset if (0..end_offset.get()).contains(&offset) => Some(Offset(offset)),
-        _ => return Err(start.error("a transaction begins outside the log")),
-    };
+    // The first release stored the offset of the first batch with the transactional attribute here.
+    if !(NONE..end_offset.get()).contains(&bytes.i64()?) {
+        return Err(start.error("a transaction begins outside the log"));
+    }
     let recorded_ms = bytes.i64()?;
     let count = usize::from(bytes.u8()?);
     if count > BATCHES_MAX || epoch < 0 || end_offset.get() <= 0 {
@@ -140,7 +146,7 @@ fn decode_producer(bytes: &mut Cursor<'_>) -> Result<Producer, DecodeError> {
         }
         batches.push_back(batch);
     }
-    Ok(Producer { epoch, batches, end_offset, transaction_start, recorded_ms })
+    Ok(Producer { epoch, batches, end_offset, recorded_ms })
 }
 
 fn decode_batch(bytes: &mut Cursor<'_>) -> Result<CachedBatch, DecodeError> {

@@ -174,17 +174,17 @@ fn duplicate_returns_the_original_append_time() {
 }
 
 #[test]
-fn control_batches_have_no_sequence_and_end_transactions() {
-    let mut producers = Producers::default();
-    let data = BatchHeader { attributes: 1 << 4, ..header(7, 0, 0, 2) };
-    let marker = BatchHeader { attributes: 1 << 4 | 1 << 5, ..header(7, 1, -1, 1) };
-    producers.record(&at(10, data), 0);
-    assert_eq!(producers.by_id[&7].transaction_start, Some(Offset(10)));
+fn markers_have_no_sequence_and_open_transactions_do_not_expire() {
+    let (mut producers, id) = (Producers::default(), 1 << 48);
+    let data = at(10, BatchHeader { attributes: 1 << 4, ..header(id, 0, 0, 2) });
+    let marker = BatchHeader { attributes: 1 << 4 | 1 << 5, ..header(id, 1, -1, 1) };
+    producers.record(&data, 0);
+    producers.transactions.record(&data, None, 0);
+    assert_eq!(producers.describe()[0].transaction_start, Some(Offset(10)));
     assert_eq!(producers.expire(i64::MAX, 1), 0, "an open transaction does not expire");
     assert!(is_new(producers.check(&marker, false)));
     producers.record(&at(12, marker), 0);
-    assert_eq!(producers.by_id[&7].transaction_start, None);
-    assert!(is_new(producers.check(&header(7, 1, 0, 1), false)), "the marker's epoch begins at 0");
+    assert!(is_new(producers.check(&header(id, 1, 0, 1), false)), "the marker's epoch begins at 0");
 }
 
 #[test]

@@ -6,8 +6,10 @@ use cairn_record::{BatchBuilder, BatchOptions};
 /// Key and value.
 type Pair = (Option<&'static str>, Option<&'static str>);
 
+const PRODUCER: i64 = 1 << 48;
+
 fn batch(base: i64, pairs: &[Pair], transactional: bool) -> Batch {
-    let producer_id = if transactional { 4 } else { -1 };
+    let producer_id = if transactional { PRODUCER } else { -1 };
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id,
         producer_epoch: if transactional { 0 } else { -1 },
@@ -34,6 +36,7 @@ fn round(entries: &[(&str, i64)], known_to: i64) -> Round {
         delete_retention_ms: 10_000,
         keeps_tombstones: false,
         floor: Offset(known_to),
+        aborted: AbortedRanges::default(),
     }
 }
 
@@ -64,10 +67,24 @@ fn only_superseded_records_are_dropped() {
 }
 
 #[test]
-fn records_of_transactions_stay_and_supersede_nothing() {
-    let batch = batch(10, &[(Some("a"), VALUE)], true);
-    assert!(!Round::is_compactable(&batch));
-    assert_eq!(kept_offsets(&round(&[("a", 20)], 30), &batch), [10]);
+fn aborted_records_are_dropped_and_committed_ones_leave_their_transaction() {
+    let aborted =
+        AbortedTransaction { producer_id: PRODUCER, first_offset: Offset(9), marker_offset: Offset(11) };
+    let round = Round { aborted: [aborted].into_iter().collect(), ..round(&[], 30) };
+    assert_eq!(round.filter_batch(&batch(10, &[(Some("a"), VALUE)], true)), Ok(Retained::Nothing));
+    for base in [8, 12] {
+        let committed = batch(base, &[(Some("a"), VALUE)], true);
+        assert_eq!(round.filter_batch(&committed), Ok(Retained::Rewritten(committed.without_transaction())));
+    }
+}
+
+#[test]
+fn marker_is_dropped_only_below_the_floor() {
+    let marker =
+        cairn_record::Marker { commits: false, coordinator_epoch: 0, number: 1 }.to_batch(PRODUCER, 0, 0);
+    let marker = Batch::parse(marker.stamp(10, 1, None).to_bytes()).expect("parses");
+    let kept = |floor| kept_offsets(&Round { floor: Offset(floor), ..round(&[], 30) }, &marker);
+    assert_eq!((kept(10), kept(11)), (vec![10], vec![]));
 }
 
 #[test]

@@ -39,6 +39,7 @@ impl Job {
         let keys_from = if is_survey { compacted_to } else { compacted_to.max(state.cleaning.resume_at) };
         let (segment_bytes_max, rewinds) = (state.options.segment_bytes, state.cleaning.rewinds);
         let floor = drop_limit(&state, core.cleaning.get());
+        let aborted = state.producers.transactions.aborted(Offset::ZERO..mapped_to).into_iter().collect();
         drop((state, write_guard));
         let (log, segments) = (core.id, sources.len());
         tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, is_survey, "compaction begins");
@@ -54,7 +55,15 @@ impl Job {
             tombstones: Tombstones::default(),
             counters: Arc::clone(counters),
             segment_bytes_max,
-            round: Round { newest, mapped_to, now_ms, delete_retention_ms, keeps_tombstones: false, floor },
+            round: Round {
+                newest,
+                mapped_to,
+                now_ms,
+                delete_retention_ms,
+                keeps_tombstones: false,
+                floor,
+                aborted,
+            },
             recent: RecentBatches::default(),
             reader: None,
             collecting: Some(0),
@@ -86,6 +95,8 @@ impl Job {
         // With a full map, a round from `compacted_to` would get no further than this one.
         state.cleaning.resume_at = if self.is_map_full { to } else { Offset::ZERO };
         state.cleaning.tombstones = Some(std::mem::take(&mut self.tombstones));
+        state.prune_transactions();
+        self.core.transactions.publish(&state);
         engine.mark_dirty(self.core.id, &mut state);
     }
 }

@@ -1,7 +1,7 @@
 //! A job that only reads: it finds the tombstones in the compacted part of a log. The summary of them is not stored, so a log
 //! needs a survey after a restart or a repair, unless a round is due anyway.
 
-use super::{DECOMPRESS_LIMIT, Interruption, Job, Progress, Round};
+use super::{DECOMPRESS_LIMIT, Interruption, Job, Progress};
 use crate::engine::Engine;
 use cairn_base::ids::Offset;
 use std::sync::atomic::Ordering;
@@ -16,17 +16,14 @@ impl Job {
                 (self.reader, self.rewriting.at) = (None, self.rewriting.at + 1);
                 return Ok(Progress::Working);
             }
-            // No round would drop the tombstones after corrupt or transactional records.
+            // No round would drop the tombstones after corrupt records.
             Err(Interruption::Damaged(_)) => return Ok(self.end_survey()),
             Err(stop) => return Err(stop),
         };
         *used_bytes += batch.total_bytes() as u64;
         self.counters.bytes_read.fetch_add(batch.total_bytes() as u64, Ordering::Relaxed);
         let is_compacted = batch.header().base_offset < self.keys_from.get();
-        if is_compacted
-            && Round::is_compactable(&batch)
-            && self.tombstones.add_batch(&batch, DECOMPRESS_LIMIT).is_ok()
-        {
+        if is_compacted && self.tombstones.add_batch(&batch, DECOMPRESS_LIMIT).is_ok() {
             return Ok(Progress::Working);
         }
         Ok(self.end_survey())

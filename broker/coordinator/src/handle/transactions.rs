@@ -1,0 +1,91 @@
+//! The group coordinator's API for offsets in transactions.
+
+use super::{CommittedOffsets, Coordinator, await_response, check_commit};
+use crate::{
+    CoordinatorError,
+    groups::{MemberRef, PartitionKey},
+    shard::AfterWrite,
+    transaction::Identity,
+};
+use cairn_record::BatchOptions;
+use cairn_replication::TransactionalWriter;
+use std::collections::BTreeSet;
+use tokio::sync::oneshot;
+
+/// A group's offsets, separated by whether they are final.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StableOffsets {
+    /// The committed offsets that no open transaction can change.
+    pub offsets: CommittedOffsets,
+    /// The requested partitions whose offsets an open transaction may change.
+    pub unstable: BTreeSet<PartitionKey>,
+}
+
+impl Coordinator {
+    /// Adds offsets to a producer's transaction. They are durable when this returns, and take effect if it commits.
+    /// `registers` is [`TransactionalWriter::registers`].
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn commit_in_transaction(
+        &self,
+        (group, member): (&str, &MemberRef),
+        (transactional_id, producer, registers): (&str, Identity, bool),
+        offsets: CommittedOffsets,
+    ) -> Result<(), CoordinatorError> {
+        check_commit(group, &offsets)?;
+        let shard = self.shard(group)?;
+        let (responder, receiver) = oneshot::channel();
+        {
+            let mut state = shard.state.lock();
+            state.check_loaded()?;
+            let records = state.groups.commit_in_transaction(group, member, &offsets)?;
+            if records.is_empty() {
+                return Ok(());
+            }
+            let (producer_id, producer_epoch) = (producer.producer_id.get(), producer.epoch);
+            let options =
+                BatchOptions { producer_id, producer_epoch, transactional: true, ..BatchOptions::default() };
+            let writer = TransactionalWriter {
+                transactional_id: transactional_id.into(),
+                registers,
+                is_internal: true,
+            };
+            let action = AfterWrite::Pending { group: group.to_string(), producer_id, offsets, responder };
+            shard.write_as(&self.context, (options, Some(writer)), &records, action);
+        }
+        await_response(receiver).await
+    }
+
+    /// Like [`Coordinator::offsets`], but separates the partitions whose offsets an open transaction may change.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn stable_offsets(
+        &self,
+        group: &str,
+        wanted: Option<&[PartitionKey]>,
+    ) -> Result<StableOffsets, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let state = shard.state.lock();
+        state.check_loaded()?;
+        let mut unstable = state.groups.unstable(group);
+        if let Some(wanted) = wanted {
+            unstable = wanted.iter().filter(|key| unstable.contains(key)).cloned().collect();
+        }
+        let mut offsets = state.groups.copy_offsets(group, wanted);
+        offsets.retain(|key, _| !unstable.contains(key));
+        Ok(StableOffsets { offsets, unstable })
+    }
+
+    /// Waits until none of the `wanted` offsets is unstable, or until a request for them would fail.
+    pub async fn wait_until_stable(&self, group: &str, wanted: Option<&[PartitionKey]>) {
+        let Ok(shard) = self.shard(group) else { return };
+        let mut changes = shard.state.lock().offsets_changed.subscribe();
+        while self.stable_offsets(group, wanted).is_ok_and(|found| !found.unstable.is_empty()) {
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! State machines that are stored in the partitions of an internal topic. The leader of a partition loads its records into
+//! a *shard*, which then serves requests and appends its own changes. A shard lives at most for one leader epoch.
+//!
+//! Invariants:
+//! * Records are submitted in the order in which the state changed, because both happen under the shard's lock. No code
+//!   blocks or calls back while it holds that lock.
+//! * The results of successful writes reach the machine in log order.
+//! * A shard is loaded again only after the writes of its predecessor have completed, so it misses none of them.
+
+mod load;
+mod worker;
+
+pub(crate) use worker::ShardWorker;
+
+use crate::batch::{Record, build_batch};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicPartition},
+};
+use cairn_metadata::ClusterState;
+use cairn_record::{BatchHeader, BatchOptions};
+use cairn_replication::{
+    Acks, CommittedMarker, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
+};
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::BTreeMap,
+    ops::{Deref, DerefMut},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+use tokio::sync::{Notify, mpsc::UnboundedSender, watch};
+
+/// The state of one shard. All methods run under the shard's lock.
+pub(crate) trait Machine: Send + Sized + 'static {
+    /// The name of the internal topic.
+    const TOPIC: &'static str;
+    /// Whether loading skips corrupt records. Otherwise it waits until they are repaired.
+    const SKIPS_DAMAGE: bool;
+    /// Settings and dependencies that all shards share.
+    type Options: Send + Sync;
+    /// What to do when a write has completed.
+    type AfterWrite: Send;
+
+    /// Creates the state of an empty partition.
+    fn new(options: &Self::Options, partition: PartitionIndex, leader_epoch: LeaderEpoch) -> Self;
+
+    /// Applies a record that this or an earlier leader wrote. Returns the problem if it cannot be decoded.
+    fn replay(
+        &mut self,
+        batch: &BatchHeader,
+        record: &cairn_record::Record,
+        clock: &SharedClock,
+    ) -> Result<(), String>;
+
+    /// Applies a committed transaction marker. Markers come in log order, but those of the loaded part may come again.
+    fn on_marker(&mut self, _marker: CommittedMarker, _now_ms: i64) {}
+
+    /// Called once all records from before this shard have been replayed.
+    fn finish_loading(&mut self, shard: &Arc<Shard<Self>>, context: &Context<Self>);
+
+    /// Applies the result of a write. Returns whether the state may now differ from the log, and must be loaded again.
+    fn on_written(
+        &mut self,
+        shard: &Arc<Shard<Self>>,
+        context: &Context<Self>,
+        action: Self::AfterWrite,
+        result: Result<Produced, ProduceError>,
+    ) -> bool;
+
+    /// Returns when [`Machine::tick`] must be called next.
+    fn next_deadline(&self) -> Option<Monotonic>;
+
+    /// Processes the deadlines that are due.
+    fn tick(&mut self, shard: &Arc<Shard<Self>>, context: &Context<Self>);
+
+    /// Deletes unused state. Called every few minutes.
+    fn expire(&mut self, shard: &Arc<Shard<Self>>, context: &Context<Self>);
+
+    /// Fails all pending requests, because the shard is unloaded.
+    fn resign(&mut self);
+}
+
+/// The state of one partition, for one leader epoch.
+pub(crate) struct Shard<M> {
+    pub(crate) partition: TopicPartition,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) state: Mutex<Locked<M>>,
+    /// Writes whose results the machine has not received yet.
+    writes: AtomicUsize,
+}
+
+/// The state that a shard's lock protects.
+pub(crate) struct Locked<M> {
+    /// Whether the machine may serve requests.
+    pub(crate) is_loaded: bool,
+    /// Markers that were committed while the shard was loading.
+    early_markers: Vec<CommittedMarker>,
+    machine: M,
+}
+
+impl<M> Deref for Locked<M> {
+    type Target = M;
+
+    fn deref(&self) -> &M {
+        &self.machine
+    }
+}
+
+impl<M> DerefMut for Locked<M> {
+    fn deref_mut(&mut self) -> &mut M {
+        &mut self.machine
+    }
+}
+
+/// What the worker passes to a shard.
+pub(crate) enum Event<M: Machine> {
+    Written(Arc<Shard<M>>, M::AfterWrite, Result<Produced, ProduceError>),
+    Marker(Arc<Shard<M>>, CommittedMarker),
+}
+
+/// The dependencies of a coordinator.
+#[derive(Clone)]
+pub(crate) struct Host {
+    pub(crate) broker: BrokerId,
+    pub(crate) replicas: Replicas,
+    pub(crate) clock: SharedClock,
+    pub(crate) images: watch::Receiver<Arc<ClusterState>>,
+    pub(crate) on_written: Arc<dyn Fn() + Send + Sync>,
+}
+
+/// The shards that this broker leads, and what they share.
+pub(crate) struct Context<M: Machine> {
+    pub(crate) host: Host,
+    pub(crate) options: M::Options,
+    shards: RwLock<Shards<M>>,
+    events: UnboundedSender<Event<M>>,
+    /// Wakes the worker when the next deadline has moved earlier.
+    wake_worker: Notify,
+    /// Signals that the set of shards changed or that a shard finished loading.
+    shard_events: watch::Sender<()>,
+}
+
+struct Shards<M> {
+    /// The topic's partition count, or 0 until the topic exists.
+    partitions: u32,
+    led: BTreeMap<PartitionIndex, Arc<Shard<M>>>,
+}
+
+impl<M: Machine> Context<M> {
+    /// Maps a name to a partition as Kafka does, by Java's `String.hashCode`. Returns `None` until the topic exists.
+    pub(crate) fn partition_of(&self, name: &str) -> Option<PartitionIndex> {
+        partition_of(name, self.shards.read().partitions)
+    }
+
+    /// Returns the shard of a partition that this broker leads. It may still be loading.
+    pub(crate) fn shard(&self, partition: PartitionIndex) -> Option<Arc<Shard<M>>> {
+        self.shards.read().led.get(&partition).cloned()
+    }
+
+    pub(crate) fn shards(&self) -> Vec<Arc<Shard<M>>> {
+        self.shards.read().led.values().cloned().collect()
+    }
+
+    /// Waits until the topic exists and this broker has loaded the name's shard. Returns `false` if it does not lead it.
+    pub(crate) async fn ready(&self, name: &str) -> bool {
+        let mut shard_events = self.shard_events.subscribe();
+        loop {
+            shard_events.borrow_and_update();
+            match self.partition_of(name).map(|partition| self.shard(partition)) {
+                Some(Some(shard)) if shard.state.lock().is_loaded => return true,
+                Some(None) => return false,
+                _ => {}
+            }
+            if shard_events.changed().await.is_err() {
+                return false;
+            }
+        }
+    }
+
+    /// Wakes the worker if a shard's next deadline has moved earlier.
+    pub(crate) fn wake_if_earlier(&self, before: Option<Monotonic>, after: Option<Monotonic>) {
+        if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
+            self.wake_worker.notify_one();
+        }
+    }
+
+    /// Returns a function from a wall-clock time to its age in ms, or `None` while the wall clock is not trusted.
+    pub(crate) fn ages(&self) -> Option<impl Fn(i64) -> i64 + use<M>> {
+        let Host { replicas, clock, .. } = &self.host;
+        let (now_ms, errors) = replicas.trusts_age().then(|| (clock.wall_ms(), replicas.clock_errors()))?;
+        Some(move |stamp_ms| now_ms.saturating_sub(errors.corrected_ms(stamp_ms)))
+    }
+}
+
+impl<M: Machine> Shard<M> {
+    fn new(partition: TopicPartition, leader_epoch: LeaderEpoch, machine: M) -> Arc<Self> {
+        let state = Mutex::new(Locked { is_loaded: false, early_markers: Vec::new(), machine });
+        Arc::new(Self { partition, leader_epoch, state, writes: AtomicUsize::new(0) })
+    }
+
+    /// Submits records as one batch. The result reaches [`Machine::on_written`]. The caller holds the lock.
+    pub(crate) fn write(self: &Arc<Self>, context: &Context<M>, records: &[Record], action: M::AfterWrite) {
+        self.write_as(context, (BatchOptions::default(), None), records, action);
+    }
+
+    /// Like [`Shard::write`], for a batch that may belong to a transaction.
+    pub(crate) fn write_as(
+        self: &Arc<Self>,
+        context: &Context<M>,
+        (options, writer): (BatchOptions, Option<TransactionalWriter>),
+        records: &[Record],
+        action: M::AfterWrite,
+    ) {
+        self.writes.fetch_add(1, Ordering::AcqRel);
+        let (shard, events) = (Arc::clone(self), context.events.clone());
+        let on_written = Arc::clone(&context.host.on_written);
+        let done = move |result| {
+            on_written();
+            // The receiver is dropped only when the broker shuts down.
+            let _ = events.send(Event::Written(shard, action, result));
+        };
+        let batch = match build_batch(records, options, context.host.clock.wall_ms()) {
+            Ok(batch) => batch,
+            Err(error) => return done(Err(ProduceError::Invalid(error))),
+        };
+        let (partition, leader_epoch) = (self.partition, Some(self.leader_epoch));
+        let request = ProduceRequest { partition, leader_epoch, acks: Acks::All, batch };
+        context.host.replicas.produce_observed(request, writer, None, Box::new(done));
+    }
+
+    fn resign(&self) {
+        let mut state = self.state.lock();
+        state.is_loaded = false;
+        state.resign();
+    }
+}
+
+fn partition_of(name: &str, partitions: u32) -> Option<PartitionIndex> {
+    let hash =
+        name.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    let positive = hash.cast_unsigned() & 0x7fff_ffff;
+    Some(PartitionIndex(positive.checked_rem(partitions)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partition_matches_kafka_hash() {
+        // In Java, "abc".hashCode() is 96354 and "polygenelubricants".hashCode() is Integer.MIN_VALUE.
+        assert_eq!(partition_of("abc", 50), Some(PartitionIndex(96_354 % 50)));
+        assert_eq!(partition_of("polygenelubricants", 50), Some(PartitionIndex(0)));
+        assert_eq!(partition_of("abc", 0), None);
+    }
+}

@@ -1,0 +1,49 @@
+//! Planted bugs, which show that the simulator detects them. Without the feature `planted-bugs`, [`Planted`] is empty and
+//! every check is constant `false`.
+
+/// A deliberate bug. Only a build with the feature `planted-bugs` can enable one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CoordinatorBug {
+    /// The transaction coordinator sends markers before its decision is durable.
+    MarkerBeforeDecision,
+    /// The transaction coordinator has a leader abort a transaction without proving that it is still the coordinator.
+    AbortWithoutBarrier,
+    /// A repeated request to end a transaction returns the current identity, even to a fenced producer.
+    FencedToldEpoch,
+    /// Transactional offsets take effect in the order of their markers instead of their records.
+    OffsetsInMarkerOrder,
+    /// A fetch of stable offsets ignores transactional offsets whose write is in flight.
+    StableIgnoresInFlight,
+    /// A KIP-848 member confirms its assignment by sending the new epoch.
+    EchoConfirms,
+    /// A member's confirmation is not written.
+    ConfirmationNotPersisted,
+    /// The members of a converted classic group own no partitions.
+    MigrationForgetsHoldings,
+}
+
+/// The planted bug that a coordinator has enabled, if any.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Planted {
+    #[cfg(feature = "planted-bugs")]
+    bug: Option<CoordinatorBug>,
+}
+
+#[cfg(feature = "planted-bugs")]
+impl Planted {
+    /// Enables a bug.
+    pub fn new(bug: Option<CoordinatorBug>) -> Self {
+        Self { bug }
+    }
+
+    pub(crate) fn is(self, bug: CoordinatorBug) -> bool {
+        self.bug == Some(bug)
+    }
+}
+
+#[cfg(not(feature = "planted-bugs"))]
+impl Planted {
+    pub(crate) const fn is(self, _bug: CoordinatorBug) -> bool {
+        false
+    }
+}

@@ -1,0 +1,185 @@
+//! Connects the transactional ids of a shard to their partition, to the waiting requests and to other brokers.
+
+use super::{
+    Identity, TRANSACTION_TOPIC, TransactionError,
+    calls::{Outgoing, ReplyTo},
+    ids::{Effect, Ids, Response},
+    record,
+    state::Outcome,
+};
+use crate::{
+    Planted,
+    batch::Record,
+    group::Waiter,
+    partitioned::{self, Context, Machine},
+};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{LeaderEpoch, PartitionIndex},
+};
+use cairn_record::BatchHeader;
+use cairn_replication::{PeerResult, ProduceError, Produced};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use tokio::sync::{mpsc::UnboundedSender, oneshot};
+
+pub(super) type Shard = partitioned::Shard<ShardState>;
+pub(super) type ShardContext = Context<ShardState>;
+
+/// A write is split into batches of about this size, well below the topic's limit.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// What all shards share.
+pub(super) struct Shared {
+    pub(super) planted: Planted,
+    pub(super) outgoing: UnboundedSender<Outgoing>,
+    /// Durable decisions since the broker started, at the index of their [`Outcome`].
+    pub(super) decided: [AtomicU64; 4],
+}
+
+/// Receives the response to a request. Dropping it reports that the shard was unloaded.
+pub(super) enum Responder {
+    Client(oneshot::Sender<Result<Identity, TransactionError>>),
+    Peer(oneshot::Sender<PeerResult>),
+}
+
+/// The state that the shard's lock protects.
+pub(super) struct ShardState {
+    pub(super) ids: Ids,
+    responders: BTreeMap<Waiter, Responder>,
+    next_waiter: u64,
+    /// Whether the state may differ from the log. It has no effects from then on.
+    has_resigned: bool,
+}
+
+impl ShardState {
+    /// Registers a pending request.
+    pub(super) fn register(&mut self, responder: Responder) -> Waiter {
+        self.next_waiter += 1;
+        self.responders.insert(Waiter(self.next_waiter), responder);
+        Waiter(self.next_waiter)
+    }
+
+    /// Performs the effects of all calls so far.
+    pub(super) fn perform(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
+        if self.has_resigned {
+            return;
+        }
+        for effect in self.ids.take_effects(context.host.clock.wall_ms()) {
+            match effect {
+                Effect::Write(version, records) => write(shard, context, version, &records),
+                // A send fails if the requester is no longer waiting.
+                Effect::Respond(waiter, response) => match (self.responders.remove(&waiter), response) {
+                    (Some(Responder::Client(sender)), Response::Client(result)) => drop(sender.send(result)),
+                    (Some(Responder::Peer(sender)), Response::Peer(result)) => drop(sender.send(result)),
+                    _ => {}
+                },
+                Effect::Mark(id, call) => {
+                    let reply_to = ReplyTo::Shard(Arc::downgrade(shard), id);
+                    let _ = context.options.outgoing.send(Outgoing { call, reply_to });
+                }
+                Effect::Decided(id, outcome) => {
+                    if let Some(count) = context.options.decided.get(outcome as usize) {
+                        count.fetch_add(1, Ordering::Relaxed);
+                    }
+                    if outcome == Outcome::TimedOut {
+                        let transactional_id = &*id;
+                        tracing::warn!(
+                            event = "transaction_timed_out",
+                            transactional_id,
+                            "aborted a transaction that exceeded its timeout"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Writes records in as many batches as needed. The last one reports the version.
+fn write(shard: &Arc<Shard>, context: &ShardContext, version: u64, records: &[Record]) {
+    let mut bytes = 0;
+    let mut batches = records
+        .split_inclusive(|record| {
+            bytes += record.key.len() + record.value.as_ref().map_or(0, |value| value.len());
+            bytes >= BATCH_BYTES && std::mem::take(&mut bytes) > 0
+        })
+        .peekable();
+    while let Some(batch) = batches.next() {
+        shard.write(context, batch, batches.peek().is_none().then_some(version));
+    }
+}
+
+impl Machine for ShardState {
+    const TOPIC: &'static str = TRANSACTION_TOPIC;
+    /// A skipped decision would tear its transaction.
+    const SKIPS_DAMAGE: bool = false;
+    type Options = Shared;
+    type AfterWrite = Option<u64>;
+
+    fn new(shared: &Shared, _: PartitionIndex, leader_epoch: LeaderEpoch) -> Self {
+        let ids = Ids::new(leader_epoch.get(), shared.planted);
+        Self { ids, responders: BTreeMap::new(), next_waiter: 0, has_resigned: false }
+    }
+
+    fn replay(
+        &mut self,
+        _: &BatchHeader,
+        stored: &cairn_record::Record,
+        _: &SharedClock,
+    ) -> Result<(), String> {
+        let Some(key) = &stored.key else { return Ok(()) };
+        let (id, state) = record::decode(key, stored.value.as_ref()).map_err(|error| error.to_string())?;
+        self.ids.replay(&id, state, stored.timestamp_ms);
+        Ok(())
+    }
+
+    fn finish_loading(&mut self, _: &Arc<Shard>, context: &ShardContext) {
+        self.ids.finish_replay((context.host.clock.now(), context.host.clock.wall_ms()));
+    }
+
+    fn on_written(
+        &mut self,
+        shard: &Arc<Shard>,
+        context: &ShardContext,
+        version: Option<u64>,
+        result: Result<Produced, ProduceError>,
+    ) -> bool {
+        if let Err(error) = result {
+            tracing::debug!(partition = %shard.partition, "cannot write the state of a transaction, loading it again: {error}");
+            self.resign();
+            return true;
+        }
+        if let Some(version) = version {
+            self.ids.on_durable(version, context.host.clock.now());
+            self.perform(shard, context);
+        }
+        false
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.ids.next_deadline()
+    }
+
+    fn tick(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
+        self.ids.tick(context.host.clock.now());
+        self.perform(shard, context);
+    }
+
+    fn expire(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
+        if let Some(age_ms) = context.ages() {
+            self.ids.expire(age_ms);
+            self.perform(shard, context);
+        }
+    }
+
+    fn resign(&mut self) {
+        self.has_resigned = true;
+        self.responders.clear();
+    }
+}

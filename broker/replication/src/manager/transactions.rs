@@ -1,0 +1,88 @@
+//! The calls of [`Replicas`] for transactions. None of them blocks, except with inline append workers.
+
+use super::{Replicas, produce::Job};
+use crate::{
+    Mark, MarkerWatcher, OnProduced, OpenTransactions, PeerCall, PeerResult, ProduceError, RequestGrant,
+    partition::Partition,
+};
+use cairn_base::ids::{ProducerId, TopicPartition};
+use cairn_storage::OpenTransaction;
+use std::sync::Arc;
+
+/// Transaction work for an append worker.
+pub(crate) enum TransactionJob {
+    Grant { producer_id: i64, ticket: u64, result: PeerResult },
+    Mark { producer_id: i64, marks: Vec<Mark>, done: OnProduced },
+    AbortHanging(OpenTransaction),
+}
+
+impl TransactionJob {
+    pub(crate) fn run(self, partition: &Arc<Partition>) {
+        match self {
+            Self::Grant { producer_id, ticket, result } => partition.on_grant(producer_id, ticket, result),
+            Self::Mark { producer_id, marks, done } => partition.mark(producer_id, &marks, done),
+            Self::AbortHanging(open) => partition.abort_hanging(&open),
+        }
+    }
+
+    /// Ends the job without appending, because the append workers have stopped.
+    pub(crate) fn reject(self, partition: &Arc<Partition>) {
+        match self {
+            Self::Grant { producer_id, ticket, .. } => {
+                partition.on_grant(producer_id, ticket, PeerResult::Unavailable);
+            }
+            Self::Mark { done, .. } => done(Err(ProduceError::ShuttingDown)),
+            Self::AbortHanging(_) => {}
+        }
+    }
+}
+
+impl Replicas {
+    /// Sets how partitions request grants. Until then they reject transactional batches. Only the first call has an effect.
+    pub fn request_grants_with(&self, request_grant: RequestGrant) {
+        let _ = self.inner.shared.request_grant.set(request_grant);
+    }
+
+    /// Passes the result of a grant call to its partition.
+    pub fn on_grant(&self, call: &PeerCall, ticket: u64, result: PeerResult) {
+        let producer_id = call.producer_id.get();
+        self.submit_transaction_job(call.partition, TransactionJob::Grant { producer_id, ticket, result });
+    }
+
+    /// Appends the markers that the partition lacks, and calls `done` once all of them are committed.
+    pub fn mark(
+        &self,
+        partition: TopicPartition,
+        producer_id: ProducerId,
+        marks: Vec<Mark>,
+        done: OnProduced,
+    ) {
+        self.submit_transaction_job(
+            partition,
+            TransactionJob::Mark { producer_id: producer_id.get(), marks, done },
+        );
+    }
+
+    /// Aborts a transaction that no coordinator will end, unless it has changed since `open`.
+    pub fn abort_hanging(&self, partition: TopicPartition, open: OpenTransaction) {
+        self.submit_transaction_job(partition, TransactionJob::AbortHanging(open));
+    }
+
+    fn submit_transaction_job(&self, partition: TopicPartition, job: TransactionJob) {
+        match (self.inner.table.get(partition), job) {
+            (Some(partition), job) => self.submit(&partition.clone(), Job::Transaction { partition, job }),
+            (None, TransactionJob::Mark { done, .. }) => done(Err(ProduceError::UnknownPartition)),
+            (None, _) => {}
+        }
+    }
+
+    /// Replaces the partition's marker watcher. Returns `false` if the partition has no replica here.
+    pub fn watch_markers(&self, partition: TopicPartition, watcher: MarkerWatcher) -> bool {
+        self.inner.table.get(partition).map(|partition| partition.watch_markers(watcher)).is_some()
+    }
+
+    /// Returns the open transactions of the partitions that this broker leads.
+    pub fn open_transactions(&self) -> Vec<OpenTransactions> {
+        self.inner.table.filter_map(Partition::open_transactions)
+    }
+}

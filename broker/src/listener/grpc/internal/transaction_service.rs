@@ -1,0 +1,25 @@
+//! Serves the calls between partition leaders and transaction coordinators.
+
+use super::InternalServices;
+use crate::{
+    peers::{decode_call, encode_result},
+    service::serve_calls,
+};
+use cairn_proto::internal_v1::{
+    TransactionCalls, TransactionResults, transaction_peer_server::TransactionPeer,
+};
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl TransactionPeer for InternalServices {
+    async fn exchange(
+        &self,
+        request: Request<TransactionCalls>,
+    ) -> Result<Response<TransactionResults>, Status> {
+        let calls: Option<Vec<_>> = request.into_inner().calls.into_iter().map(decode_call).collect();
+        let calls = calls.ok_or_else(|| Status::invalid_argument("a transaction call is invalid"))?;
+        let broker = self.forwarded.broker().ok_or_else(|| Status::unavailable("this broker is starting"))?;
+        let results = serve_calls(broker.transactions(), calls).await;
+        Ok(Response::new(TransactionResults { results: results.into_iter().map(encode_result).collect() }))
+    }
+}

@@ -1,0 +1,34 @@
+//! Sends the calls between partition leaders and transaction coordinators.
+
+use super::{GrpcTransport, Purpose};
+use crate::{
+    peers::transactions::{decode_result, encode_call},
+    service::{Exchanged, TransactionPeers},
+};
+use cairn_proto::internal_v1::{TransactionCalls, transaction_peer_client::TransactionPeerClient};
+use cairn_replication::PeerCall;
+use std::time::Duration;
+
+/// Longer than the receiver waits for its partitions.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl TransactionPeers for GrpcTransport {
+    fn exchange(&self, address: &str, calls: Vec<PeerCall>) -> Exchanged {
+        let request = TransactionCalls { calls: calls.into_iter().map(encode_call).collect() };
+        let (channels, address) = (self.channels.clone(), address.to_owned());
+        Box::pin(async move {
+            let Ok(channel) = channels.get(&address, Purpose::Metadata) else { return Vec::new() };
+            let mut client = TransactionPeerClient::new(channel);
+            let error = match tokio::time::timeout(REQUEST_TIMEOUT, client.exchange(request)).await {
+                Ok(Ok(response)) => {
+                    return response.into_inner().results.into_iter().map_while(decode_result).collect();
+                }
+                Ok(Err(status)) => status.message().to_owned(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            tracing::debug!(address, error, "cannot send transaction calls");
+            channels.evict(&address, Purpose::Metadata);
+            Vec::new()
+        })
+    }
+}
