@@ -17,6 +17,7 @@ use crate::{
     quota::{self, QuotaCommand},
     security::SecurityCommand,
     topic::TopicCommand,
+    transaction::{self, TransactionCommand},
     user::UserCommand,
     values::DurationArg,
     verify::VerifyArgs,
@@ -120,6 +121,9 @@ pub(crate) enum Command {
     /// List, describe and delete consumer groups, and reset or delete their offsets
     #[command(subcommand, arg_required_else_help = true, alias = "groups", after_help = GROUP_EXAMPLES)]
     Group(GroupCommand),
+    /// List, describe and abort transactions, and show which ones hold back consumers
+    #[command(subcommand, arg_required_else_help = true, alias = "transactions", after_help = transaction::EXAMPLES)]
+    Transaction(TransactionCommand),
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     if let Some(group) = &args.group {
         return grouped::run(args, group, &selection, session).await;
     }
-    let mut consumer = session.client.consumer().from(start_at(args.from));
+    let mut consumer = session.client.consumer().from(start_at(args.from)).isolation(args.isolation());
     for (topic, partitions) in &selection {
         consumer = consumer.assign(&**topic, partitions.iter().copied());
     }
@@ -87,7 +87,7 @@ async fn select(args: &ConsumeArgs, session: &Session) -> Result<Selection, Fail
     Ok(selection)
 }
 
-/// Resolves the stop position to an exclusive end offset for each partition, at most its high watermark at startup.
+/// Resolves the stop position to an exclusive end offset for each partition, at most its readable end at startup.
 async fn ends(
     until: Position,
     selection: &Selection,
@@ -103,17 +103,21 @@ async fn ends(
             _ => Vec::new(),
         };
         for (index, partition) in partitions.iter().enumerate() {
-            let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
+            let readable = consumer.end_offset(topic, *partition).unwrap_or_default();
             let end = match until {
                 Position::Beginning => 0,
-                Position::End => high_watermark,
+                Position::End => readable,
                 Position::Offset(offset) => offset,
-                Position::Last(count) => high_watermark.saturating_sub_unsigned(count),
-                Position::Time(_) => {
-                    found.get(index).and_then(|found| found.offset).unwrap_or(high_watermark)
-                }
+                Position::Last(count) => readable.saturating_sub_unsigned(count),
+                Position::Time(_) => found.get(index).and_then(|found| found.offset).unwrap_or(readable),
             };
-            ends.push(((Arc::clone(topic), *partition), end.min(high_watermark)));
+            ends.push(((Arc::clone(topic), *partition), end.min(readable)));
+            let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
+            if until == Position::End && readable < high_watermark {
+                session.output.print_note(&format!(
+                    "note: an open transaction holds back {topic}/{partition} from offset {readable}; see: cairn transaction list --partitions"
+                ));
+            }
         }
     }
     if let Position::Offset(offset) = until

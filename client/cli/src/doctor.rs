@@ -10,7 +10,7 @@ mod series;
 mod snapshot;
 
 pub(crate) use collect::collect;
-pub(crate) use finding::{Finding, FindingId, Severity};
+pub(crate) use finding::{Finding, FindingId, Severity, operand};
 pub(crate) use render::headline;
 pub(crate) use rules::diagnose;
 

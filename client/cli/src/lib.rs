@@ -39,6 +39,8 @@ mod stopwatch;
 mod table;
 mod tls_port;
 mod topic;
+mod transaction;
+pub mod transaction_workload;
 mod user;
 mod values;
 mod verify;
@@ -169,6 +171,9 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::Produce(args) => produce::run(args, session).await,
         Command::Consume(args) => Box::pin(consume::run(args, session)).await,
         Command::Group(command) => session.unless_interrupted(Box::pin(group::run(command, session))).await,
+        Command::Transaction(command) => {
+            session.unless_interrupted(Box::pin(transaction::run(command, session))).await
+        }
         Command::Cluster(command) => {
             session.unless_interrupted(Box::pin(cluster::run(command, session))).await
         }

@@ -71,11 +71,11 @@ fn require_records(topic: &str, target: u64, consumers: &[Consumer]) -> Result<(
         .detail("available", available))
 }
 
-/// Returns the partition, position and high watermark for each of a consumer's partitions.
+/// Returns the partition, position and end offset for each of a consumer's partitions.
 fn unread(consumer: &Consumer) -> Vec<(u32, i64, i64)> {
     let known = |(topic, partition): (Arc<str>, u32)| {
         let position = consumer.position(&topic, partition)?;
-        Some((partition, position, consumer.high_watermark(&topic, partition)?.max(position)))
+        Some((partition, position, consumer.end_offset(&topic, partition)?.max(position)))
     };
     consumer.assignment().into_iter().filter_map(known).collect()
 }

@@ -3,7 +3,7 @@
 use super::TOPIC;
 use crate::stopwatch::Stopwatch;
 use bytes::Bytes;
-use cairn_client::{Client, Producer, Record, StartAt};
+use cairn_client::{Client, Isolation, Producer, Record, StartAt};
 use std::time::Duration;
 use tokio::{
     sync::broadcast::{self, error::RecvError},
@@ -66,7 +66,8 @@ impl Target {
 async fn consume(client: Client, partition: u32, consumed: broadcast::Sender<Bytes>) {
     loop {
         let builder = client.consumer().assign(TOPIC, [partition]).from(StartAt::FromEnd(REWIND_RECORDS));
-        if let Ok(mut consumer) = builder.build().await {
+        // The probes measure the brokers, so another client's open transaction in this topic must not delay them.
+        if let Ok(mut consumer) = builder.isolation(Isolation::ReadUncommitted).build().await {
             while let Some(Ok(record)) = consumer.next_record().await {
                 // Sending fails if no probe is waiting.
                 let _ = consumed.send(record.value.unwrap_or_default());

@@ -8,9 +8,21 @@ use crate::{
     position::Position,
     values,
 };
-use clap::Args;
+use cairn_client::Isolation;
+use clap::{Args, ValueEnum};
 use regex_lite::Regex;
 use std::time::Duration;
+
+/// The values of `--isolation`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum IsolationOption {
+    /// Skip aborted records, and wait for open transactions to end
+    #[value(alias = "read_committed")]
+    ReadCommitted,
+    /// Also print the records of open and aborted transactions
+    #[value(alias = "read_uncommitted")]
+    ReadUncommitted,
+}
 
 /// Arguments of `consume`.
 #[derive(Debug, Args)]
@@ -55,6 +67,16 @@ pub(crate) struct ConsumeArgs {
     /// Exit after reading the records that existed when the command started, instead of waiting for more
     #[arg(short, long)]
     pub(super) exit_at_end: bool,
+    /// Which records of transactions to print
+    #[arg(
+        long,
+        alias = "isolation-level",
+        value_enum,
+        ignore_case = true,
+        value_name = "LEVEL",
+        default_value = "read-committed"
+    )]
+    isolation: IsolationOption,
     #[arg(short, long, value_name = "TEMPLATE", help = format::HELP)]
     format: Option<Template>,
     /// With --output json: encoding of keys, values and headers [default: base64]
@@ -82,6 +104,13 @@ impl ConsumeArgs {
             output.print_note("note: %s prints the value's size; write %v for the value, or %S for the size");
         }
         Ok(())
+    }
+
+    pub(super) fn isolation(&self) -> Isolation {
+        match self.isolation {
+            IsolationOption::ReadCommitted => Isolation::ReadCommitted,
+            IsolationOption::ReadUncommitted => Isolation::ReadUncommitted,
+        }
     }
 
     /// Builds the renderer that these options describe.

@@ -17,7 +17,8 @@ pub(super) async fn run(
     session: &Session,
 ) -> Result<(), Failure> {
     let topics = selection.keys().map(|topic| &**topic);
-    let mut consumer = session.client.consumer().group(group).topics(topics).manual_commit();
+    let mut consumer =
+        session.client.consumer().group(group).topics(topics).manual_commit().isolation(args.isolation());
     consumer = consumer.offset_reset(match args.from {
         Position::End => OffsetReset::Latest,
         _ => OffsetReset::Earliest,
@@ -117,6 +118,7 @@ impl Printer {
                 tokio::task::yield_now().await;
             }
         }
+        self.skip_markers();
         Ok(())
     }
 
@@ -128,7 +130,18 @@ impl Printer {
         let wait = COMMIT_INTERVAL.saturating_sub(self.since_commit.elapsed());
         match tokio::time::timeout(wait, self.consumer.next_event()).await {
             Ok(event) => Ok(Some(event)),
-            Err(_elapsed) => self.commit().await.map(|()| None),
+            Err(_elapsed) => {
+                self.skip_markers();
+                self.commit().await.map(|()| None)
+            }
+        }
+    }
+
+    /// Moves the offsets to commit past the transaction markers and aborted records that follow the printed records. Every
+    /// record that the consumer has returned must have been printed.
+    fn skip_markers(&mut self) {
+        for ((topic, partition), offset) in &mut self.printed {
+            *offset = self.consumer.position(topic, *partition).unwrap_or(*offset);
         }
     }
 

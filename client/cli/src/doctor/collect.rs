@@ -3,17 +3,22 @@
 
 use super::{
     FindingId, Severity, diagnose,
-    snapshot::{ClockOffset, Observation, Snapshot},
+    snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot},
 };
 use crate::{command_line::GlobalArgs, stopwatch::Stopwatch, values::now_ms};
 use cairn_client::{Channel, Security};
 use cairn_proto::access::NOT_AUTHORIZED;
 use cairn_proto::v1::{
-    BrokerReport, BrokerReportRequest, ErrorCode, ReadClockRequest, StatusRequest, StatusResponse,
-    cluster_client::ClusterClient, diagnostics_client::DiagnosticsClient,
+    BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
+    ReadClockRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
+    diagnostics_client::DiagnosticsClient, transactions_client::TransactionsClient,
 };
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use std::{collections::BTreeSet, error::Error, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+    time::Duration,
+};
 use tokio::{net::TcpStream, time::timeout};
 use tonic::{Request, metadata::MetadataValue};
 
@@ -30,12 +35,18 @@ enum Response {
     Status(String, Result<Box<StatusResponse>, String>),
     Report(String, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
     KafkaConnect(String, Result<(), String>),
+    Transactions(String, Transactions),
 }
+
+/// The open transactions that one broker coordinates, and those in the partitions that it leads.
+type Transactions = (Vec<CoordinatedTransaction>, Vec<PartitionTransaction>);
 
 struct Collector {
     snapshot: Snapshot,
     cluster_id: Option<String>,
     contacted: BTreeSet<String>,
+    /// By gRPC address.
+    transactions: BTreeMap<String, Transactions>,
     pending: FuturesUnordered<BoxFuture<'static, Response>>,
     timeout: Duration,
     include_metrics: bool,
@@ -81,6 +92,7 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         snapshot: Snapshot { time_ms: now_ms(), ..Snapshot::default() },
         cluster_id: None,
         contacted: BTreeSet::new(),
+        transactions: BTreeMap::new(),
         pending: FuturesUnordered::new(),
         timeout: global.request_timeout.map_or(REQUEST_TIMEOUT, |limit| limit.0),
         include_metrics,
@@ -90,7 +102,17 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
     while let Some(response) = collector.pending.next().await {
         collector.record(response);
     }
-    collector.snapshot
+    // One broker may have responded at several addresses, and an address may belong to another cluster.
+    let Collector { mut snapshot, transactions, .. } = collector;
+    let by_broker: BTreeMap<u32, Transactions> = transactions
+        .into_iter()
+        .filter_map(|(address, found)| Some((*snapshot.responders.get(&address)?, found)))
+        .collect();
+    for (coordinated, in_partitions) in by_broker.into_values() {
+        snapshot.transactions.extend(coordinated);
+        snapshot.partition_transactions.extend(in_partitions);
+    }
+    snapshot
 }
 
 impl Collector {
@@ -106,6 +128,9 @@ impl Collector {
         let (for_status, for_report) = (address.to_owned(), address.to_owned());
         let status = limited(self.timeout, status(channel.clone()));
         self.pending.push(status.map(|result| Response::Status(for_status, result)).boxed());
+        let (for_transactions, transactions) =
+            (address.to_owned(), transactions(channel.clone(), self.timeout));
+        self.pending.push(transactions.map(|found| Response::Transactions(for_transactions, found)).boxed());
         let report = report(channel, self.timeout, self.include_metrics);
         self.pending.push(report.map(|result| Response::Report(for_report, result)).boxed());
     }
@@ -134,6 +159,7 @@ impl Collector {
             Response::Status(address, Err(error)) | Response::KafkaConnect(address, Err(error)) => {
                 self.fail(address, error)
             }
+            Response::Transactions(address, found) => drop(self.transactions.insert(address, found)),
             Response::Report(_, None) | Response::KafkaConnect(_, Ok(())) => {}
         }
     }
@@ -198,6 +224,33 @@ async fn report(
     let report = timeout(limit, client.report(BrokerReportRequest { include_metrics })).await.ok()?.ok()?;
     let clock = timeout(limit, clock_offset(client)).await.ok().flatten();
     Some((Box::new(report.into_inner()), clock))
+}
+
+/// A request that fails, as it does on a broker without transactions, gives an empty list.
+async fn transactions(channel: Channel, limit: Duration) -> Transactions {
+    let mut client = TransactionsClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let mut second = client.clone();
+    let (listed, open) = tokio::join!(
+        timeout(limit, client.list(ListTransactionsRequest {})),
+        timeout(limit, second.list_open(ListOpenTransactionsRequest {})),
+    );
+    let listed = listed.into_iter().flatten().flat_map(|response| response.into_inner().transactions);
+    let listed = listed.filter(|found| found.started_ms.is_some()).map(|found| CoordinatedTransaction {
+        transactional_id: found.transactional_id,
+        producer_id: found.producer.unwrap_or_default().producer_id,
+        open_ms: found.open_ms,
+        timeout_ms: found.timeout_ms.into(),
+    });
+    let open = open.into_iter().flatten().flat_map(|response| response.into_inner().transactions);
+    let open = open.map(|found| PartitionTransaction {
+        topic: found.topic,
+        partition: found.partition,
+        producer_id: found.producer.unwrap_or_default().producer_id,
+        first_offset: found.first_offset,
+        high_watermark: found.high_watermark,
+        open_ms: found.open_ms,
+    });
+    (listed.collect(), open.collect())
 }
 
 async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOffset> {

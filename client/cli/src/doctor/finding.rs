@@ -75,6 +75,7 @@ finding_ids! {
     DiskFilling "disk-filling" Warning,
     PartitionsDegraded "partitions-degraded" Warning,
     BrokerProblem "broker-problem" Warning,
+    LongTransaction "long-transaction" Warning,
     RebalanceStorm "rebalance-storm" Warning,
     ConsumerStalled "consumer-stalled" Warning,
     RetentionRisk "retention-risk" Warning,
@@ -208,7 +209,7 @@ pub(super) fn shell_word(word: &str) -> String {
 }
 
 /// Formats a name as the last argument of a command, where a leading dash must not make it an option.
-pub(super) fn operand(name: &str) -> String {
+pub(crate) fn operand(name: &str) -> String {
     format!("{}{}", if name.starts_with('-') { "-- " } else { "" }, shell_word(name))
 }
 

@@ -9,6 +9,7 @@ mod network;
 mod partitions;
 mod security;
 mod traffic;
+mod transactions;
 
 use super::{
     finding::{Finding, FindingId},
@@ -27,6 +28,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     network::client_addresses,
     network::slow_links,
     network::clock_skew,
+    transactions::long_running,
     groups::rebalance_storms,
     groups::stalled,
     groups::retention_risks,
@@ -68,6 +70,7 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
         (Id::LinkDown, Id::BrokerDown) => symptom.brokers.iter().all(|id| cause.brokers.contains(id)),
         (Id::RebalanceStorm | Id::RetentionRisk, Id::ConsumerStalled) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
+        | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)
         | (Id::QuorumLost | Id::PartitionsOffline | Id::LatencyRise, Id::TrafficDrop) => true,
         (_, Id::LatencyRise | Id::TrafficDrop) => partitions::disrupts_replication(cause),
         _ => false,

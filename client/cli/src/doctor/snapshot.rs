@@ -17,6 +17,30 @@ pub(crate) struct Snapshot {
     pub(crate) responders: BTreeMap<String, u32>,
     /// The error of each gRPC or Kafka address that failed.
     pub(crate) errors: BTreeMap<String, String>,
+    /// The open transactions that the coordinators reported.
+    pub(crate) transactions: Vec<CoordinatedTransaction>,
+    /// The open transactions that the partition leaders reported, one entry per partition.
+    pub(crate) partition_transactions: Vec<PartitionTransaction>,
+}
+
+/// An open transaction, as its coordinator sees it.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct CoordinatedTransaction {
+    pub(crate) transactional_id: String,
+    pub(crate) producer_id: i64,
+    pub(crate) open_ms: u64,
+    pub(crate) timeout_ms: u64,
+}
+
+/// A transaction that has records but no marker in one partition.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct PartitionTransaction {
+    pub(crate) topic: String,
+    pub(crate) partition: u32,
+    pub(crate) producer_id: i64,
+    pub(crate) first_offset: i64,
+    pub(crate) high_watermark: i64,
+    pub(crate) open_ms: u64,
 }
 
 /// What one broker reported about itself.

@@ -164,6 +164,11 @@ async fn changes(
     let (starts, ends) = (lookup(OffsetAt::Earliest).await?, lookup(OffsetAt::Latest).await?);
     let found = match args.to {
         Target::Time(timestamp_ms) => lookup(OffsetAt::Timestamp(timestamp_ms)).await?,
+        // Stop before an open transaction, so that the group does not receive only its later records.
+        Target::End => {
+            let stable = session.client.admin().last_stable_offsets(topic, &partitions).await?;
+            stable.into_iter().map(|stable| stable.offset).collect()
+        }
         _ => vec![None; partitions.len()],
     };
     let mut changes = Vec::with_capacity(partitions.len());
@@ -172,11 +177,10 @@ async fn changes(
         let from = committed.and_then(|offsets| offsets.get(partition)).copied();
         let requested = match (args.to, from) {
             (Target::Beginning, _) => start,
-            (Target::End, _) => end,
             (Target::Offset(offset), _) => offset,
             (Target::Shift(count), Some(from)) => from.saturating_add(count),
             (Target::Shift(_), None) => return Err(no_committed_offset(args, topic, *partition)),
-            (Target::Time(_), _) => found.unwrap_or(end),
+            (Target::End | Target::Time(_), _) => found.unwrap_or(end),
         };
         changes.push(OffsetChange {
             partition: *partition,

@@ -2,6 +2,7 @@
 //! history for anomalies. It is meant to run while you stop brokers, cut the network or fill disks.
 
 pub(crate) mod outcome;
+mod transactions;
 
 use crate::{
     failure::Failure,
@@ -46,6 +47,10 @@ pub(crate) struct VerifyClusterArgs {
     /// Number of consumer group members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(0..=100))]
     members: u32,
+    /// Test transactions instead: the group's members copy the records to a second topic in transactions and abort some on
+    /// purpose; the check looks for aborted reads, torn transactions, losses and duplicates
+    #[arg(long)]
+    transactions: bool,
     /// Keep the test topic and group for inspection
     #[arg(long)]
     keep: bool,
@@ -70,6 +75,9 @@ pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(
         records_per_second: args.rate,
         ..WorkloadOptions::to(format!("{}-{:08x}", args.topic_prefix, rand::random::<u32>()))
     };
+    if args.transactions {
+        return Box::pin(transactions::run(args, &options.topic, session)).await;
+    }
     let name = options.topic.to_string();
     let mut topic = workload::topic(&options);
     if let Some(factor) = args.replication_factor {

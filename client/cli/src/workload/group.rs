@@ -111,8 +111,11 @@ impl Member<'_> {
 
     /// Commits the records received so far. If that fails, the next commit covers them.
     async fn commit(&mut self) {
-        let offsets: Vec<_> =
-            self.readings.values().map(|reading| (reading.partition, reading.read_to)).collect();
+        // A position also covers the transaction markers and aborted records after the last record.
+        let position = |partition: &u32| {
+            Some((*partition, self.consumer.position(&self.shared.options.topic, *partition)?))
+        };
+        let offsets: Vec<_> = self.readings.keys().filter_map(position).collect();
         if offsets.is_empty() {
             return;
         }

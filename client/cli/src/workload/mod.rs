@@ -14,6 +14,7 @@ mod produce;
 mod report;
 mod unread;
 
+pub(crate) use report::count_error;
 pub use report::{ErrorCounts, Report};
 
 use crate::history::Recorder;

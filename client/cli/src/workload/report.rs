@@ -59,7 +59,7 @@ impl Default for Tally {
     }
 }
 
-fn count_error(errors: &mut ErrorCounts, text: String) {
+pub(crate) fn count_error(errors: &mut ErrorCounts, text: String) {
     let text = match errors.contains_key(&text) || errors.len() < MESSAGES_MAX {
         true => text,
         false => "others".into(),

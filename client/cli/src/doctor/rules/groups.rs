@@ -1,6 +1,9 @@
 //! Rules for consumer groups: rebalance storms, stalled consumers, and unread records that retention is about to delete.
 
-use super::traffic::{RecentTraffic, recent_traffic};
+use super::{
+    traffic::{RecentTraffic, recent_traffic},
+    transactions::blocked_partitions,
+};
 use crate::{
     doctor::{
         finding::{Finding, FindingId, operand},
@@ -65,9 +68,13 @@ pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
         return Vec::new();
     }
     let traffic = recent_traffic(snapshot);
+    // A long transaction is reported as the cause instead.
+    let blocked = blocked_partitions(snapshot);
     // An idle consumer also leaves its offset unchanged, so records that arrived a moment ago do not count.
     let is_stalled = |lag: &&GroupPartitionReport| {
-        lag.stalled_ms >= STALLED_MS_MIN && unread(lag) > produced_recently(&traffic, lag)
+        lag.stalled_ms >= STALLED_MS_MIN
+            && unread(lag) > produced_recently(&traffic, lag)
+            && !blocked.contains(&(lag.topic.as_str(), lag.partition))
     };
     let finding = |group: &GroupReport| {
         let stalled: Vec<_> = group.lagging.iter().filter(is_stalled).collect();

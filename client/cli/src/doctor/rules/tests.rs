@@ -3,7 +3,7 @@
 use super::*;
 use crate::doctor::{
     Severity,
-    snapshot::{ClockOffset, Observation},
+    snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction},
 };
 use cairn_proto::v1::{self, BrokerReport, BrokerStatus, HistorySample};
 
@@ -365,6 +365,44 @@ fn groups_are_judged_by_progress() {
         cluster.lag(|lag| lag.stalled_ms = 50_000);
         cluster.report(2).groups[0].rebalance_ages_ms = vec![41_000, 31_000, 21_000, 11_000, 1000];
     });
+}
+
+#[test]
+fn long_transaction_is_named_instead_of_the_consumer_that_it_stalls() {
+    // The leader's age restarts after a failover, so the coordinator's age counts too.
+    let open = |cluster: &mut Snapshot, open_ms| {
+        let (transactional_id, topic) = ("my job".to_owned(), "orders".to_owned());
+        cluster.transactions.push(CoordinatedTransaction {
+            transactional_id,
+            producer_id: 7,
+            open_ms,
+            timeout_ms: 900_000,
+        });
+        cluster.partition_transactions.push(PartitionTransaction {
+            topic,
+            partition: 0,
+            producer_id: 7,
+            first_offset: 40,
+            high_watermark: 100,
+            open_ms: 1000,
+        });
+    };
+    check(&[], |cluster| open(cluster, 29_000));
+    let findings = check(&["long-transaction"], |cluster| {
+        open(cluster, 50_000);
+        cluster.lag(|lag| lag.stalled_ms = 50_000);
+    });
+    assert_eq!(findings[0].command, "cairn transaction abort 'my job'");
+    assert_eq!(
+        findings[0].evidence[0],
+        "it holds back orders/0 at offset 40, 60 offsets before the high watermark"
+    );
+    let findings = check(&["long-transaction"], |cluster| {
+        open(cluster, 0);
+        cluster.transactions.clear();
+        cluster.partition_transactions[0].open_ms = 50_000;
+    });
+    assert!(findings[0].summary.contains("producer 7"), "{findings:?}");
 }
 
 #[test]

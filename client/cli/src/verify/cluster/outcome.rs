@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 /// The number of anomalies printed per kind.
-const EXAMPLES_PER_KIND: usize = 3;
+pub(super) const EXAMPLES_PER_KIND: usize = 3;
 
 /// The outcome of one run.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl RunOutcome {
     }
 }
 
-fn errors_text(role: &str, errors: &ErrorCounts) -> String {
+pub(super) fn errors_text(role: &str, errors: &ErrorCounts) -> String {
     let mut text = String::new();
     for (reason, count) in errors {
         let _ = writeln!(
