@@ -10,6 +10,7 @@ mod page;
 mod records;
 mod report;
 mod scenario;
+mod transactions;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::fixture::{Fixture, stop_cleanly};

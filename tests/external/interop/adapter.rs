@@ -18,6 +18,8 @@ use std::{
 
 /// Longer than any command takes on a busy machine.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// Longer than a client's own timeout for a step of a transaction.
+const STEP_TIMEOUT: Duration = Duration::from_secs(70);
 /// How much of an adapter's error output is shown.
 const STDERR_BYTES_MAX: usize = 3000;
 
@@ -34,6 +36,12 @@ pub(crate) struct ClientInfo {
     /// Standalone programs to run (Kafka's own tools).
     #[serde(default)]
     pub(crate) tools: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StepResult {
+    error: Option<String>,
 }
 
 /// One client: its adapter's command line and self-description.
@@ -148,8 +156,24 @@ impl AdapterProcess {
     /// # Errors
     /// The adapter exited or printed something other than a record.
     pub(crate) fn next_record(&mut self, timeout: Duration) -> Result<Option<Record>> {
+        self.next_line(timeout)?.map(|line| Record::parse(&line)).transpose()
+    }
+
+    /// Runs one step of the `transact` command and returns the client's error, if any.
+    pub(crate) fn step(&mut self, step: &str) -> Result<Option<String>> {
+        let written = writeln!(self.input.as_mut().context("the adapter's input is closed")?, "{step}");
+        // If the adapter has exited, its error output explains more than the failed write.
+        let line = self.next_line(STEP_TIMEOUT)?;
+        written?;
+        let Some(line) = line else {
+            bail!("{}: the step {step:?} timed out: {}", self.label.clone(), self.terminate())
+        };
+        Ok(serde_json::from_str::<StepResult>(&line)?.error)
+    }
+
+    fn next_line(&mut self, timeout: Duration) -> Result<Option<String>> {
         match self.lines.recv_timeout(timeout) {
-            Ok(line) => Record::parse(&line).map(Some),
+            Ok(line) => Ok(Some(line)),
             Err(RecvTimeoutError::Timeout) => Ok(None),
             Err(RecvTimeoutError::Disconnected) => {
                 let stderr = self.terminate();

@@ -1,5 +1,4 @@
-//! Three group members consume a topic while records arrive, and one is killed with SIGKILL. The others take over its
-//! partitions, and together they see every record.
+//! Group members consume a topic while records arrive and the membership changes. Together they must see every record.
 
 use super::{
     adapter::{Adapter, AdapterProcess},
@@ -21,6 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Longer than a session (6 s).
 const EMPTY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Values of `member_type` in a ConsumerGroupDescribe response.
+const CLASSIC_MEMBER: i8 = 0;
+const CONSUMER_MEMBER: i8 = 1;
+
 /// The observed state of the group's members.
 struct Group<'a> {
     observer: &'a mut Observer,
@@ -33,18 +36,16 @@ struct Group<'a> {
     latest: Vec<Option<(usize, i64)>>,
 }
 
-/// Runs the scenario. The group has the same name as the topic.
+/// Kills one of three classic members with SIGKILL. The others take over. The group has the same name as the topic.
 pub(crate) fn check_member_failure(
     adapter: &Adapter,
     bootstrap: &str,
     observer: &mut Observer,
     topic: &str,
 ) -> Result<()> {
-    observer.create_topic(topic, i32::try_from(PARTITIONS)?)?;
+    let mut group = Group::new(observer, topic)?;
     let args = ["group", "--bootstrap", bootstrap, "--topic", topic, "--group", topic];
-    let members = (0..MEMBERS).map(|_| adapter.start(&args).map(Some)).collect::<Result<_>>()?;
-    let (seen, latest) = (vec![BTreeSet::new(); PARTITIONS], vec![None; PARTITIONS]);
-    let mut group = Group { observer, topic, members, produced: 0, seen, latest };
+    group.members = (0..MEMBERS).map(|_| adapter.start(&args).map(Some)).collect::<Result<_>>()?;
     group.produce_until("all three have a share", Group::is_balanced)?;
     let (victim, _) = group.latest[0].context("somebody has partition 0")?;
     let killed_at = group.produced;
@@ -55,22 +56,71 @@ pub(crate) fn check_member_failure(
             .iter()
             .all(|last| last.is_some_and(|(member, offset)| member != victim && offset >= killed_at))
     })?;
-    let all: BTreeSet<i64> = (0..group.produced).collect();
-    group.wait_until("every record is seen", |group| group.seen.iter().all(|seen| *seen == all))?;
-    group.stop()
+    group.stop(|observer| {
+        let described = observer.group(topic)?;
+        Ok(described.group_state == "Empty" && described.members.is_empty())
+    })
 }
 
-impl Group<'_> {
+/// Moves a live group to KIP-848: one such member joins a classic member, and a second one replaces the classic member.
+/// The first subscribes by pattern if `by_pattern` is set. The group has the same name as the topic.
+pub(crate) fn check_migration(
+    adapter: &Adapter,
+    bootstrap: &str,
+    observer: &mut Observer,
+    topic: &str,
+    by_pattern: bool,
+) -> Result<()> {
+    let mut group = Group::new(observer, topic)?;
+    let classic = ["group", "--bootstrap", bootstrap, "--topic", topic, "--group", topic];
+    let by_name = [&classic[..], &["--protocol", "consumer"]].concat();
+    let pattern = format!("^[a-z]{}$", &topic[1..]);
+    let first = if by_pattern { [&by_name[..], &["--pattern", &pattern]].concat() } else { by_name.clone() };
+
+    group.members.push(Some(adapter.start(&classic)?));
+    group.produce_until("the classic member has all partitions", Group::is_balanced)?;
+    group.members.push(Some(adapter.start(&first)?));
+    group.produce_until("a classic and a KIP-848 member share the partitions", Group::is_balanced)?;
+    group.expect_members(&[(CLASSIC_MEMBER, false), (CONSUMER_MEMBER, by_pattern)])?;
+    group.members.push(Some(adapter.start(&by_name)?));
+    group.leave(0)?;
+    group.produce_until("two KIP-848 members share the partitions", Group::is_balanced)?;
+    group.expect_members(&[(CONSUMER_MEMBER, false), (CONSUMER_MEMBER, by_pattern)])?;
+    group.stop(|observer| Ok(observer.consumer_group_members(topic)?.is_empty()))
+}
+
+impl<'a> Group<'a> {
+    /// Creates the topic.
+    fn new(observer: &'a mut Observer, topic: &'a str) -> Result<Self> {
+        observer.create_topic(topic, i32::try_from(PARTITIONS)?)?;
+        let (seen, latest) = (vec![BTreeSet::new(); PARTITIONS], vec![None; PARTITIONS]);
+        Ok(Self { observer, topic, members: Vec::new(), produced: 0, seen, latest })
+    }
+
+    /// Checks each member's type and whether the broker holds a pattern for it. `expected` is sorted.
+    fn expect_members(&mut self, expected: &[(i8, bool)]) -> Result<()> {
+        let members = self.observer.consumer_group_members(self.topic)?;
+        let has_pattern = |regex: &Option<String>| regex.as_ref().is_some_and(|regex| !regex.is_empty());
+        let mut found: Vec<_> = members
+            .iter()
+            .map(|member| (member.member_type, has_pattern(&member.subscribed_topic_regex)))
+            .collect();
+        found.sort_unstable();
+        ensure!(found == expected, "expected members with (type, pattern) {expected:?}, found {members:?}");
+        Ok(())
+    }
+
     fn value(partition: i32, offset: i64) -> String {
         format!("{offset} of partition {partition}")
     }
 
-    /// Returns whether each member is the latest reader of some partition and lags on none.
+    /// Returns whether the latest readers of the partitions are exactly the running members, and none lags.
     fn is_balanced(&self) -> bool {
-        let owners: BTreeSet<_> = self.latest.iter().flatten().map(|(member, _)| member).collect();
+        let owners: BTreeSet<_> = self.latest.iter().flatten().map(|(member, _)| *member).collect();
+        let running = (0..self.members.len()).filter(|member| self.members[*member].is_some());
         let keeps_up =
             |last: &Option<(usize, i64)>| last.is_some_and(|(_, offset)| self.produced - offset <= 10);
-        owners.len() == MEMBERS && self.latest.iter().all(keeps_up)
+        owners.into_iter().eq(running) && self.latest.iter().all(keeps_up)
     }
 
     fn produce(&mut self) -> Result<()> {
@@ -146,8 +196,18 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Stops the survivors, and checks that the group is empty and all offsets are committed.
-    fn stop(mut self) -> Result<()> {
+    /// Makes a member leave the group and waits until it has exited.
+    fn leave(&mut self, index: usize) -> Result<()> {
+        let mut member = self.members[index].take().context("a running member")?;
+        member.close_input();
+        member.finish()?.iter().try_for_each(|line| self.observe(index, &Record::parse(line)?))
+    }
+
+    /// Waits until every record is seen, stops the members, and checks that the group is empty and all offsets are
+    /// committed.
+    fn stop(mut self, is_empty: impl Fn(&mut Observer) -> Result<bool>) -> Result<()> {
+        let all: BTreeSet<i64> = (0..self.produced).collect();
+        self.wait_until("every record is seen", |group| group.seen.iter().all(|seen| *seen == all))?;
         let mut survivors: Vec<_> = std::mem::take(&mut self.members).into_iter().flatten().collect();
         survivors.iter_mut().for_each(AdapterProcess::close_input);
         for survivor in survivors {
@@ -155,12 +215,8 @@ impl Group<'_> {
         }
         // Leaving during a rebalance may leave a stale member until its session expires.
         let started = Instant::now();
-        loop {
-            let described = self.observer.group(self.topic)?;
-            if described.group_state == "Empty" && described.members.is_empty() {
-                break;
-            }
-            ensure!(started.elapsed() < EMPTY_TIMEOUT, "left behind is {described:?}");
+        while !is_empty(self.observer)? {
+            ensure!(started.elapsed() < EMPTY_TIMEOUT, "the group still has members after all have exited");
             std::thread::sleep(PRODUCE_INTERVAL);
         }
         for partition in 0..i32::try_from(PARTITIONS)? {

@@ -1,12 +1,17 @@
 //! Checks the clients' work independently: a raw client queries the broker and decodes the stored batches.
 
+mod transactions;
+
+pub(crate) use transactions::TransactionState;
+
 use super::records::Record;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_proto::{
     kafka::{
-        ErrorCode, Request,
+        ErrorCode, ExtendedRequest, ExtendedResponse, Request,
         api_versions::ApiVersionsRequest,
+        consumer_group::{ConsumerGroupDescribeRequest, DescribedConsumer},
         describe_groups::{DescribeGroupsRequest, DescribedGroup},
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
         offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
@@ -49,6 +54,14 @@ impl Observer {
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> Result<R::Response> {
         self.runtime.block_on(self.kafka.call(version, request))
+    }
+
+    fn call_extended(
+        &mut self,
+        version: i16,
+        request: impl Into<ExtendedRequest>,
+    ) -> Result<ExtendedResponse> {
+        self.runtime.block_on(self.kafka.call_extended(version, request))
     }
 
     pub(crate) fn create_topic(&mut self, name: &str, partitions: i32) -> Result<()> {
@@ -102,17 +115,25 @@ impl Observer {
         partition: i32,
         from: i64,
     ) -> Result<Vec<(Record, BatchInfo)>> {
-        let end = self.end_offset(topic, partition)?;
         let mut read = Vec::new();
+        for batch in self.batches(topic, partition, from)? {
+            read.extend(decode_records(&batch, partition)?);
+        }
+        Ok(read)
+    }
+
+    fn batches(&mut self, topic: &str, partition: i32, from: i64) -> Result<Vec<Batch>> {
+        let end = self.end_offset(topic, partition)?;
+        let mut batches = Vec::new();
         let mut offset = from;
         while offset < end {
             let mut bytes = self.fetch(topic, partition, offset)?;
             while let Some(batch) = Batch::split_first(&mut bytes)? {
                 offset = batch.header().next_offset();
-                read.extend(decode_records(&batch, partition)?);
+                batches.push(batch);
             }
         }
-        Ok(read)
+        Ok(batches)
     }
 
     fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> Result<Bytes> {
@@ -146,15 +167,40 @@ impl Observer {
 
     /// The next offset of a partition for a group; -1 if it has committed none.
     pub(crate) fn committed(&mut self, group: &str, topic: &str, partition: i32) -> Result<i64> {
+        let (code, offset) = self.fetch_offset(group, topic, partition, false)?;
+        expect_code(code, ErrorCode::NONE, group)?;
+        Ok(offset)
+    }
+
+    /// Returns a partition's error code and committed offset.
+    fn fetch_offset(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        require_stable: bool,
+    ) -> Result<(ErrorCode, i64)> {
         let topics =
             Some(vec![OffsetFetchRequestTopic { name: topic.into(), partition_indexes: vec![partition] }]);
-        let response =
-            self.call(7, &OffsetFetchRequest { group_id: group.into(), topics, ..Default::default() })?;
+        let response = self.call(
+            7,
+            &OffsetFetchRequest { group_id: group.into(), topics, require_stable, ..Default::default() },
+        )?;
         expect_code(response.error_code, ErrorCode::NONE, group)?;
         let found =
             response.topics.first().and_then(|topic| topic.partitions.first()).context("a partition")?;
+        Ok((found.error_code, found.committed_offset))
+    }
+
+    /// Returns the members of a KIP-848 group. Fails for a classic group.
+    pub(crate) fn consumer_group_members(&mut self, group: &str) -> Result<Vec<DescribedConsumer>> {
+        let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+        let ExtendedResponse::ConsumerGroupDescribe(response) = self.call_extended(1, request)? else {
+            bail!("the response belongs to another API");
+        };
+        let found = response.groups.into_iter().next().context("a group")?;
         expect_code(found.error_code, ErrorCode::NONE, group)?;
-        Ok(found.committed_offset)
+        Ok(found.members)
     }
 
     pub(crate) fn group(&mut self, group: &str) -> Result<DescribedGroup> {

@@ -20,6 +20,14 @@ const NOTES: &str = "\
   killed (`SIGKILL`). With a session timeout of 6 s the other two take over, all records are seen, everything is committed when they leave.
 * *commit and continue*: a member reads 8 of 20 records and ends; its successor begins with the ninth.
 * *produce …*: a batch is stored with that codec; *idempotently*: the batches are numbered.
+* *KIP-848*: while records arrive, a KIP-848 member joins a classic member, with a pattern that the broker resolves if the client can send
+  one. A second KIP-848 member then replaces the classic one. Each pair shares six partitions, and all records are seen and committed.
+* *commit* and *abort a transaction*: the client writes to two partitions, and both get the right marker.
+* *commit offsets in a transaction*: a group member's offset takes effect at the commit, and neither before it nor after an abort.
+* *fence a producer*: the client aborts the transaction that its predecessor left open. After a successor has started, the client's own
+  commit fails with a fencing error and its records are aborted. @platformatic/kafka can reuse a transactional id only with the options
+  `producerId: -1n` and `producerEpoch: -1`.
+* *consume with read_committed*: the client returns no record of an aborted or open transaction, and continues after a log that ended in markers.
 ";
 
 /// The cells, and the reasons that they refer to.

@@ -17,6 +17,14 @@ pub(crate) const PRODUCE: [(&str, &str, bool); 6] = [
 pub(crate) const ASSIGNED: &str = "consume assigned";
 pub(crate) const GROUP: &str = "consume in a group of three";
 pub(crate) const CONTINUE: &str = "commit and continue";
+pub(crate) const KIP_848_GROUP: &str = "KIP-848: consume in a group";
+pub(crate) const KIP_848_PATTERN: &str = "KIP-848: subscribe by pattern";
+pub(crate) const KIP_848_MIGRATION: &str = "KIP-848: migrate a classic group";
+pub(crate) const COMMIT: &str = "commit a transaction";
+pub(crate) const ABORT: &str = "abort a transaction";
+pub(crate) const TRANSACTIONAL_OFFSETS: &str = "commit offsets in a transaction";
+pub(crate) const FENCING: &str = "fence a producer";
+pub(crate) const READ_COMMITTED: &str = "consume with read_committed";
 pub(crate) const LIST_GROUPS: &str = "list groups";
 pub(crate) const DELETE_GROUP: &str = "delete a group";
 pub(crate) const DELETE_TOPIC: &str = "delete a topic";
@@ -33,7 +41,9 @@ pub(crate) fn capabilities() -> Vec<String> {
         RecordKind::ALL.map(RecordKind::write_capability).to_vec(),
         owned(&[ASSIGNED]),
         RecordKind::ALL.map(RecordKind::read_capability).to_vec(),
-        owned(&[CONTINUE, GROUP, LIST_GROUPS, DELETE_GROUP, DELETE_TOPIC]),
+        owned(&[CONTINUE, GROUP, KIP_848_GROUP, KIP_848_PATTERN, KIP_848_MIGRATION]),
+        owned(&[COMMIT, ABORT, TRANSACTIONAL_OFFSETS, FENCING, READ_COMMITTED]),
+        owned(&[LIST_GROUPS, DELETE_GROUP, DELETE_TOPIC]),
     ]
     .concat()
 }

@@ -3,17 +3,22 @@
 use super::{
     adapter::Adapter,
     group,
-    observer::{BatchInfo, Observer},
+    observer::{BatchInfo, Observer, TransactionState},
     records::{Record, RecordKind},
     report::{
-        ASSIGNED, CONTINUE, CREATE, DELETE_GROUP, DELETE_TOPIC, GROUP, LIST_GROUPS, METADATA, Outcome,
-        PRODUCE, Report,
+        ABORT, ASSIGNED, COMMIT, CONTINUE, CREATE, DELETE_GROUP, DELETE_TOPIC, FENCING, GROUP, KIP_848_GROUP,
+        KIP_848_MIGRATION, KIP_848_PATTERN, LIST_GROUPS, METADATA, Outcome, PRODUCE, READ_COMMITTED, Report,
+        TRANSACTIONAL_OFFSETS,
     },
+    transactions::{self, ClientProducer},
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::record::Compression;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 /// The topic that all clients write to, each to its own partition.
 pub(crate) const SHARED: &str = "shared";
@@ -24,6 +29,10 @@ pub(crate) const SHARED_NULL_HEADERS: &str = "shared-null-headers";
 const FILL_RECORDS: i64 = 20;
 /// How many of them are read before the restart.
 const BEFORE_RESTART: usize = 8;
+
+/// The tool that copies a topic exactly once.
+const COPIER: &str = "transactional message copier";
+const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stored records and their kinds, by topic and partition.
 pub(crate) type Written = BTreeMap<(&'static str, i32), Vec<(RecordKind, Record)>>;
@@ -93,16 +102,68 @@ impl<'a> Scenario<'a> {
         written
     }
 
-    /// Reads all clients' records and runs the group scenario.
+    /// Reads all clients' records and runs the group and transaction scenarios.
     pub(crate) fn run_shared(&mut self, written: &Written, writers: &[&str]) {
         self.read(written, writers);
         self.attempt(GROUP, |this| {
             let topic = this.unique_name("group");
             group::check_member_failure(this.adapter, this.bootstrap, &mut this.observer, &topic)
         });
+        self.consumer_protocol();
+        self.transactional_producer();
+        self.attempt(READ_COMMITTED, |this| {
+            let topic = this.unique_name("isolated");
+            transactions::check_read_committed(this.adapter, this.bootstrap, &mut this.observer, &topic)
+        });
         for tool in self.report.info.tools.clone() {
             let outcome = Outcome::from_result(self.run_tool(&tool));
             self.report.tools.insert(tool, outcome);
+        }
+    }
+
+    /// Tests all KIP-848 capabilities in one group, so they pass or fail together.
+    fn consumer_protocol(&mut self) {
+        if self.report.is_unsupported(KIP_848_GROUP) {
+            return;
+        }
+        let topic = self.unique_name("migrated");
+        let by_pattern = !self.report.is_unsupported(KIP_848_PATTERN);
+        let result =
+            group::check_migration(self.adapter, self.bootstrap, &mut self.observer, &topic, by_pattern);
+        for capability in [KIP_848_GROUP, KIP_848_PATTERN, KIP_848_MIGRATION] {
+            self.attempt(capability, |_| {
+                result.as_ref().copied().map_err(|error| anyhow::anyhow!("{error:#}"))
+            });
+        }
+    }
+
+    /// Tests the producer's capabilities in one process. After a failure, the remaining ones are not tried.
+    fn transactional_producer(&mut self) {
+        if self.report.is_unsupported(COMMIT) {
+            return;
+        }
+        let name = self.unique_name("transactions");
+        let mut producer =
+            match ClientProducer::start(self.adapter, self.bootstrap, &mut self.observer, &name) {
+                Ok(producer) => producer,
+                Err(error) => return self.report.record(COMMIT, Err(error)),
+            };
+        let checks = [
+            (COMMIT, ClientProducer::check_commit as fn(&mut _) -> _),
+            (ABORT, ClientProducer::check_abort),
+            (TRANSACTIONAL_OFFSETS, ClientProducer::check_offsets),
+            (FENCING, ClientProducer::check_fencing),
+        ];
+        for (capability, check) in checks {
+            if self.report.is_unsupported(capability) {
+                continue;
+            }
+            let result = check(&mut producer);
+            let failed = result.is_err();
+            self.report.record(capability, result);
+            if failed {
+                return;
+            }
         }
     }
 
@@ -328,6 +389,10 @@ impl<'a> Scenario<'a> {
         if self.observer.partitions(topic)?.is_none() {
             self.observer.create_topic(topic, 1)?;
         }
+        let copy = format!("{topic}-copy");
+        if name == COPIER {
+            self.observer.create_topic(&copy, 1)?;
+        }
         let before = self.observer.end_offset(topic, 0)?;
         let count = COUNT.to_string();
         let arguments = ["--topic", topic, "--group", "tools", "--count", &count, "--name", name];
@@ -338,7 +403,7 @@ impl<'a> Scenario<'a> {
         let (expected_reported, expected_written) = match name {
             "producer performance" | "verifiable producer" | "end-to-end latency" => (COUNT, COUNT),
             "consumer performance" | "verifiable consumer" => (COUNT, 0),
-            "offsets" => (after, 0),
+            "offsets" | COPIER => (after, 0),
             other => anyhow::bail!("nobody knows what {other} has to do"),
         };
         ensure!(
@@ -347,6 +412,27 @@ impl<'a> Scenario<'a> {
             after - before
         );
         ensure!(reported == expected_reported, "it says {reported}, not {expected_reported}");
+        if name == COPIER { self.check_copy(topic, &copy) } else { Ok(()) }
+    }
+
+    /// Waits for the last marker of the copy, then checks that its committed values are those of the original.
+    fn check_copy(&mut self, original: &str, copy: &str) -> Result<()> {
+        let original = self.observer.read(original, 0, 0)?;
+        let deadline = Instant::now() + MARKER_TIMEOUT;
+        let copied = loop {
+            let copied = self.observer.transactional_values(copy, 0)?;
+            if copied.iter().all(|(_, state)| *state != TransactionState::Open) {
+                break copied;
+            }
+            ensure!(Instant::now() < deadline, "the copier has left a transaction open");
+            std::thread::sleep(Duration::from_millis(10));
+        };
+        let committed = copied.iter().filter(|(_, state)| *state == TransactionState::Committed);
+        let committed = committed.map(|(value, _)| Some(value.as_bytes()));
+        ensure!(
+            committed.eq(original.iter().map(|(record, _)| record.value.as_deref())),
+            "the committed copy differs from the original"
+        );
         Ok(())
     }
 }

@@ -2,13 +2,13 @@
 // each command. This module contains no client code and no expectations.
 
 import { createInterface } from 'node:readline'
-import { parseArgs } from 'node:util'
+import { inspect, parseArgs } from 'node:util'
 import { readFileSync, writeSync } from 'node:fs'
 
 export const SESSION_TIMEOUT_MS = 6000
 export const HEARTBEAT_INTERVAL_MS = 1500
 
-const COMMANDS = ['about', 'metadata', 'create', 'produce', 'consume', 'group', 'groups', 'delete-group', 'delete-topic']
+const COMMANDS = ['about', 'metadata', 'create', 'produce', 'consume', 'group', 'transact', 'groups', 'delete-group', 'delete-topic']
 
 const decoded = text => (text === null ? null : Buffer.from(text, 'base64'))
 const encoded = data => (data === null || data === undefined ? null : Buffer.from(data).toString('base64'))
@@ -56,10 +56,25 @@ export function endOfInput () {
   })
 }
 
+/** Calls the method of `steps` that each input line names and prints its error, if any. */
+export async function runSteps (steps) {
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [step, ...words] = line.split(' ')
+    try {
+      await steps[step](...words)
+      say({ error: null })
+    } catch (error) {
+      say({ error: inspect(error, { depth: 6 }) })
+    }
+  }
+}
+
 /** Executes the command line with the given client. */
 export async function run (client) {
   const string = { type: 'string' }
-  const names = ['bootstrap', 'topic', 'group', 'codec', 'idempotent', 'partitions', 'count']
+  const names = [
+    'bootstrap', 'topic', 'group', 'codec', 'idempotent', 'partitions', 'count', 'isolation', 'protocol', 'input', 'transactional-id'
+  ]
   const options = Object.fromEntries(names.map(name => [name, string]))
   const { values, positionals } = parseArgs({ options, allowPositionals: true })
   const [command] = positionals
@@ -67,6 +82,8 @@ export async function run (client) {
   try {
     await client[command]({
       ...values,
+      readCommitted: values.isolation === 'read_committed',
+      transactionalId: values['transactional-id'],
       idempotent: values.idempotent === 'true',
       partitions: values.partitions && Number(values.partitions),
       count: values.count && Number(values.count)

@@ -1,10 +1,11 @@
 // The adapter of kafkajs. Only gzip is built in; the other codecs are plugins.
 
+import { PassThrough } from 'node:stream'
 import zlib from 'node:zlib'
 import { lz4Compress, lz4Decompress } from '@platformatic/wasm-utils'
 import kafkajs from 'kafkajs'
 import snappy from 'kafkajs-snappy'
-import { HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, endOfInput, recordsToProduce, run, say, sayRecord, versionOf } from './adapter.js'
+import { HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, endOfInput, recordsToProduce, run, runSteps, say, sayRecord, versionOf } from './adapter.js'
 import { mechanism, password, tls, token, username } from './security.js'
 
 const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = kafkajs
@@ -55,6 +56,8 @@ async function consumeInGroup (args, group, ended) {
     groupId: group,
     sessionTimeout: SESSION_TIMEOUT_MS,
     heartbeatInterval: HEARTBEAT_INTERVAL_MS,
+    readUncommitted: !args.readCommitted,
+    maxWaitTimeInMs: 500,
     retry: { retries: 20 }
   })
   await consumer.connect()
@@ -84,11 +87,42 @@ async function consumeInGroup (args, group, ended) {
   await consumer.disconnect()
 }
 
+/** The steps of the `transact` command. */
+async function transactionSteps (args) {
+  const kafka = connect(args)
+  const producer = kafka.producer({ transactionalId: args.transactionalId, idempotent: true, maxInFlightRequests: 1 })
+  const consumer = kafka.consumer({ groupId: args.group })
+  const consumed = new PassThrough({ objectMode: true })
+  const messages = consumed[Symbol.asyncIterator]()
+  await consumer.connect()
+  await consumer.subscribe({ topics: [args.input], fromBeginning: true })
+  await consumer.run({ autoCommit: false, eachMessage: async message => consumed.write(message) })
+  let transaction
+  return {
+    init: () => producer.connect(),
+    async begin () {
+      transaction = await producer.transaction()
+    },
+    send: (partition, value) => transaction.send({ topic: args.topic, messages: [{ partition: Number(partition), value }] }),
+    async offsets () {
+      const { topic, partition, message } = (await messages.next()).value
+      const partitions = [{ partition, offset: String(BigInt(message.offset) + 1n) }]
+      await transaction.sendOffsets({ consumerGroupId: args.group, topics: [{ topic, partitions }] })
+    },
+    commit: () => transaction.commit(),
+    abort: () => transaction.abort()
+  }
+}
+
 await run({
   about () {
+    const classicOnly = 'it implements only the classic group protocol'
     const cannot = {
       'consume assigned': 'it consumes in groups only (what it reads here, it reads in a group of one)',
-      'write null header values': 'its encoder takes no null there'
+      'write null header values': 'its encoder takes no null there',
+      'KIP-848: consume in a group': classicOnly,
+      'KIP-848: subscribe by pattern': classicOnly,
+      'KIP-848: migrate a classic group': classicOnly
     }
     say({ client: 'kafkajs', version: versionOf('kafkajs'), language: 'JavaScript', cannot })
   },
@@ -115,6 +149,8 @@ await run({
   consume: args => consumeInGroup(args, `reads-${args.topic}-${process.pid}`, new Promise(() => {})),
 
   group: args => consumeInGroup(args, args.group, endOfInput()),
+
+  transact: async args => runSteps(await transactionSteps(args)),
 
   groups: args =>
     withAdmin(args, async admin => {

@@ -8,11 +8,14 @@ import base64
 import json
 import sys
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 SESSION_TIMEOUT_MS = 6000
 HEARTBEAT_INTERVAL_MS = 1500
-COMMANDS = ["about", "metadata", "create", "produce", "consume", "group", "groups", "delete-group", "delete-topic", "tool"]
+COMMANDS = ["about", "metadata", "create", "produce", "consume", "group", "transact", "groups", "delete-group", "delete-topic", "tool"]
+KIP_848_CAPABILITIES = ["KIP-848: consume in a group", "KIP-848: subscribe by pattern", "KIP-848: migrate a classic group"]
 
 
 @dataclass
@@ -73,6 +76,18 @@ def end_of_input():
     return ended
 
 
+def run_steps(producer: object, wait: Callable[[Any], object] = lambda result: result) -> None:
+    """Calls the method that each input line names and prints its error, if any. `wait` completes an asynchronous call."""
+    for line in sys.stdin:
+        step, *words = line.split()
+        try:
+            wait(getattr(producer, step)(*words))
+        except Exception as error:  # noqa: BLE001 - the driver decides which errors are expected
+            say({"error": repr(error)})
+        else:
+            say({"error": None})
+
+
 def run(client):
     """Executes the command line with the given client."""
     parser = argparse.ArgumentParser()
@@ -81,6 +96,11 @@ def run(client):
     parser.add_argument("--topic")
     parser.add_argument("--group")
     parser.add_argument("--name")
+    parser.add_argument("--input")
+    parser.add_argument("--transactional-id")
+    parser.add_argument("--pattern")
+    parser.add_argument("--protocol", choices=["classic", "consumer"], default="classic")
+    parser.add_argument("--isolation", choices=["read_uncommitted", "read_committed"], default="read_uncommitted")
     parser.add_argument("--codec", choices=["none", "gzip", "snappy", "lz4", "zstd"], default="none")
     parser.add_argument("--idempotent", choices=["true", "false"], default="false")
     parser.add_argument("--partitions", type=int)

@@ -1,9 +1,22 @@
 """The adapter of aiokafka."""
 
 import asyncio
+import threading
+from argparse import Namespace
 
 import aiokafka
-from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
+from adapter import (
+    HEARTBEAT_INTERVAL_MS,
+    KIP_848_CAPABILITIES,
+    SESSION_TIMEOUT_MS,
+    Record,
+    end_of_input,
+    records_to_produce,
+    run,
+    run_steps,
+    say,
+    say_record,
+)
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.abc import AbstractTokenProvider
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
@@ -34,9 +47,45 @@ def _expect_no_error(code, message):
         raise for_code(code)(message)
 
 
+class TransactionSteps:
+    """The steps of the `transact` command."""
+
+    def __init__(self, arguments: Namespace) -> None:
+        self.arguments = arguments
+        self.connection = {"bootstrap_servers": arguments.bootstrap, **_security()}
+        self.consumer: AIOKafkaConsumer | None = None
+
+    async def init(self) -> None:
+        self.producer = AIOKafkaProducer(**self.connection, transactional_id=self.arguments.transactional_id)
+        await self.producer.start()
+
+    async def begin(self) -> None:
+        await self.producer.begin_transaction()
+
+    async def send(self, partition: str, value: str) -> None:
+        await self.producer.send_and_wait(self.arguments.topic, value.encode(), partition=int(partition))
+
+    async def offsets(self) -> None:
+        group = self.arguments.group
+        if self.consumer is None:
+            self.consumer = AIOKafkaConsumer(
+                self.arguments.input, **self.connection, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False
+            )
+            await self.consumer.start()
+        message = await self.consumer.getone()
+        await self.producer.send_offsets_to_transaction({TopicPartition(message.topic, message.partition): message.offset + 1}, group)
+
+    async def commit(self) -> None:
+        await self.producer.commit_transaction()
+
+    async def abort(self) -> None:
+        await self.producer.abort_transaction()
+
+
 class AioKafka:
     def about(self, _):
         cannot = {"delete a group": "its admin client has no such call"}
+        cannot |= dict.fromkeys(KIP_848_CAPABILITIES, "it implements only the classic group protocol")
         say({"client": "aiokafka", "version": aiokafka.__version__, "language": "Python", "cannot": cannot})
 
     async def _admin(self, arguments):
@@ -80,7 +129,9 @@ class AioKafka:
 
     @_in_loop
     async def consume(self, arguments):
-        consumer = AIOKafkaConsumer(bootstrap_servers=arguments.bootstrap, enable_auto_commit=False, **_security())
+        consumer = AIOKafkaConsumer(
+            bootstrap_servers=arguments.bootstrap, enable_auto_commit=False, isolation_level=arguments.isolation, **_security()
+        )
         await consumer.start()
         partitions = [TopicPartition(arguments.topic, index) for index in range(arguments.partitions)]
         consumer.assign(partitions)
@@ -124,6 +175,12 @@ class AioKafka:
             await consumer.commit()
         except CommitFailedError:
             pass  # The group is rebalancing. The partition's next owner rereads these records.
+
+    def transact(self, arguments: Namespace) -> None:
+        # The client's background tasks must keep running between the steps.
+        loop = asyncio.new_event_loop()
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+        run_steps(TransactionSteps(arguments), lambda step: asyncio.run_coroutine_threadsafe(step, loop).result())
 
     @_in_loop
     async def groups(self, arguments):

@@ -2,10 +2,27 @@
 
 import os
 import sys
+from argparse import Namespace
 
 import confluent_kafka
-from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from adapter import (
+    HEARTBEAT_INTERVAL_MS,
+    SESSION_TIMEOUT_MS,
+    Record,
+    end_of_input,
+    records_to_produce,
+    run,
+    run_steps,
+    say,
+    say_record,
+)
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 from confluent_kafka.admin import AdminClient, NewTopic
 from security_settings import TOKEN_FILE, librdkafka_properties, token_with_expiry
 
@@ -14,6 +31,7 @@ TIMEOUT_SECONDS = 30
 REBALANCING = {
     KafkaError.ILLEGAL_GENERATION,
     KafkaError.REBALANCE_IN_PROGRESS,
+    KafkaError.STALE_MEMBER_EPOCH,
     KafkaError.UNKNOWN_MEMBER_ID,
     KafkaError._NO_OFFSET,
     KafkaError._ASSIGNMENT_LOST,
@@ -40,6 +58,52 @@ def _record(message):
     if message.error() is not None:
         raise KafkaException(message.error())
     return Record(message.partition(), message.key(), message.value(), message.headers() or [], message.offset())
+
+
+def _member(arguments: Namespace) -> Consumer:
+    """Creates a group member. With KIP-848, the broker sets the session timeout and the heartbeat interval."""
+    classic = {"session.timeout.ms": SESSION_TIMEOUT_MS, "heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS}
+    return Consumer(
+        {
+            **_connection(arguments.bootstrap),
+            **(classic if arguments.protocol == "classic" else {}),
+            "group.protocol": arguments.protocol,
+            "group.id": arguments.group,
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+        }
+    )
+
+
+class TransactionSteps:
+    """The steps of the `transact` command."""
+
+    def __init__(self, arguments: Namespace) -> None:
+        self.topic = arguments.topic
+        self.producer = Producer({**_connection(arguments.bootstrap), "transactional.id": arguments.transactional_id})
+        self.consumer = _member(arguments)
+        self.consumer.subscribe([arguments.input])
+
+    def init(self) -> None:
+        self.producer.init_transactions(TIMEOUT_SECONDS)
+
+    def begin(self) -> None:
+        self.producer.begin_transaction()
+
+    def send(self, partition: str, value: str) -> None:
+        self.producer.produce(self.topic, value.encode(), partition=int(partition))
+
+    def offsets(self) -> None:
+        message = self.consumer.poll()
+        record = _record(message)
+        offsets = [TopicPartition(message.topic(), record.partition, record.offset + 1)]
+        self.producer.send_offsets_to_transaction(offsets, self.consumer.consumer_group_metadata(), TIMEOUT_SECONDS)
+
+    def commit(self) -> None:
+        self.producer.commit_transaction(TIMEOUT_SECONDS)
+
+    def abort(self) -> None:
+        self.producer.abort_transaction(TIMEOUT_SECONDS)
 
 
 class ConfluentKafka:
@@ -90,7 +154,8 @@ class ConfluentKafka:
             raise RuntimeError(f"not delivered: {failures}")
 
     def consume(self, arguments):
-        consumer = Consumer({**_connection(arguments.bootstrap), "group.id": "unused", "enable.auto.commit": False})
+        properties = {"group.id": "unused", "enable.auto.commit": False, "isolation.level": arguments.isolation}
+        consumer = Consumer({**_connection(arguments.bootstrap), **properties})
         consumer.assign([TopicPartition(arguments.topic, index, 0) for index in range(arguments.partitions)])
         left = arguments.count
         while left > 0:
@@ -101,17 +166,8 @@ class ConfluentKafka:
 
     def group(self, arguments):
         ended = end_of_input()
-        consumer = Consumer(
-            {
-                **_connection(arguments.bootstrap),
-                "group.id": arguments.group,
-                "session.timeout.ms": SESSION_TIMEOUT_MS,
-                "heartbeat.interval.ms": HEARTBEAT_INTERVAL_MS,
-                "auto.offset.reset": "earliest",
-                "enable.auto.commit": False,
-            }
-        )
-        consumer.subscribe([arguments.topic])
+        consumer = _member(arguments)
+        consumer.subscribe([arguments.pattern or arguments.topic])
         left = arguments.count
         while left != 0 and not ended.is_set():
             messages = consumer.consume(min(left or 100, 100), 0.2)
@@ -130,6 +186,9 @@ class ConfluentKafka:
         except KafkaException as error:
             if error.args[0].code() not in REBALANCING:
                 raise
+
+    def transact(self, arguments: Namespace) -> None:
+        run_steps(TransactionSteps(arguments))
 
     def groups(self, arguments):
         found = self._admin(arguments).list_consumer_groups().result(TIMEOUT_SECONDS)

@@ -1,10 +1,22 @@
 """The adapter of kafka-python."""
 
 import logging
+from argparse import Namespace
 
 import kafka
-from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from adapter import (
+    HEARTBEAT_INTERVAL_MS,
+    KIP_848_CAPABILITIES,
+    SESSION_TIMEOUT_MS,
+    Record,
+    end_of_input,
+    records_to_produce,
+    run,
+    run_steps,
+    say,
+    say_record,
+)
+from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 from kafka.errors import CommitFailedError, RebalanceInProgressError
 from kafka.net.sasl.oauth import AbstractTokenProvider
@@ -31,9 +43,48 @@ def _record(message):
     return Record(message.partition, message.key, message.value, list(message.headers), message.offset)
 
 
+class TransactionSteps:
+    """The steps of the `transact` command."""
+
+    def __init__(self, arguments: Namespace) -> None:
+        self.arguments = arguments
+        self.connection = {"bootstrap_servers": arguments.bootstrap, **_security()}
+        self.consumer: KafkaConsumer | None = None
+
+    def init(self) -> None:
+        self.producer = KafkaProducer(**self.connection, transactional_id=self.arguments.transactional_id)
+        self.producer.init_transactions()
+
+    def begin(self) -> None:
+        self.producer.begin_transaction()
+
+    def send(self, partition: str, value: str) -> None:
+        self.producer.send(self.arguments.topic, value.encode(), partition=int(partition)).get(TIMEOUT_SECONDS)
+
+    def offsets(self) -> None:
+        if self.consumer is None:
+            self.consumer = KafkaConsumer(
+                self.arguments.input,
+                **self.connection,
+                group_id=self.arguments.group,
+                auto_offset_reset="earliest",
+                enable_auto_commit=False,
+            )
+        message = next(self.consumer)
+        offsets = {TopicPartition(message.topic, message.partition): OffsetAndMetadata(message.offset + 1, "", -1)}
+        self.producer.send_offsets_to_transaction(offsets, self.consumer.group_metadata())
+
+    def commit(self) -> None:
+        self.producer.commit_transaction()
+
+    def abort(self) -> None:
+        self.producer.abort_transaction()
+
+
 class KafkaPython:
     def about(self, _):
         cannot = {"write null header values": "its producer takes only bytes there"}
+        cannot |= dict.fromkeys(KIP_848_CAPABILITIES, "it implements only the classic group protocol")
         say({"client": "kafka-python", "version": kafka.__version__, "language": "Python", "cannot": cannot})
 
     def _admin(self, arguments):
@@ -67,7 +118,13 @@ class KafkaPython:
         producer.close()
 
     def consume(self, arguments):
-        consumer = KafkaConsumer(bootstrap_servers=arguments.bootstrap, group_id=None, enable_auto_commit=False, **_security())
+        consumer = KafkaConsumer(
+            bootstrap_servers=arguments.bootstrap,
+            **_security(),
+            group_id=None,
+            enable_auto_commit=False,
+            isolation_level=arguments.isolation,
+        )
         partitions = [TopicPartition(arguments.topic, index) for index in range(arguments.partitions)]
         consumer.assign(partitions)
         consumer.seek_to_beginning(*partitions)
@@ -108,6 +165,9 @@ class KafkaPython:
             consumer.commit()
         except (CommitFailedError, RebalanceInProgressError):
             pass  # The group is rebalancing. The partition's next owner rereads these records.
+
+    def transact(self, arguments: Namespace) -> None:
+        run_steps(TransactionSteps(arguments))
 
     def groups(self, arguments):
         admin = self._admin(arguments)

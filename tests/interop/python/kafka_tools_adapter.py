@@ -13,10 +13,20 @@ import signal
 import subprocess
 import tempfile
 import threading
+from argparse import Namespace
 from pathlib import Path
 from typing import IO
 
-from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
+from adapter import (
+    HEARTBEAT_INTERVAL_MS,
+    SESSION_TIMEOUT_MS,
+    Record,
+    end_of_input,
+    records_to_produce,
+    run,
+    say,
+    say_record,
+)
 from security_settings import java_options, java_properties
 
 JAVA = Path(os.environ["INTEROP_HOME"], "java")
@@ -49,7 +59,7 @@ def _java(name, *words):
 
 def _printed(name, *words):
     """Runs a tool and returns its output. Fails if the tool fails."""
-    finished = subprocess.run(_java(name, *words), capture_output=True, text=True)
+    finished = subprocess.run(_java(name, *words), capture_output=True, text=True, check=False)
     if finished.returncode != 0:
         raise RuntimeError(f"{name} ended with {finished.returncode}: {finished.stdout} {finished.stderr}")
     return finished.stdout
@@ -118,6 +128,9 @@ class KafkaTools:
         (jar,) = JAVA.glob("lib/kafka-tools-[0-9]*.jar")
         text_only = "the console producer takes text"
         cannot = {"write binary keys and values": text_only, "write binary header values": text_only}
+        transactions = ["commit a transaction", "abort a transaction", "commit offsets in a transaction", "fence a producer"]
+        cannot |= dict.fromkeys(transactions, "the console producer has no transactions (the message copier below has)")
+        cannot["KIP-848: subscribe by pattern"] = "the console consumer resolves a pattern itself"
         tools = list(self.tools())
         about = {"client": "Kafka's own tools", "version": jar.stem.removeprefix("kafka-tools-"), "language": "Java"}
         say({**about, "cannot": cannot, "tools": tools})
@@ -171,15 +184,15 @@ class KafkaTools:
     def consume(self, arguments):
         # The tool can be assigned one partition. For several, it joins its own group.
         one = ["--partition", 0, "--offset", "earliest"]
-        _say_records(_console_consumer(arguments, *(one if arguments.partitions == 1 else ["--from-beginning"])))
+        start = one if arguments.partitions == 1 else ["--from-beginning"]
+        _say_records(_console_consumer(arguments, *start, "--isolation-level", arguments.isolation))
 
     def group(self, arguments):
-        member = _properties(
-            "--command-property",
-            session_timeout_ms=SESSION_TIMEOUT_MS,
-            heartbeat_interval_ms=HEARTBEAT_INTERVAL_MS,
-            auto_commit_interval_ms=200,
-        )
+        member = _properties("--command-property", group_protocol=arguments.protocol, auto_commit_interval_ms=200)
+        if arguments.protocol == "classic":
+            member += _properties(
+                "--command-property", session_timeout_ms=SESSION_TIMEOUT_MS, heartbeat_interval_ms=HEARTBEAT_INTERVAL_MS
+            )
         command = _console_consumer(arguments, "--group", arguments.group, "--from-beginning", *member)
         _say_records(command, end_of_input())
 
@@ -205,6 +218,7 @@ class KafkaTools:
             "verifiable consumer": self._verifiable_consumer,
             "end-to-end latency": self._end_to_end_latency,
             "offsets": self._offsets,
+            "transactional message copier": self._transactional_message_copier,
         }
 
     def tool(self, arguments):
@@ -249,6 +263,15 @@ class KafkaTools:
     def _offsets(arguments):
         printed = _printed("GetOffsetShell", "--bootstrap-server", arguments.bootstrap, "--topic", arguments.topic)
         return sum(int(line.rsplit(":", 1)[1]) for line in printed.splitlines())
+
+    @staticmethod
+    def _transactional_message_copier(arguments: Namespace) -> int:
+        """Copies partition 0 of the topic to the topic `T-copy`, in transactions of which it aborts some at random."""
+        words = ["--input-topic", arguments.topic, "--input-partition", 0, "--output-topic", f"{arguments.topic}-copy"]
+        words += ["--consumer-group", f"{arguments.group}-copy", "--transactional-id", f"{arguments.group}-copy"]
+        words += ["--transaction-size", 400, "--enable-random-aborts"]
+        printed = _printed("TransactionalMessageCopier", "--broker-list", arguments.bootstrap, *words)
+        return int(json.loads(printed.splitlines()[-1])["totalProcessed"])
 
 
 if __name__ == "__main__":

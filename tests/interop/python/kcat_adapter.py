@@ -10,8 +10,21 @@ import re
 import signal
 import subprocess
 import threading
+import zlib
+from argparse import Namespace
 
-from adapter import HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, Record, end_of_input, records_to_produce, run, say, say_record
+from adapter import (
+    HEARTBEAT_INTERVAL_MS,
+    KIP_848_CAPABILITIES,
+    SESSION_TIMEOUT_MS,
+    Record,
+    end_of_input,
+    records_to_produce,
+    run,
+    run_steps,
+    say,
+    say_record,
+)
 from security_settings import librdkafka_properties
 
 # Bytes that occur in no record of these tests.
@@ -19,6 +32,8 @@ AFTER_KEY = "<kcat:value>"
 AFTER_RECORD = "<kcat:end>"
 # Partition, offset, the lengths of key and value (-1 for null), then key, value and headers.
 FORMAT = "%p %o %K %S %k%s%h" + AFTER_RECORD
+# kcat reads its input in blocks of 1 KiB and skips empty lines, so this makes it send the preceding record.
+FLUSH = "\n" * 2048
 
 
 def _kcat(arguments, *words, configuration=None):
@@ -66,6 +81,40 @@ def _run_kind(record):
     return record.partition, record.headers, record.key is None, record.value is None
 
 
+class TransactionSteps:
+    """The steps of the `transact` command. Each transaction is one run of kcat."""
+
+    def __init__(self, arguments: Namespace) -> None:
+        self.arguments = arguments
+
+    def init(self) -> None:
+        """Does nothing: each run of kcat initializes its own producer."""
+
+    def begin(self) -> None:
+        configuration = {"transactional.id": self.arguments.transactional_id, "partitioner": "consistent"}
+        command = _kcat(self.arguments, "-P", "-t", self.arguments.topic, "-K", AFTER_KEY, configuration=configuration)
+        self.kcat = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+    def send(self, partition: str, value: str) -> None:
+        # Within one run, only the key's CRC-32 can choose the partition.
+        keys = map(str, itertools.count())
+        key = next(key for key in keys if zlib.crc32(key.encode()) % self.arguments.partitions == int(partition))
+        self.kcat.stdin.write(key + AFTER_KEY + value + FLUSH)
+        self.kcat.stdin.flush()
+
+    def commit(self) -> None:
+        self._close_input()
+
+    def abort(self) -> None:
+        self.kcat.send_signal(signal.SIGINT)
+        self._close_input()
+
+    def _close_input(self) -> None:
+        _, errors = self.kcat.communicate()
+        if self.kcat.returncode != 0:
+            raise RuntimeError(errors)
+
+
 class Kcat:
     def about(self, _):
         banner = subprocess.run(["kcat", "-V"], check=True, capture_output=True, text=True).stdout
@@ -78,6 +127,8 @@ class Kcat:
             "delete a topic": no_administration,
             "write binary header values": "it takes headers from its command line, which holds no zero bytes",
             "read binary header values": "it prints them up to the first zero byte",
+            "commit offsets in a transaction": "it either consumes or produces",
+            **dict.fromkeys(KIP_848_CAPABILITIES, "librdkafka supports KIP-848 from version 2.12"),
         }
         say({"client": "kcat", "version": f"{version} (librdkafka {library})", "language": "C", "cannot": cannot})
 
@@ -110,7 +161,8 @@ class Kcat:
 
     def consume(self, arguments):
         words = ["-C", "-t", arguments.topic, "-o", "beginning", "-c", str(arguments.count), "-u", "-q", "-f", FORMAT]
-        with subprocess.Popen(_kcat(arguments, *words), stdout=subprocess.PIPE) as kcat:
+        command = _kcat(arguments, *words, configuration={"isolation.level": arguments.isolation})
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as kcat:
             _say_records(kcat.stdout)
         if kcat.returncode != 0:
             raise RuntimeError(f"kcat ended with {kcat.returncode}")
@@ -135,6 +187,9 @@ class Kcat:
             _say_records(kcat.stdout)
         if kcat.returncode != 0:
             raise RuntimeError(f"kcat ended with {kcat.returncode}")
+
+    def transact(self, arguments: Namespace) -> None:
+        run_steps(TransactionSteps(arguments))
 
 
 if __name__ == "__main__":

@@ -32,6 +32,13 @@ type Arguments struct {
 	Partitions int
 	Count      int
 	Security   Security
+
+	ReadCommitted bool
+	// ConsumerProtocol selects KIP-848 instead of the classic group protocol.
+	ConsumerProtocol bool
+	Pattern          string
+	Input            string
+	TransactionalID  string
 }
 
 // About describes an adapter's client, and lists the capabilities that it lacks, with reasons.
@@ -174,11 +181,18 @@ func parse() (string, Arguments, error) {
 	idempotent := flags.String("idempotent", "false", "")
 	flags.IntVar(&arguments.Partitions, "partitions", 0, "")
 	flags.IntVar(&arguments.Count, "count", -1, "")
+	isolation := flags.String("isolation", "read_uncommitted", "")
+	protocol := flags.String("protocol", "classic", "")
+	flags.StringVar(&arguments.Pattern, "pattern", "", "")
+	flags.StringVar(&arguments.Input, "input", "", "")
+	flags.StringVar(&arguments.TransactionalID, "transactional-id", "", "")
 	if len(os.Args) < 2 {
 		return "", arguments, errors.New("no command")
 	}
 	err := flags.Parse(os.Args[2:])
 	arguments.Idempotent = *idempotent == "true"
+	arguments.ReadCommitted = *isolation == "read_committed"
+	arguments.ConsumerProtocol = *protocol == "consumer"
 	return os.Args[1], arguments, err
 }
 
@@ -220,6 +234,8 @@ func run(client Client) error {
 			cancel()
 		}()
 		err = client.Group(ctx, arguments, output)
+	case "transact":
+		err = transact(ctx, client, arguments)
 	case "groups":
 		var groups []string
 		if groups, err = client.Groups(ctx, arguments); err == nil {

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -23,9 +24,13 @@ var codecs = map[string]kgo.CompressionCodec{
 
 type franz struct{}
 
-func connect(arguments adapter.Arguments, options ...kgo.Opt) (*kgo.Client, error) {
+func withConnection(arguments adapter.Arguments, options ...kgo.Opt) []kgo.Opt {
 	options = append(options, securityOptions(arguments.Security)...)
-	return kgo.NewClient(append(options, kgo.SeedBrokers(arguments.Bootstrap))...)
+	return append(options, kgo.SeedBrokers(arguments.Bootstrap))
+}
+
+func connect(arguments adapter.Arguments, options ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(withConnection(arguments, options...)...)
 }
 
 func withAdmin(arguments adapter.Arguments, use func(*kadm.Client) error) error {
@@ -115,7 +120,11 @@ func (franz) Consume(ctx context.Context, arguments adapter.Arguments, output *a
 	for index := range arguments.Partitions {
 		partitions[int32(index)] = kgo.NewOffset().AtStart()
 	}
-	client, err := connect(arguments, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{arguments.Topic: partitions}))
+	options := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{arguments.Topic: partitions})}
+	if arguments.ReadCommitted {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
+	client, err := connect(arguments, options...)
 	if err != nil {
 		return err
 	}
@@ -130,19 +139,26 @@ func (franz) Consume(ctx context.Context, arguments adapter.Arguments, output *a
 
 // Reports whether a commit failed because of a rebalance. The partition's next owner rereads the records.
 func rebalances(err error) bool {
-	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
+	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) ||
+		errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.StaleMemberEpoch)
 }
 
 func (franz) Group(ctx context.Context, arguments adapter.Arguments, output *adapter.Output) error {
-	client, err := connect(
-		arguments,
+	options := []kgo.Opt{
 		kgo.ConsumerGroup(arguments.Group),
-		kgo.ConsumeTopics(arguments.Topic),
+		kgo.ConsumeTopics(cmp.Or(arguments.Pattern, arguments.Topic)),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(adapter.SessionTimeout),
 		kgo.HeartbeatInterval(adapter.HeartbeatInterval),
 		kgo.DisableAutoCommit(),
-	)
+	}
+	if arguments.ConsumerProtocol {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	if arguments.Pattern != "" {
+		options = append(options, kgo.ConsumeRegex())
+	}
+	client, err := connect(arguments, options...)
 	if err != nil {
 		return err
 	}

@@ -33,6 +33,8 @@ func connect(arguments adapter.Arguments) *kafka.Client {
 
 func (client) About() adapter.About {
 	nilForEmpty := "it gives what is empty as nil, as it gives null"
+	noTransactions := "its writer has no transactions"
+	classicOnly := "it implements only the classic group protocol"
 	return adapter.About{
 		Client:   "kafka-go",
 		Version:  adapter.VersionOf("github.com/segmentio/kafka-go"),
@@ -42,6 +44,16 @@ func (client) About() adapter.About {
 			"read empty keys":          nilForEmpty,
 			"read empty values":        nilForEmpty,
 			"read empty header values": nilForEmpty,
+
+			"commit a transaction":            noTransactions,
+			"abort a transaction":             noTransactions,
+			"commit offsets in a transaction": noTransactions,
+			"fence a producer":                noTransactions,
+			"consume with read_committed":     "its reader ignores the list of aborted transactions",
+
+			"KIP-848: consume in a group":      classicOnly,
+			"KIP-848: subscribe by pattern":    classicOnly,
+			"KIP-848: migrate a classic group": classicOnly,
 		},
 	}
 }

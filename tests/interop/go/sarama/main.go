@@ -39,7 +39,17 @@ func withAdmin(arguments adapter.Arguments, use func(sarama.ClusterAdmin) error)
 }
 
 func (client) About() adapter.About {
-	return adapter.About{Client: "sarama", Version: adapter.VersionOf("github.com/IBM/sarama"), Language: "Go"}
+	classicOnly := "it implements only the classic group protocol"
+	return adapter.About{
+		Client:   "sarama",
+		Version:  adapter.VersionOf("github.com/IBM/sarama"),
+		Language: "Go",
+		Cannot: map[string]string{
+			"KIP-848: consume in a group":      classicOnly,
+			"KIP-848: subscribe by pattern":    classicOnly,
+			"KIP-848: migrate a classic group": classicOnly,
+		},
+	}
 }
 
 func (client) Metadata(_ context.Context, arguments adapter.Arguments) (adapter.Cluster, error) {
@@ -125,6 +135,9 @@ func recordOf(message *sarama.ConsumerMessage) adapter.Record {
 func (client) Consume(ctx context.Context, arguments adapter.Arguments, output *adapter.Output) error {
 	config := configuration(arguments)
 	config.Consumer.Return.Errors = true
+	if arguments.ReadCommitted {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	consumer, err := sarama.NewConsumer([]string{arguments.Bootstrap}, config)
 	if err != nil {
 		return err

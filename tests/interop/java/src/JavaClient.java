@@ -8,6 +8,7 @@ import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -23,6 +24,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -65,6 +67,7 @@ final class JavaClient {
             case "produce" -> produce();
             case "consume" -> consume();
             case "group" -> group();
+            case "transact" -> transact();
             case "groups" -> groups();
             case "delete-group" -> withAdmin(admin -> admin.deleteConsumerGroups(List.of(argument("group"))).all());
             case "delete-topic" -> withAdmin(admin -> admin.deleteTopics(List.of(argument("topic"))).all());
@@ -166,7 +169,9 @@ final class JavaClient {
         List<TopicPartition> partitions = IntStream.range(0, Integer.parseInt(argument("partitions")))
             .mapToObj(index -> new TopicPartition(argument("topic"), index))
             .toList();
-        try (var consumer = consumer(configuration())) {
+        Map<String, Object> configuration = configuration();
+        configuration.put("isolation.level", arguments.getOrDefault("isolation", "read_uncommitted"));
+        try (var consumer = consumer(configuration)) {
             consumer.assign(partitions);
             consumer.seekToBeginning(partitions);
             while (left > 0) {
@@ -180,16 +185,29 @@ final class JavaClient {
         }
     }
 
-    private void group() throws Exception {
-        long left = arguments.containsKey("count") ? Long.parseLong(argument("count")) : Long.MAX_VALUE;
+    /** Creates a group member. With KIP-848, the broker sets the session timeout and the heartbeat interval. */
+    private KafkaConsumer<byte[], byte[]> member() {
+        String protocol = arguments.getOrDefault("protocol", "classic");
         Map<String, Object> configuration = configuration();
         configuration.put("group.id", argument("group"));
-        configuration.put("session.timeout.ms", 6000);
-        configuration.put("heartbeat.interval.ms", 1500);
+        configuration.put("group.protocol", protocol);
         configuration.put("auto.offset.reset", "earliest");
+        if (protocol.equals("classic")) {
+            configuration.put("session.timeout.ms", 6000);
+            configuration.put("heartbeat.interval.ms", 1500);
+        }
+        return consumer(configuration);
+    }
+
+    private void group() throws Exception {
+        long left = arguments.containsKey("count") ? Long.parseLong(argument("count")) : Long.MAX_VALUE;
         Thread input = endOfInput();
-        try (var consumer = consumer(configuration)) {
-            consumer.subscribe(List.of(argument("topic")));
+        try (var consumer = member()) {
+            if (arguments.containsKey("pattern")) {
+                consumer.subscribe(new SubscriptionPattern(argument("pattern")));
+            } else {
+                consumer.subscribe(List.of(argument("topic")));
+            }
             while (left > 0 && input.isAlive()) {
                 left -= sayAndCommit(consumer, consumer.poll(POLL), left);
             }
@@ -232,6 +250,27 @@ final class JavaClient {
         thread.setDaemon(true);
         thread.start();
         return thread;
+    }
+
+    /** Runs the step on each input line and prints its error, if any. */
+    private void transact() throws Exception {
+        Map<String, Object> configuration = configuration();
+        configuration.put("transactional.id", argument("transactional-id"));
+        var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        try (var producer = new KafkaProducer<>(configuration, new ByteArraySerializer(), new ByteArraySerializer());
+            var consumer = member()) {
+            consumer.subscribe(List.of(argument("input")));
+            var steps = new TransactionSteps(producer, consumer, argument("topic"));
+            for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+                String error = null;
+                try {
+                    steps.run(line.split(" "));
+                } catch (Exception failure) {
+                    error = failure + ", caused by " + failure.getCause();
+                }
+                say(Collections.singletonMap("error", error));
+            }
+        }
     }
 
     private void groups() throws Exception {

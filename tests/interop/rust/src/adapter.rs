@@ -50,7 +50,11 @@ impl Arguments {
     }
 
     pub fn get(&self, name: &str) -> Result<&str> {
-        self.values.get(name).map(String::as_str).with_context(|| format!("no --{name}"))
+        self.optional(name).with_context(|| format!("no --{name}"))
+    }
+
+    pub fn optional(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str)
     }
 
     pub fn number(&self, name: &str) -> Result<i32> {

@@ -12,7 +12,7 @@ use rdkafka::{
     consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext},
     error::{KafkaError, RDKafkaErrorCode},
     message::{BorrowedMessage, Header, Headers as _, OwnedHeaders},
-    producer::{FutureProducer, FutureRecord},
+    producer::{FutureProducer, FutureRecord, Producer as _},
     util::Timeout,
 };
 use serde_json::{Map, json};
@@ -32,6 +32,7 @@ async fn main() -> Result<()> {
         "produce" => produce(&arguments).await,
         "consume" => consume(&arguments),
         "group" => group(&arguments),
+        "transact" => transact(&arguments).await,
         "groups" => groups(&arguments),
         "delete-group" => delete_group(&arguments).await,
         "delete-topic" => delete_topic(&arguments).await,
@@ -204,6 +205,7 @@ fn record(message: &BorrowedMessage<'_>) -> Record {
 fn consume(arguments: &Arguments) -> Result<()> {
     let consumer: BaseConsumer<Callbacks> = configuration(arguments)?
         .set("group.id", "unused")
+        .set("isolation.level", arguments.optional("isolation").unwrap_or("read_uncommitted"))
         .set("enable.auto.commit", "false")
         .create_with_context(Callbacks::new()?)?;
     let mut assignment = TopicPartitionList::new();
@@ -221,16 +223,28 @@ fn consume(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn group(arguments: &Arguments) -> Result<()> {
-    let ended = end_of_input();
-    let consumer: BaseConsumer<Callbacks> = configuration(arguments)?
+/// Subscribes a new group member. With KIP-848, the broker sets the session timeout and the heartbeat interval.
+fn member(arguments: &Arguments, subscription: &str) -> Result<BaseConsumer<Callbacks>> {
+    let protocol = arguments.optional("protocol").unwrap_or("classic");
+    let mut configuration = configuration(arguments)?;
+    if protocol == "classic" {
+        configuration
+            .set("session.timeout.ms", SESSION_TIMEOUT_MS)
+            .set("heartbeat.interval.ms", HEARTBEAT_INTERVAL_MS);
+    }
+    let consumer: BaseConsumer<Callbacks> = configuration
         .set("group.id", arguments.get("group")?)
-        .set("session.timeout.ms", SESSION_TIMEOUT_MS)
-        .set("heartbeat.interval.ms", HEARTBEAT_INTERVAL_MS)
+        .set("group.protocol", protocol)
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false")
         .create_with_context(Callbacks::new()?)?;
-    consumer.subscribe(&[arguments.get("topic")?])?;
+    consumer.subscribe(&[subscription])?;
+    Ok(consumer)
+}
+
+fn group(arguments: &Arguments) -> Result<()> {
+    let ended = end_of_input();
+    let consumer = member(arguments, arguments.optional("pattern").unwrap_or(arguments.get("topic")?))?;
     let mut left = arguments.count()?;
     while left > 0 && !ended.load(Ordering::Acquire) {
         let Some(message) = consumer.poll(Timeout::After(POLL)) else { continue };
@@ -247,6 +261,59 @@ fn group(arguments: &Arguments) -> Result<()> {
 
 /// Whether a commit failed because of a rebalance. The partition's next owner rereads the record.
 fn rebalances(code: RDKafkaErrorCode) -> bool {
-    use RDKafkaErrorCode::{AssignmentLost, IllegalGeneration, RebalanceInProgress, UnknownMemberId};
-    matches!(code, IllegalGeneration | RebalanceInProgress | UnknownMemberId | AssignmentLost)
+    use RDKafkaErrorCode::{
+        AssignmentLost, IllegalGeneration, RebalanceInProgress, StaleMemberEpoch, UnknownMemberId,
+    };
+    matches!(
+        code,
+        IllegalGeneration | RebalanceInProgress | StaleMemberEpoch | UnknownMemberId | AssignmentLost
+    )
+}
+
+/// Runs the step on each input line and prints its error, if any.
+async fn transact(arguments: &Arguments) -> Result<()> {
+    let steps = TransactionSteps {
+        producer: configuration(arguments)?
+            .set("transactional.id", arguments.get("transactional-id")?)
+            .create_with_context(Callbacks::new()?)?,
+        consumer: member(arguments, arguments.get("input")?)?,
+        topic: arguments.get("topic")?,
+    };
+    for line in std::io::stdin().lines() {
+        let error = steps.run(&line?).await.err().map(|error| format!("{error:#}"));
+        say(&json!({ "error": error }))?;
+    }
+    Ok(())
+}
+
+struct TransactionSteps<'a> {
+    producer: FutureProducer<Callbacks>,
+    consumer: BaseConsumer<Callbacks>,
+    topic: &'a str,
+}
+
+impl TransactionSteps<'_> {
+    async fn run(&self, line: &str) -> Result<()> {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["init"] => self.producer.init_transactions(TIMEOUT)?,
+            ["begin"] => self.producer.begin_transaction()?,
+            ["send", partition, value] => {
+                let record =
+                    FutureRecord::<str, str>::to(self.topic).partition(partition.parse()?).payload(value);
+                self.producer.send(record, TIMEOUT).await.map_err(|(error, _)| error)?;
+            }
+            ["offsets"] => {
+                let message = self.consumer.iter().next().context("the consumer has ended")??;
+                let mut offsets = TopicPartitionList::new();
+                let next = Offset::Offset(message.offset() + 1);
+                offsets.add_partition_offset(message.topic(), message.partition(), next)?;
+                let group = self.consumer.group_metadata().context("the consumer has no group")?;
+                self.producer.send_offsets_to_transaction(&offsets, &group, TIMEOUT)?;
+            }
+            ["commit"] => self.producer.commit_transaction(TIMEOUT)?,
+            ["abort"] => self.producer.abort_transaction(TIMEOUT)?,
+            _ => bail!("unknown step: {line}"),
+        }
+        Ok(())
+    }
 }

@@ -85,6 +85,7 @@ fn sasl_config(mechanism: &str, security: &Security) -> Result<SaslConfig> {
 
 fn about() -> Result<()> {
     let no_groups = "it knows no groups";
+    let no_transactions = "it has no transactional producer";
     let header_map = "its headers are a map from names to bytes";
     say(&json!({
         "client": "rskafka",
@@ -99,6 +100,14 @@ fn about() -> Result<()> {
             "read repeated header names": header_map,
             "consume in a group of three": no_groups,
             "commit and continue": no_groups,
+            "commit a transaction": no_transactions,
+            "abort a transaction": no_transactions,
+            "commit offsets in a transaction": no_transactions,
+            "fence a producer": no_transactions,
+            "consume with read_committed": "it fails to decode a transaction marker",
+            "KIP-848: consume in a group": no_groups,
+            "KIP-848: subscribe by pattern": no_groups,
+            "KIP-848: migrate a classic group": no_groups,
             "list groups": no_groups,
             "delete a group": no_groups,
         },
