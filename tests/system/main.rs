@@ -28,6 +28,7 @@ mod several_brokers;
 mod shutdown;
 mod topic_settings;
 mod traces;
+mod transactions_client;
 
 /// A temporary directory, and the programs to run in it.
 fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {

@@ -80,9 +80,9 @@ fn unknown_id(id: &str) -> Failure {
         .detail("transactional_id", id)
 }
 
-/// Whether this is its partition's oldest open transaction, which sets the last stable offset.
+/// Whether this is its partition's oldest open transaction, and keeps the last stable offset below the high watermark.
 fn holds_back(open: &OpenTransaction) -> bool {
-    open.first_offset <= open.last_stable_offset
+    open.first_offset <= open.last_stable_offset && open.last_stable_offset < open.high_watermark
 }
 
 fn held_back_by(found: &TransactionDescription, in_partitions: &[OpenTransaction]) -> Vec<String> {
