@@ -1,31 +1,51 @@
 //! Real brokers on separate hosts are killed, paused, disconnected, run out of space and wiped while clients of both
-//! protocols keep running. Nothing acknowledged may be lost, duplicated or reordered, and the cluster must recover
-//! fully. Scenarios run one at a time, because each needs the whole machine.
+//! protocols keep running. Nothing acknowledged may be lost, duplicated or reordered, transactions must be atomic, and the
+//! cluster must recover fully. Scenarios run one at a time, because each needs the whole machine.
 
 use anyhow::Result;
 use cairn_sim::seed;
 use cairn_tests::{
     fixture::Fixture,
-    nemesis::{self, Fault},
+    nemesis::{self, FAULTS, Fault},
     sandbox,
 };
 use parking_lot::Mutex;
+use rand::seq::IndexedRandom as _;
+use rand_chacha::ChaCha8Rng;
 
 const CYCLES: u32 = 3;
+/// The cycles of each fault in the long scenarios with transactions.
+const LONG_CYCLES: usize = 5;
 
 static SERIAL: Mutex<()> = Mutex::new(());
 
-fn run_scenario(brokers: u8, fault: Fault) -> Result<()> {
+fn in_sandbox(scenario: impl AsyncFnOnce(&Fixture, &mut ChaCha8Rng) -> Result<()>) -> Result<()> {
     let _serial = SERIAL.lock();
     if !sandbox::enter()? {
         return Ok(());
     }
     let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let mut random = seed::random();
-    let (summary, outcome) = runtime.block_on(nemesis::run(&fixture, brokers, fault, CYCLES, &mut random));
-    println!("{}: {summary:?}", fault.name());
-    outcome
+    runtime.block_on(scenario(&fixture, &mut seed::random()))
+}
+
+fn run_scenario(brokers: u8, fault: Fault) -> Result<()> {
+    in_sandbox(async |fixture, random| {
+        let (summary, outcome) = nemesis::run(fixture, brokers, fault, CYCLES, random).await;
+        println!("{}: {summary:?}", fault.name());
+        outcome
+    })
+}
+
+/// Injects the faults that `choose` returns while clients of both protocols run transactions.
+fn run_transactions(choose: impl FnOnce(&mut ChaCha8Rng) -> Vec<Fault>) -> Result<()> {
+    in_sandbox(async |fixture, random| {
+        let faults = choose(random);
+        for summary in Box::pin(nemesis::transactions::run(fixture, &faults, random)).await? {
+            println!("{summary}");
+        }
+        Ok(())
+    })
 }
 
 #[test]
@@ -81,4 +101,23 @@ fn a_disk_is_replaced_by_an_empty_one() -> Result<()> {
 #[test]
 fn all_brokers_are_restarted_in_turn() -> Result<()> {
     run_scenario(3, Fault::RollingRestart)
+}
+
+#[test]
+fn transactions_survive_kills_and_a_pause() -> Result<()> {
+    run_transactions(|_| vec![Fault::KillOne, Fault::Pause, Fault::KillAll])
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended transactions-nemesis"]
+fn transactions_survive_every_fault_repeatedly() -> Result<()> {
+    run_transactions(|_| FAULTS.iter().flat_map(|(fault, _)| [*fault; LONG_CYCLES]).collect())
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended transactions-nemesis"]
+fn transactions_survive_random_faults() -> Result<()> {
+    run_transactions(|random| {
+        (0..30).filter_map(|_| FAULTS.choose(random)).map(|(fault, _)| *fault).collect()
+    })
 }

@@ -5,6 +5,9 @@
 mod consume;
 mod leader;
 mod produce;
+mod transactions;
+
+pub use transactions::KafkaTransactions;
 
 use anyhow::{Result, ensure};
 use cairn_cli::history::Recorder;

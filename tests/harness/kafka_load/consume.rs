@@ -16,7 +16,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const WAIT_MS: i32 = 300;
 const FETCH_BYTES: i32 = 1 << 20;
 const RETRY_BACKOFF: Duration = Duration::from_millis(30);
-const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 20 };
+const READ_UNCOMMITTED: i8 = 0;
+pub(super) const READ_COMMITTED: i8 = 1;
+pub(super) const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 20 };
 
 pub(super) async fn run(
     shared: Shared,
@@ -37,7 +39,7 @@ pub(super) async fn run(
             !current_phase.is_past_deadline(),
             "partition {partition} ends at {end}, and a Kafka consumer got no further than {read_to}"
         );
-        match fetch(&shared.topic, partition, reading.read_to, &mut leader).await {
+        match fetch(&mut leader, reading.read_to, READ_UNCOMMITTED).await {
             Ok(data) if data.error_code.is_none() => {
                 observe_records(data.records.unwrap_or_default(), &mut reading)?;
                 reading.record_high_watermark(data.high_watermark);
@@ -56,10 +58,10 @@ pub(super) async fn run(
     }
 }
 
-async fn fetch(topic: &str, partition: u32, offset: i64, leader: &mut Leader) -> Result<PartitionData> {
+pub(super) async fn fetch(leader: &mut Leader, offset: i64, isolation_level: i8) -> Result<PartitionData> {
     leader.connection().await?;
     let wanted = FetchPartition {
-        partition: i32::try_from(partition)?,
+        partition: i32::try_from(leader.partition)?,
         fetch_offset: offset,
         current_leader_epoch: leader.epoch(),
         last_fetched_epoch: -1,
@@ -69,8 +71,13 @@ async fn fetch(topic: &str, partition: u32, offset: i64, leader: &mut Leader) ->
     let request = FetchRequest {
         max_wait_ms: WAIT_MS,
         min_bytes: 1,
+        isolation_level,
         max_bytes: FETCH_BYTES,
-        topics: vec![FetchTopic { topic: topic.into(), partitions: vec![wanted], ..Default::default() }],
+        topics: vec![FetchTopic {
+            topic: leader.topic.to_string(),
+            partitions: vec![wanted],
+            ..Default::default()
+        }],
         ..Default::default()
     };
     let response = timeout(RESPONSE_TIMEOUT, leader.connection().await?.call(VERSION, &request)).await??;

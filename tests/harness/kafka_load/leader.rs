@@ -14,8 +14,8 @@ const VERSION: i16 = 12;
 #[derive(Debug)]
 pub(super) struct Leader {
     addresses: Arc<[String]>,
-    topic: Arc<str>,
-    partition: u32,
+    pub(super) topic: Arc<str>,
+    pub(super) partition: u32,
     connection: Option<KafkaConnection>,
     /// The highest leader epoch seen. Metadata with a lower epoch is stale and ignored.
     epoch: i32,
