@@ -42,7 +42,7 @@ pub enum CoordinatorError {
     /// A classic group rejected the request.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// A native (gRPC) group rejected the request.
+    /// A group whose coordinator assigns the partitions rejected the request.
     #[error(transparent)]
     Native(#[from] NativeError),
     /// The group or its offsets cannot be deleted or reset.

@@ -7,6 +7,7 @@
 //!   any order, duplicates, and records that compaction removed.
 
 mod administration;
+mod kafka_members;
 mod native_groups;
 mod pending;
 mod rebalances;
@@ -27,7 +28,10 @@ use crate::{
     native::{NativeEffect, NativeGroup},
     record::{CommittedOffset, Key, encode_group, encode_key, encode_offset},
 };
-use cairn_base::clock::Monotonic;
+use cairn_base::{
+    clock::Monotonic,
+    ids::{PartitionIndex, TopicPartition},
+};
 use pending::PendingOffsets;
 use rebalances::Trigger;
 use std::{
@@ -54,7 +58,7 @@ pub struct MemberRef {
 pub(crate) struct Effects {
     /// Effects of classic groups.
     pub(crate) classic: Vec<(String, Effect)>,
-    /// Effects of native (gRPC) groups.
+    /// Effects of groups whose coordinator assigns the partitions.
     pub(crate) native: Vec<(String, NativeEffect)>,
 }
 
@@ -64,6 +68,8 @@ struct Entry {
     native: NativeGroup,
     /// The protocol of the current members, or of the last ones if the group is empty.
     kind: GroupKind,
+    /// Whether `native` has replaced `group`, and the tombstone of the classic record is not durable yet.
+    needs_classic_tombstone: bool,
     offsets: BTreeMap<PartitionKey, CommittedOffset>,
     /// The deadline under which this group is stored in `Groups::deadlines`.
     deadline: Option<Monotonic>,
@@ -186,8 +192,7 @@ impl Groups {
         let instance = member.instance_id.as_deref();
         let checked = self.with_group(group, |entry| match entry.native.is_empty() {
             true => entry.group.check_commit(&member.member_id, instance, member.generation, now),
-            // Only its own members may commit for a native group.
-            false => Err(GroupError::UnknownMember),
+            false => entry.native.check_kafka_commit(member, partitions_of(offsets)),
         });
         match checked {
             Some(result) => result?,
@@ -235,7 +240,7 @@ impl Groups {
         self.on_offsets_deleted(group, partitions.iter());
         let options = self.options.clone();
         self.with_group(group, |entry| {
-            if entry.has_no_member() {
+            if entry.has_no_member() && !entry.native.is_writing() {
                 entry.group = Group::new(options.clone());
                 entry.native = NativeGroup::new(options);
                 entry.generations_at_load = 0;
@@ -352,6 +357,7 @@ impl Entry {
             group,
             native,
             kind,
+            needs_classic_tombstone: false,
             offsets: BTreeMap::new(),
             deadline: None,
             empty_since_ms: None,
@@ -385,6 +391,14 @@ impl Entry {
         let is_new = self.group.generation() == 0 && self.native.epoch() == 0;
         self.offsets.is_empty() && self.has_no_member() && is_new
     }
+}
+
+/// Returns the partitions of a commit. A negative index becomes `u32::MAX`, which no member owns.
+fn partitions_of(offsets: &BTreeMap<PartitionKey, CommittedOffset>) -> impl Iterator<Item = TopicPartition> {
+    offsets.iter().map(|((_, index), committed)| TopicPartition {
+        topic: committed.topic,
+        partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
+    })
 }
 
 fn offset_records(group: &str, offsets: &BTreeMap<PartitionKey, CommittedOffset>) -> Vec<Record> {

@@ -1,6 +1,7 @@
 //! The coordinator's API for the rest of the broker. Each call finds the group's shard, runs the state machine under
 //! the shard's lock, and waits for the response after releasing the lock.
 
+mod consumer_groups;
 mod native_groups;
 mod transactions;
 
@@ -9,12 +10,14 @@ pub use transactions::StableOffsets;
 use crate::{
     batch::{Record, WRITE_BYTES_MAX},
     error::CoordinatorError,
-    group::{Description, Effect, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
+    group::{Description, GroupError, JoinRequest, Joined, LeavingMember, SyncRequest, Synced},
     groups::{GroupSummary, Groups, MemberRef, PartitionKey},
+    native::{Cluster, NativeEffect},
     record::CommittedOffset,
     shard::{AfterWrite, ResponseReceiver, Shard, ShardContext, ShardState},
 };
-use cairn_base::{clock::Monotonic, ids::PartitionIndex};
+use cairn_base::{clock::Monotonic, ids::PartitionIndex, levels::Feature};
+use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::oneshot;
 
@@ -67,10 +70,10 @@ impl Coordinator {
         group: &str,
         mut request: JoinRequest,
     ) -> Result<impl Future<Output = Result<Joined, CoordinatorError>> + use<>, CoordinatorError> {
-        let receiver = self.with_shard(group, |groups, state, now| {
+        let receiver = self.with_shard(group, |state, cluster, now| {
             let (waiter, receiver) = state.register_join();
             request.waiter = waiter;
-            (receiver, groups(state).join(group, request, now))
+            (receiver, state.groups.route_join(group, request, cluster, now))
         })?;
         Ok(await_response(receiver))
     }
@@ -85,10 +88,10 @@ impl Coordinator {
         group: &str,
         mut request: SyncRequest,
     ) -> Result<impl Future<Output = Result<Synced, CoordinatorError>> + use<>, CoordinatorError> {
-        let receiver = self.with_shard(group, |groups, state, now| {
+        let receiver = self.with_shard(group, |state, cluster, now| {
             let (waiter, receiver) = state.register_sync();
             request.waiter = waiter;
-            (receiver, groups(state).sync(group, request, now))
+            (receiver, state.groups.route_sync(group, request, cluster, now))
         })?;
         Ok(await_response(receiver))
     }
@@ -98,13 +101,13 @@ impl Coordinator {
     /// # Errors
     /// See [`CoordinatorError`].
     pub fn heartbeat(&self, group: &str, member: &MemberRef) -> Result<(), CoordinatorError> {
-        let result = self.with_shard(group, |groups, state, now| {
-            (groups(state).heartbeat(group, member, now), Vec::new())
+        let result = self.with_shard(group, |state, cluster, now| {
+            state.groups.route_heartbeat(group, member, cluster, now)
         })?;
         Ok(result?)
     }
 
-    /// Removes members from a classic group. Returns one result per member.
+    /// Removes members of Kafka's protocols from a group. Returns one result per member.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -113,7 +116,9 @@ impl Coordinator {
         group: &str,
         leaving_members: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, CoordinatorError> {
-        self.with_shard(group, |groups, state, now| groups(state).leave(group, leaving_members, now))
+        self.with_shard(group, |state, cluster, now| {
+            state.groups.route_leave(group, leaving_members, cluster, now)
+        })
     }
 
     /// Commits offsets; they are durable when this returns.
@@ -290,15 +295,35 @@ impl Coordinator {
     fn with_shard<T>(
         &self,
         group: &str,
-        update: impl FnOnce(fn(&mut ShardState) -> &mut Groups, &mut ShardState, Monotonic) -> (T, Vec<Effect>),
+        update: impl FnOnce(&mut ShardState, &Cluster<'_>, Monotonic) -> (T, Vec<NativeEffect>),
     ) -> Result<T, CoordinatorError> {
         let shard = self.named_shard(group)?;
         let context = &self.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         let before = state.groups.next_deadline();
-        let (outcome, effects) = update(|state| &mut state.groups, &mut state, context.host.clock.now());
-        shard.perform(&mut state, context, effects.into_iter().map(|effect| (group.to_string(), effect)));
+        // Read under the lock, so that a group never sees an older image after a newer one.
+        let image = Arc::clone(&context.host.images.borrow());
+        let options = &context.options.groups;
+        let configured = |setting: &GroupSetting| setting.value_in(image.group_configs.get(group)?);
+        let cluster = Cluster {
+            index: image.index,
+            lookup: &|name| {
+                let topic = image.topic_by_name(name)?;
+                Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
+            },
+            is_internal: &|name| image.topic_by_name(name).is_some_and(|topic| topic.internal),
+            allows_kafka_members: image.feature_level.allows(Feature::ConsumerGroups),
+            session_timeout: configured(&SESSION_TIMEOUT).unwrap_or(options.consumer_session_timeout),
+            heartbeat_interval: configured(&HEARTBEAT_INTERVAL)
+                .unwrap_or(options.consumer_heartbeat_interval),
+        };
+        let (outcome, effects) = update(&mut state, &cluster, context.host.clock.now());
+        shard.perform_native(
+            &mut state,
+            context,
+            effects.into_iter().map(|effect| (group.to_string(), effect)),
+        );
         context.wake_if_earlier(before, state.groups.next_deadline());
         Ok(outcome)
     }

@@ -47,7 +47,7 @@ pub(crate) enum Key {
     },
     /// The state and members of the named classic group.
     Group(String),
-    /// The state and members of the named native (gRPC) group.
+    /// The state and members of the named group whose coordinator assigns the partitions.
     Native(String),
     /// A key type from a newer version. Replay skips it.
     Unknown(i16),

@@ -8,7 +8,7 @@ use crate::{
     error::CoordinatorError,
     group::{Effect, Joined, Synced, Waiter},
     groups::{Effects, Groups, PartitionKey},
-    native::{AssignmentUpdate, NativeEffect},
+    native::{AssignmentUpdate, ConsumerUpdate, NativeEffect},
     partitioned::{self, Context, Locked},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -56,6 +56,7 @@ pub(crate) struct ShardState {
     joins: BTreeMap<Waiter, Responder<Joined>>,
     syncs: BTreeMap<Waiter, Responder<Synced>>,
     heartbeats: BTreeMap<Waiter, Responder<AssignmentUpdate>>,
+    consumer_heartbeats: BTreeMap<Waiter, Responder<ConsumerUpdate>>,
     next_waiter: u64,
 }
 
@@ -106,9 +107,15 @@ impl Shard {
                         let _ = responder.send(result.map_err(CoordinatorError::from));
                     }
                 }
+                NativeEffect::Consumer(waiter, result) => {
+                    if let Some(responder) = state.consumer_heartbeats.remove(&waiter) {
+                        let _ = responder.send(result.map_err(CoordinatorError::from));
+                    }
+                }
+                NativeEffect::Classic(effect) => self.perform(state, context, [(group, effect)]),
                 NativeEffect::Write(version) => {
-                    let record = state.groups.native_record(&group, context.host.clock.wall_ms());
-                    self.write(context, record.as_slice(), AfterWrite::Native { group, version });
+                    let records = state.groups.native_records(&group, context.host.clock.wall_ms());
+                    self.write(context, &records, AfterWrite::Native { group, version });
                 }
             }
         }
@@ -195,6 +202,14 @@ impl ShardState {
         let (responder, receiver) = oneshot::channel();
         let waiter = self.waiter();
         self.heartbeats.insert(waiter, responder);
+        (waiter, receiver)
+    }
+
+    /// Registers a pending KIP-848 heartbeat. Returns its id and the receiver of its response.
+    pub(crate) fn register_consumer_heartbeat(&mut self) -> (Waiter, ResponseReceiver<ConsumerUpdate>) {
+        let (responder, receiver) = oneshot::channel();
+        let waiter = self.waiter();
+        self.consumer_heartbeats.insert(waiter, responder);
         (waiter, receiver)
     }
 

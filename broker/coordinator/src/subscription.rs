@@ -1,11 +1,14 @@
 //! Subscriptions and assignments of Kafka's `consumer` protocol. Sizes in parentheses are bytes. A subscription, which
 //! a member sends to the group leader, is a version (2), a count (4), and each topic name as a length (2) and bytes. An
 //! assignment, which the leader sends, is a version (2), a count (4), and for each topic its name, a count (4) and the
-//! partitions (4 each). Later fields are ignored.
+//! partitions (4 each). Both continue with user data: a length (4), or -1 for none, and bytes. From version 1 on, a
+//! subscription then lists the member's owned partitions in the layout of an assignment. Later fields are ignored.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The protocol type of groups that use these formats.
+pub(crate) const CONSUMER_PROTOCOL: &str = "consumer";
 /// The oldest format version, which every client can read.
 const VERSION: i16 = 0;
 /// The length that marks the user data as null.
@@ -13,12 +16,46 @@ const NO_DATA: i32 = -1;
 
 /// Returns the topic names of a subscription, or `None` if it is malformed.
 pub fn topics_of(metadata: &Bytes) -> Option<Vec<String>> {
-    read(metadata, |name, _| Some(name))
+    let (_, mut bytes) = split_version(metadata)?;
+    take_topics(&mut bytes, |name, _| Some(name))
 }
 
 /// Returns the partitions of an assignment by topic, or `None` if it is malformed.
 pub fn assigned_partitions(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
-    read(assignment, |name, bytes| {
+    take_partitions(&mut split_version(assignment)?.1)
+}
+
+/// Returns the partitions of an assignment, or `None` if it is malformed or has user data. A member that the leader omitted
+/// has an assignment of no bytes.
+pub(crate) fn assignment_without_user_data(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>> {
+    if assignment.is_empty() {
+        return Some(Vec::new());
+    }
+    let (_, mut bytes) = split_version(assignment)?;
+    let topics = take_partitions(&mut bytes)?;
+    (bytes.try_get_i32().unwrap_or(NO_DATA) <= 0).then_some(topics)
+}
+
+/// Returns the partitions that a subscription lists as owned. Some clients with eager assignors omit the list even from
+/// version 1, so a missing list is empty.
+pub(crate) fn owned_partitions(metadata: &Bytes) -> Vec<(String, Vec<i32>)> {
+    let take_owned = || {
+        let (_, mut bytes) = split_version(metadata).filter(|(version, _)| *version >= 1)?;
+        take_topics(&mut bytes, |_, _| Some(()))?;
+        let user_data = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
+        (user_data <= bytes.len()).then(|| bytes.advance(user_data))?;
+        take_partitions(&mut bytes)
+    };
+    take_owned().unwrap_or_default()
+}
+
+fn split_version(message: &Bytes) -> Option<(i16, Bytes)> {
+    let mut bytes = message.clone();
+    Some((bytes.try_get_i16().ok().filter(|version| *version >= 0)?, bytes))
+}
+
+fn take_partitions(bytes: &mut Bytes) -> Option<Vec<(String, Vec<i32>)>> {
+    take_topics(bytes, |name, bytes| {
         let partitions = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
         if partitions > bytes.len() / size_of::<i32>() {
             return None;
@@ -28,23 +65,24 @@ pub fn assigned_partitions(assignment: &Bytes) -> Option<Vec<(String, Vec<i32>)>
     })
 }
 
-/// Reads the version, the count and each topic name. `rest` reads the fields that follow a name.
-fn read<T>(message: &Bytes, mut rest: impl FnMut(String, &mut Bytes) -> Option<T>) -> Option<Vec<T>> {
-    let mut bytes = message.clone();
-    bytes.try_get_i16().ok().filter(|version| *version >= 0)?;
+/// Reads the count and each topic name. `rest` reads the fields that follow a name.
+fn take_topics<T>(
+    bytes: &mut Bytes,
+    mut rest: impl FnMut(String, &mut Bytes) -> Option<T>,
+) -> Option<Vec<T>> {
     let count = bytes.try_get_i32().ok().filter(|count| *count >= 0)?;
     let mut topics = Vec::new();
     for _ in 0..count {
         let length = usize::from(bytes.try_get_u16().ok()?);
         let name = (length <= bytes.len()).then(|| bytes.split_to(length))?;
         let name = std::str::from_utf8(&name).ok()?.to_owned();
-        topics.push(rest(name, &mut bytes)?);
+        topics.push(rest(name, bytes)?);
     }
     Some(topics)
 }
 
 /// Encodes a subscription to these topics.
-pub(crate) fn encode_subscription(topics: &BTreeSet<String>) -> Bytes {
+pub fn encode_subscription(topics: &BTreeSet<String>) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
     put_count(&mut out, topics.len());
@@ -54,7 +92,7 @@ pub(crate) fn encode_subscription(topics: &BTreeSet<String>) -> Bytes {
 }
 
 /// Encodes an assignment of these partitions.
-pub(crate) fn encode_assignment(topics: &BTreeMap<&str, Vec<u32>>) -> Bytes {
+pub fn encode_assignment(topics: &BTreeMap<&str, Vec<u32>>) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
     put_count(&mut out, topics.len());

@@ -11,7 +11,7 @@
 //! position in the quorum's log and the membership at that position. Format 3 is written from feature level 2 on.
 
 use crate::{
-    BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic,
+    BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic, group_config,
     model::{command::format_at, topic_name},
     topic_config::{TopicDefaults, Values, check_defaults},
 };
@@ -48,6 +48,8 @@ struct SnapshotRef<'a, P> {
     topic_defaults: &'a TopicDefaults,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     reported_defaults: BTreeMap<BrokerId, &'a Values>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    group_configs: BTreeMap<&'a String, &'a Values>,
     #[serde(skip_serializing_if = "SecurityState::is_unused")]
     security: &'a SecurityState,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,6 +71,8 @@ struct SnapshotBody<P> {
     topic_defaults: TopicDefaults,
     #[serde(default)]
     reported_defaults: BTreeMap<BrokerId, Values>,
+    #[serde(default)]
+    group_configs: BTreeMap<String, Values>,
     #[serde(default)]
     security: SecurityState,
     log: Option<P>,
@@ -101,6 +105,7 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         deleted: state.deleted.values().map(|topic| &**topic).collect(),
         topic_defaults: &state.topic_defaults,
         reported_defaults: state.reported_defaults.iter().map(|(id, values)| (*id, values)).collect(),
+        group_configs: state.group_configs.iter().collect(),
         security: &state.security,
         log,
     };
@@ -194,6 +199,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         deleted,
         topic_defaults,
         reported_defaults,
+        group_configs,
         security,
         log: _,
     } = body;
@@ -205,6 +211,9 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
     {
         check_defaults(values).map_err(|error| format!("topic defaults: {error}"))?;
     }
+    for (group, values) in &group_configs {
+        group_config::normalize(values).map_err(|error| format!("group {group:?}: {error}"))?;
+    }
     let brokers = brokers.into_iter().collect();
     let mut state = ClusterState {
         cluster,
@@ -215,6 +224,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         feature_level,
         topic_defaults: Arc::new(topic_defaults),
         reported_defaults: reported_defaults.into_iter().collect(),
+        group_configs: group_configs.into_iter().collect(),
         security: Arc::new(security),
         ..ClusterState::new()
     };

@@ -24,6 +24,7 @@ pub(crate) struct Change {
     broker: Option<BrokerId>,
     previous_shutdown: Option<&'static str>,
     topic: Option<String>,
+    group: Option<String>,
     partition: Option<u32>,
     partitions: Option<usize>,
     replication_factor: Option<u32>,
@@ -57,6 +58,7 @@ impl Change {
                     broker = self.broker.map(BrokerId::get),
                     previous_shutdown = self.previous_shutdown,
                     topic = self.topic,
+                    group = self.group,
                     partition = self.partition,
                     partitions = self.partitions,
                     replication_factor = self.replication_factor,
@@ -117,6 +119,14 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
         }
         Command::AlterTopicDefaults { .. } | Command::ReportTopicDefaults { .. } => {
             defaults_altered(before, after)
+        }
+        Command::AlterGroup { group, .. } => {
+            let values = |state: &ClusterState| state.group_configs.get(group).cloned().unwrap_or_default();
+            let change = Change {
+                group: Some(group.clone()),
+                ..Change::new("group_altered", "a group's settings changed")
+            };
+            with_differences(change, &values(before), &values(after))
         }
         Command::RaiseLevel { .. } => Some(Change {
             before: Some(before.feature_level.to_string()),

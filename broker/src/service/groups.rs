@@ -33,6 +33,9 @@ pub enum GroupCallError {
     /// The internal offsets topic could not be created.
     #[error("cannot create the internal offsets topic: {0}")]
     Topic(#[from] TopicError),
+    /// The regular expression of a subscription is malformed or too large.
+    #[error("invalid regular expression: {0}")]
+    InvalidPattern(String),
     /// The coordinator returned an error.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),

@@ -3,6 +3,7 @@
 
 pub(super) mod admin;
 mod admission;
+mod consumer_groups;
 pub(crate) mod diagnostics;
 mod fetch;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod produce;
 pub(crate) mod security;
 mod status;
 pub(super) mod tasks;
+mod topic_patterns;
 mod transactions;
 
 pub use admin::broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
@@ -120,6 +122,7 @@ struct Inner {
     partition_changes: parking_lot::Mutex<PartitionChanges>,
     lag: LagTracker,
     producer_ids: ProducerIds,
+    topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
     config_changes: RwLock<()>,
 }
@@ -142,6 +145,7 @@ impl Broker {
                 requests: RequestMeters::new(),
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
+                topic_patterns: topic_patterns::TopicPatterns::default(),
                 parts,
                 started,
                 producer_ids,

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use cairn_base::clock::Monotonic;
 use std::collections::BTreeMap;
 
-/// The protocol that a group's members use.
+/// Who assigns a group's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// Kafka protocol clients. The group leader assigns partitions.
+    /// Clients of Kafka's classic protocol. The group leader assigns partitions.
     Classic,
-    /// gRPC clients. The coordinator assigns partitions.
+    /// The coordinator assigns partitions, to gRPC clients, KIP-848 clients and classic clients that have joined them.
     Native,
 }
 

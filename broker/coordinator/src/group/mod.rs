@@ -32,6 +32,7 @@ pub use sync::{SyncRequest, Synced};
 
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
+use cairn_metadata::group_config;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -52,6 +53,10 @@ pub struct GroupOptions {
     pub initial_rebalance_delay: Duration,
     /// Maximum number of members in one group.
     pub members_max: usize,
+    /// The session timeout of KIP-848 members, unless their group's settings have one.
+    pub consumer_session_timeout: Duration,
+    /// The heartbeat interval of KIP-848 members, unless their group's settings have one.
+    pub consumer_heartbeat_interval: Duration,
     /// The planted bug to enable.
     pub planted: crate::Planted,
 }
@@ -63,6 +68,8 @@ impl Default for GroupOptions {
             session_timeout_max: Duration::from_secs(30 * 60),
             initial_rebalance_delay: Duration::from_secs(3),
             members_max: 10_000,
+            consumer_session_timeout: group_config::SESSION_TIMEOUT.default,
+            consumer_heartbeat_interval: group_config::HEARTBEAT_INTERVAL.default,
             planted: crate::Planted::default(),
         }
     }
@@ -82,7 +89,7 @@ pub struct Assignor {
 pub struct Waiter(pub u64);
 
 /// An action for the caller to perform.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Respond to a join request.
     Joined(Waiter, Result<Joined, GroupError>),
@@ -94,7 +101,7 @@ pub(crate) enum Effect {
     WriteReplaced(Waiter),
 }
 
-/// Why a classic group rejected a request.
+/// Why a group rejected a request of the classic protocol, or a request for offsets.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum GroupError {
     /// The session timeout is outside the allowed range.
@@ -126,7 +133,13 @@ pub enum GroupError {
         /// The group's current generation.
         current: i32,
     },
-    /// The group has native (gRPC) members.
+    /// A KIP-848 member's epoch does not allow the request.
+    #[error("stale member epoch, or the partition is not assigned to the member: its epoch is {current}")]
+    StaleMemberEpoch {
+        /// The member's current epoch.
+        current: i32,
+    },
+    /// The group has native (gRPC) members, and the cluster's feature level does not allow others to join them.
     #[error("the group has members that do not use the Kafka protocol: stop them first")]
     OtherKind,
     /// The group has reached its size limit.
@@ -213,6 +226,11 @@ impl Group {
     /// Whether a rebalance is waiting for the members to join.
     pub(crate) fn is_joining(&self) -> bool {
         matches!(self.phase, Phase::Preparing { .. })
+    }
+
+    /// Whether the members' assignments and ids are durable, and no request is pending.
+    pub(crate) fn is_stable(&self) -> bool {
+        self.phase == Phase::Stable && self.replaced.is_empty()
     }
 
     /// Returns the current generation.

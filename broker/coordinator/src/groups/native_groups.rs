@@ -1,17 +1,14 @@
-//! Operations on native (gRPC) groups. Offsets belong to the group name, so a Kafka client resumes where a native group
-//! stopped, and vice versa.
+//! Operations on groups whose coordinator assigns the partitions: converting a classic group, writing the record, and the
+//! requests of native (gRPC) members. Offsets belong to the group name, so they outlast any change of protocol.
 
-use super::{Entry, Groups, PartitionKey, Record, offset_records, rebalances::Trigger};
+use super::{Entry, Groups, PartitionKey, Record, offset_records, partitions_of, rebalances::Trigger};
 use crate::{
-    group::GroupKind,
-    native::{Lookup, NativeEffect, NativeError, NativeHeartbeat},
+    group::{Group, GroupKind},
+    native::{Cluster, NativeEffect, NativeError, NativeGroup, NativeHeartbeat},
     native_record::encode_native,
     record::{CommittedOffset, Key, encode_key},
 };
-use cairn_base::{
-    clock::Monotonic,
-    ids::{PartitionIndex, TopicPartition},
-};
+use cairn_base::clock::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An offset commit from a native member.
@@ -44,22 +41,48 @@ impl Groups {
         &mut self,
         group: &str,
         heartbeat: NativeHeartbeat,
-        lookup: Lookup<'_>,
+        cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
-        let options = &self.options;
-        self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
-        let effects = self.with_membership(group, Trigger::Member, |entry| {
-            if !entry.group.is_empty() {
-                return vec![NativeEffect::Respond(heartbeat.waiter, Err(NativeError::OtherKind))];
-            }
-            let effects = entry.native.heartbeat(heartbeat, lookup, now);
+        let (waiter, id) = (heartbeat.waiter, heartbeat.member_id.clone());
+        let sender = (id.as_str(), heartbeat.epoch == 0);
+        self.with_native(group, sender, (cluster, now), |native| native.heartbeat(heartbeat, cluster, now))
+            .unwrap_or_else(|error| vec![NativeEffect::Respond(waiter, Err(error))])
+    }
+
+    /// Runs the heartbeat of member `id`. If that member joins a classic group, converts the group, unless the heartbeat
+    /// is rejected.
+    pub(super) fn with_native(
+        &mut self,
+        group: &str,
+        (id, is_joining): (&str, bool),
+        (cluster, now): (&Cluster<'_>, Monotonic),
+        heartbeat: impl FnOnce(&mut NativeGroup) -> Vec<NativeEffect>,
+    ) -> Result<Vec<NativeEffect>, NativeError> {
+        let options = self.options.clone();
+        self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(&options));
+        let result = self.with_membership(group, Trigger::Member, |entry| {
+            let is_classic =
+                entry.native.is_empty() && (!entry.group.is_empty() || entry.group.generation() > 0);
+            let effects = if is_classic && is_joining && cluster.allows_kafka_members {
+                let mut converted = entry.convert(cluster, now)?;
+                let effects = heartbeat(&mut converted);
+                if converted.has_member(id) {
+                    (entry.group, entry.native) = (Group::new(options), converted);
+                    entry.needs_classic_tombstone = true;
+                }
+                effects
+            } else if entry.group.is_empty() || cluster.allows_kafka_members {
+                heartbeat(&mut entry.native)
+            } else {
+                return Err(NativeError::OtherKind);
+            };
             if !entry.native.is_empty() {
                 (entry.kind, entry.empty_since_ms) = (GroupKind::Native, None);
             }
-            effects
+            Ok(effects)
         });
-        effects.unwrap_or_default()
+        result.unwrap_or(Err(NativeError::UnknownMember))
     }
 
     /// Removes a member from a native group.
@@ -76,11 +99,16 @@ impl Groups {
             .unwrap_or(Err(NativeError::UnknownMember))
     }
 
-    /// Encodes the group's current state, for [`NativeEffect::Write`].
-    pub(crate) fn native_record(&self, group: &str, now_ms: i64) -> Option<Record> {
-        let entry = self.groups.get(group)?;
-        let key = encode_key(&Key::Native(group.to_string()));
-        Some(Record { key, value: Some(encode_native(&entry.native.to_stored(), now_ms)) })
+    /// Encodes the group's current state, for [`NativeEffect::Write`]. After a conversion, the same batch deletes the
+    /// classic record, unless a new classic group has formed since.
+    pub(crate) fn native_records(&self, group: &str, now_ms: i64) -> Vec<Record> {
+        let Some(entry) = self.groups.get(group) else { return Vec::new() };
+        let value = Some(encode_native(&entry.native.to_stored(), now_ms));
+        let mut records = vec![Record { key: encode_key(&Key::Native(group.to_string())), value }];
+        if entry.needs_classic_tombstone && entry.group.generation() == 0 {
+            records.push(Record { key: encode_key(&Key::Group(group.to_string())), value: None });
+        }
+        records
     }
 
     /// Reports the result of a [`NativeEffect::Write`].
@@ -93,7 +121,11 @@ impl Groups {
     ) -> Vec<NativeEffect> {
         let effects = self.with_group(group, |entry| {
             entry.update_empty_since(now_ms);
-            entry.native.on_written(version, outcome)
+            let is_durable = outcome.is_ok();
+            let effects = entry.native.on_written(version, outcome);
+            // A write that began before the conversion has no tombstone, but another one follows it.
+            entry.needs_classic_tombstone &= !is_durable || entry.native.is_writing();
+            effects
         });
         effects.unwrap_or_default()
     }
@@ -109,20 +141,26 @@ impl Groups {
         commit: NativeCommit,
     ) -> Result<CheckedCommit, NativeError> {
         let NativeCommit { member_id, epoch, number, mut offsets } = commit;
-        let to_partition = |((_, index), committed): (&PartitionKey, &CommittedOffset)| TopicPartition {
-            topic: committed.topic,
-            // Map a negative index to `u32::MAX`, which no member owns.
-            partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
-        };
         let member = (member_id.as_str(), epoch);
-        let checked = self.with_group(group, |entry| {
-            entry.native.check_commit(member, number, offsets.iter().map(to_partition))
-        });
+        let checked = self
+            .with_group(group, |entry| entry.native.check_commit(member, number, partitions_of(&offsets)));
         let checks = checked.unwrap_or(Err(NativeError::UnknownMember))?;
         let results = offsets.keys().cloned().zip(checks);
         let rejected: BTreeSet<PartitionKey> =
             results.filter(|(_, check)| !check.is_allowed).map(|(key, _)| key).collect();
         offsets.retain(|key, _| !rejected.contains(key));
         Ok(CheckedCommit { records: offset_records(group, &offsets), offsets, rejected })
+    }
+}
+
+impl Entry {
+    /// Returns the native group that would replace the classic one.
+    fn convert(&self, cluster: &Cluster<'_>, now: Monotonic) -> Result<NativeGroup, NativeError> {
+        let classic = self.group.describe();
+        NativeGroup::check_protocol_type(&classic)?;
+        if !classic.members.is_empty() && !self.group.is_stable() {
+            return Err(NativeError::Rebalancing);
+        }
+        self.native.converted_from(&classic, cluster, now)
     }
 }

@@ -5,7 +5,7 @@ use super::{Entry, Groups};
 /// What updates a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Trigger {
-    /// A join request, or the heartbeat of a native member.
+    /// A join request, or any request to a group whose coordinator assigns the partitions.
     Member,
     Leave,
     Timeout,
@@ -39,6 +39,7 @@ fn cause(before: Observed, trigger: Trigger, after: Observed) -> Option<&'static
     let is_classic = !before.is_joining && (after.is_joining || after.generation != before.generation);
     (is_native || is_classic).then_some(match trigger {
         Trigger::Member if after.members > before.members => "member_joined",
+        Trigger::Member if is_native && after.members < before.members => "member_left",
         Trigger::Member if is_native => "subscription_changed",
         Trigger::Member => "member_rejoined",
         Trigger::Leave => "member_left",

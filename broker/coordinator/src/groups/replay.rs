@@ -34,15 +34,26 @@ impl Groups {
                     // The group's offsets have their own tombstones.
                     None => Group::new(options),
                 };
-                self.replace(&group, written_ms, |entry| entry.group = restored);
+                self.replace(&group, written_ms, |entry| {
+                    // The write that emptied the native group may have failed.
+                    if !restored.is_empty() {
+                        entry.native.forget_members();
+                    }
+                    entry.group = restored;
+                });
             }
             Key::Native(group) => {
                 let stored = value.map(decode_native).transpose()?;
                 let restored = match stored {
-                    Some(stored) => NativeGroup::restore(options, stored),
-                    None => NativeGroup::new(options),
+                    Some(stored) => NativeGroup::restore(options.clone(), stored),
+                    None => NativeGroup::new(options.clone()),
                 };
-                self.replace(&group, written_ms, |entry| entry.native = restored);
+                self.replace(&group, written_ms, |entry| {
+                    if !restored.is_empty() && !entry.group.is_empty() {
+                        (entry.group, entry.needs_classic_tombstone) = (Group::new(options), true);
+                    }
+                    entry.native = restored;
+                });
             }
             Key::Offset { group, topic, partition } => {
                 let committed = value.map(decode_offset).transpose()?;

@@ -1,7 +1,7 @@
 //! Offset commits that belong to a transaction. They are pending from the moment that they are submitted until their
 //! marker is committed.
 
-use super::{Groups, MemberRef, PartitionKey, offset_records, pending::PendingRecord};
+use super::{Groups, MemberRef, PartitionKey, offset_records, partitions_of, pending::PendingRecord};
 use crate::{
     CommittedOffsets, CoordinatorBug, CoordinatorError,
     batch::Record,
@@ -9,7 +9,7 @@ use crate::{
     record::{Key, RecordError, decode_key, decode_offset},
 };
 use bytes::Bytes;
-use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
+use cairn_base::ids::Offset;
 use cairn_replication::CommittedMarker;
 use std::collections::BTreeSet;
 
@@ -43,11 +43,7 @@ impl Groups {
         if entry.native.is_empty() {
             return entry.group.validate_member(member_id, instance_id.as_deref(), *generation).map(drop);
         }
-        let partitions = offsets.iter().map(|((_, index), committed)| TopicPartition {
-            topic: committed.topic,
-            partition: PartitionIndex(u32::try_from(*index).unwrap_or(u32::MAX)),
-        });
-        entry.native.check_transactional_commit((member_id, *generation), partitions)
+        entry.native.check_transactional_commit(member, partitions_of(offsets))
     }
 
     /// Reports the result of a transactional write. `position` is the batch's offset, if it is durable.

@@ -1,14 +1,13 @@
-//! The coordinator's API for native (gRPC) groups.
+//! The coordinator's API for native (gRPC) members.
 
 use super::{Coordinator, await_response, check_commit};
 use crate::{
     CoordinatorError,
     groups::{NativeCommit, PartitionKey},
-    native::{AssignmentUpdate, NativeEffect, NativeHeartbeat},
-    shard::{AfterWrite, ShardState},
+    native::{AssignmentUpdate, NativeHeartbeat},
+    shard::AfterWrite,
 };
-use cairn_base::{clock::Monotonic, ids::TopicId};
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
 impl Coordinator {
@@ -22,15 +21,10 @@ impl Coordinator {
         group: &str,
         mut heartbeat: NativeHeartbeat,
     ) -> Result<AssignmentUpdate, CoordinatorError> {
-        let image = Arc::clone(&self.context.host.images.borrow());
-        let lookup = |name: &str| -> Option<(TopicId, u32)> {
-            let topic = image.topic_by_name(name).filter(|topic| !topic.internal)?;
-            Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
-        };
-        let receiver = self.with_shard_native(group, |state, now| {
+        let receiver = self.with_shard(group, |state, cluster, now| {
             let (waiter, receiver) = state.register_heartbeat();
             heartbeat.waiter = waiter;
-            (receiver, state.groups.native_heartbeat(group, heartbeat, &lookup, now))
+            (receiver, state.groups.native_heartbeat(group, heartbeat, cluster, now))
         })?;
         await_response(receiver).await
     }
@@ -40,12 +34,11 @@ impl Coordinator {
     /// # Errors
     /// See [`CoordinatorError`].
     pub fn native_leave(&self, group: &str, member_id: &str) -> Result<(), CoordinatorError> {
-        let left = self.with_shard_native(group, |state, now| {
-            match state.groups.native_leave(group, member_id, now) {
+        let left =
+            self.with_shard(group, |state, _, now| match state.groups.native_leave(group, member_id, now) {
                 Ok(effects) => (Ok(()), effects),
                 Err(error) => (Err(error), Vec::new()),
-            }
-        })?;
+            })?;
         Ok(left?)
     }
 
@@ -75,23 +68,5 @@ impl Coordinator {
         };
         await_response(receiver).await?;
         Ok(rejected)
-    }
-
-    /// Runs `update` under the shard's lock and performs the effects that it returns.
-    fn with_shard_native<T>(
-        &self,
-        group: &str,
-        update: impl FnOnce(&mut ShardState, Monotonic) -> (T, Vec<NativeEffect>),
-    ) -> Result<T, CoordinatorError> {
-        let shard = self.named_shard(group)?;
-        let context = &self.context;
-        let mut state = shard.state.lock();
-        state.check_loaded()?;
-        let before = state.groups.next_deadline();
-        let (outcome, effects) = update(&mut state, context.host.clock.now());
-        let effects = effects.into_iter().map(|effect| (group.to_string(), effect));
-        shard.perform_native(&mut state, context, effects);
-        context.wake_if_earlier(before, state.groups.next_deadline());
-        Ok(outcome)
     }
 }

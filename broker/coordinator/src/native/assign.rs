@@ -1,4 +1,4 @@
-//! The balanced, sticky assignor of native groups: a pure function of the members, their subscriptions and their
+//! The `uniform` assignor, which is balanced and sticky: a pure function of the members, their subscriptions and their
 //! current partitions.
 //!
 //! Invariants: every partition of a subscribed topic has exactly one owner, which subscribes to it. No move or chain of

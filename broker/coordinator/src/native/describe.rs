@@ -1,123 +1,122 @@
-//! Describes a native group in the classic protocol's terms for admin requests, and converts it to and from its stored
-//! form.
+//! Describes a group for admin requests, in the terms of the classic protocol or of KIP-848.
 
-use super::{GroupOptions, NativeGroup, NativeMember, OwnedPartitions, Profile};
+use super::{ConsumerHeartbeat, NativeGroup, NativeMember, Profile, ServerAssignor, reconcile::by_member};
 use crate::{
     group::{Assignor, DescribedMember, Description, GroupKind, Member},
-    subscription::{encode_assignment, encode_subscription},
+    subscription::{CONSUMER_PROTOCOL, encode_assignment, encode_subscription},
 };
-use cairn_base::ids::{TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
+use bytes::Bytes;
+use cairn_base::ids::TopicPartition;
+use std::collections::BTreeMap;
 
-/// The assignor name that descriptions report for `assign`.
-const ASSIGNOR: &str = "cairn-balanced";
+/// The name under which a group that has only native members reports the uniform assignor.
+const NATIVE_ASSIGNOR: &str = "cairn-balanced";
 
-/// The stored form of a native group.
+/// A snapshot of a group, in the terms of KIP-848.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoredGroup {
-    /// The group's epoch.
-    pub(crate) epoch: i32,
-    /// Names of the topics in which a member owns a partition.
-    pub(crate) names: BTreeMap<TopicId, String>,
-    /// The group's members.
-    pub(crate) members: Vec<StoredMember>,
+pub struct ConsumerGroupDescription {
+    /// `Empty`, `Reconciling` or `Stable`.
+    pub state: &'static str,
+    /// The group epoch. The target assignment always belongs to it.
+    pub epoch: i32,
+    /// The assignor in use.
+    pub assignor: ServerAssignor,
+    /// All members, ordered by member id.
+    pub members: Vec<ConsumerDescription>,
 }
 
-/// The stored form of a native member.
+/// One member in a [`ConsumerGroupDescription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoredMember {
+pub struct ConsumerDescription {
     /// The member id.
-    pub(crate) id: String,
-    /// The member's identity, timeouts and subscription.
-    pub(crate) profile: Profile,
-    /// The member epoch.
-    pub(crate) epoch: i32,
-    /// Partitions assigned to the member.
-    pub(crate) assigned: OwnedPartitions,
-    /// Partitions that the member must release.
-    pub(crate) releasing: OwnedPartitions,
+    pub id: String,
+    /// The member epoch, or [`ConsumerHeartbeat::LEAVE_STATIC`] while a static member is away.
+    pub epoch: i32,
+    /// Whether the member uses the classic protocol.
+    pub is_classic: bool,
+    /// The member's identity, timeouts and the topics that it subscribes to by name.
+    pub profile: Profile,
+    /// The member's rack.
+    pub rack: Option<String>,
+    /// The regular expression in the member's subscription.
+    pub pattern: Option<String>,
+    /// The partitions that the member may be reading, each with its topic's name.
+    pub owned: Vec<(String, TopicPartition)>,
+    /// The partitions that it will own when the group is stable.
+    pub target: Vec<(String, TopicPartition)>,
 }
 
 impl NativeGroup {
     /// Returns a snapshot of the group. Subscriptions and assignments use the Kafka consumer encoding, so that Kafka's
     /// tools can display them.
     pub(crate) fn describe(&self) -> Description {
-        let state = match () {
-            () if self.members.is_empty() => "Empty",
-            () if self.is_reconciled() => "Stable",
-            () => "Reconciling",
+        let is_native = self.members.values().all(NativeMember::is_native);
+        let assignor = if is_native { NATIVE_ASSIGNOR } else { self.assignor().name() };
+        let describe = |(id, member): (&String, &NativeMember)| {
+            let profile = member.profile.clone();
+            let metadata = encode_subscription(&member.topics().cloned().collect());
+            let member = Member::restored(
+                (profile.instance_id, profile.client_id, profile.client_host),
+                (profile.session_timeout, profile.rebalance_timeout),
+                (
+                    vec![Assignor { name: assignor.to_owned(), metadata }],
+                    self.encode_partitions(member.owned()),
+                ),
+                member.expires,
+            );
+            DescribedMember { id: id.clone(), member }
         };
         Description {
-            state,
+            state: self.state(),
             kind: GroupKind::Native,
             generation: self.epoch,
-            protocol_type: Some("consumer".to_owned()),
-            protocol: Some(ASSIGNOR.to_owned()).filter(|_| !self.members.is_empty()),
+            protocol_type: Some(CONSUMER_PROTOCOL.to_owned()),
+            protocol: Some(assignor.to_owned()).filter(|_| !self.members.is_empty()),
             leader: None,
-            members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
+            members: self.members.iter().map(describe).collect(),
         }
     }
 
-    /// Whether every member has confirmed its target assignment.
-    fn is_reconciled(&self) -> bool {
-        let is_assigned = |(partition, id): (&TopicPartition, &String)| {
-            self.members.get(id).is_some_and(|member| member.assigned.contains_key(partition))
+    /// Returns a snapshot of the group with each member's epoch and target assignment.
+    pub(crate) fn describe_consumers(&self) -> ConsumerGroupDescription {
+        let targets = by_member(&self.target);
+        let describe = |(id, member): (&String, &NativeMember)| ConsumerDescription {
+            id: id.clone(),
+            epoch: if member.is_away() { ConsumerHeartbeat::LEAVE_STATIC } else { member.epoch },
+            is_classic: member.is_classic(),
+            profile: member.profile.clone(),
+            rack: member.consumer().and_then(|state| state.rack.clone()),
+            pattern: member.consumer().and_then(|state| state.pattern.clone()),
+            owned: self.named(member.owned()),
+            target: self.named(targets.get(id.as_str()).into_iter().flatten().copied()),
         };
-        let assigned: usize = self.members.values().map(|member| member.assigned.len()).sum();
-        let all_confirmed = self.members.values().all(|member| member.is_confirmed);
-        all_confirmed && assigned == self.target.len() && self.target.iter().all(is_assigned)
+        let members = self.members.iter().map(describe).collect();
+        ConsumerGroupDescription {
+            state: self.state(),
+            epoch: self.epoch,
+            assignor: self.assignor(),
+            members,
+        }
     }
 
-    fn describe_member(&self, id: &str, member: &NativeMember) -> DescribedMember {
+    fn state(&self) -> &'static str {
+        let is_reconciled =
+            |member: &NativeMember| member.is_confirmed && member.has_target && !member.is_away();
+        match () {
+            () if self.members.is_empty() => "Empty",
+            () if self.members.values().all(is_reconciled) => "Stable",
+            () => "Reconciling",
+        }
+    }
+
+    /// Encodes partitions as an assignment of the classic protocol.
+    pub(super) fn encode_partitions(&self, partitions: impl Iterator<Item = TopicPartition>) -> Bytes {
         let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-        for partition in member.owned() {
+        for partition in partitions {
             if let Some(name) = self.names.get(&partition.topic) {
                 topics.entry(name).or_default().push(partition.partition.get());
             }
         }
-        let profile = member.profile.clone();
-        let metadata = encode_subscription(&profile.topics);
-        let assignors = vec![Assignor { name: ASSIGNOR.to_owned(), metadata }];
-        let member = Member::restored(
-            (profile.instance_id, profile.client_id, profile.client_host),
-            (profile.session_timeout, profile.rebalance_timeout),
-            (assignors, encode_assignment(&topics)),
-            member.expires,
-        );
-        DescribedMember { id: id.to_owned(), member }
-    }
-
-    /// Returns the group's stored form.
-    pub(crate) fn to_stored(&self) -> StoredGroup {
-        let stored = |(id, member): (&String, &NativeMember)| StoredMember {
-            id: id.clone(),
-            profile: member.profile.clone(),
-            epoch: member.epoch,
-            assigned: member.assigned.clone(),
-            releasing: member.releasing.clone(),
-        };
-        let members = self.members.iter().map(stored).collect();
-        StoredGroup { epoch: self.epoch, names: self.names.clone(), members }
-    }
-
-    /// Restores a group from its stored form. [`NativeGroup::begin_sessions`] starts the session timers.
-    pub(crate) fn restore(options: GroupOptions, stored: StoredGroup) -> Self {
-        let mut group = Self::new(options);
-        (group.epoch, group.names) = (stored.epoch, stored.names);
-        for StoredMember { id, profile, epoch, assigned, releasing } in stored.members {
-            group.members.insert(id, NativeMember::restored(profile, epoch, (assigned, releasing)));
-        }
-        group
-    }
-}
-
-impl StoredGroup {
-    /// Whether every member id is unique and no partition is owned twice.
-    pub(crate) fn is_consistent(&self) -> bool {
-        let (mut held, mut ids): (BTreeSet<TopicPartition>, BTreeSet<&str>) = Default::default();
-        self.members.iter().all(|member| {
-            let mut partitions = member.assigned.keys().chain(member.releasing.keys());
-            ids.insert(&member.id) && partitions.all(|partition| held.insert(*partition))
-        })
+        encode_assignment(&topics)
     }
 }

@@ -1,6 +1,6 @@
-//! One member of a native group: its subscription, the partitions that it may be reading, and its latest assignment.
+//! One member of a group: its subscription, the partitions that it may be reading, and its latest assignment.
 
-use super::NativeHeartbeat;
+use super::ServerAssignor;
 use crate::group::Waiter;
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 /// Owned partitions, each with the member epoch in which it was assigned. A commit from an earlier epoch is stale.
 pub type OwnedPartitions = BTreeMap<TopicPartition, i32>;
 
-/// A member's identity, timeouts and subscription. Every heartbeat carries all of it.
+/// A member's identity, timeouts and subscription. Every native heartbeat carries all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
     /// The instance id, if this is a static member.
@@ -39,12 +39,53 @@ impl Profile {
     }
 }
 
-/// A native group's state for one member.
+/// The protocol that a member uses, with the state that only this protocol needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    /// Cairn's gRPC protocol.
+    Native,
+    /// KIP-848.
+    Consumer(Box<ConsumerState>),
+    /// Kafka's classic protocol. Responses must name an `assignor` that the client has, although it never runs.
+    Classic { assignor: String },
+}
+
+/// The state of a KIP-848 member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConsumerState {
+    /// The epoch before the current one. The member sends it until it receives the current one.
+    pub(crate) previous_epoch: i32,
+    /// Whether this static member has left and will return. It reads no partitions.
+    pub(crate) is_away: bool,
+    pub(crate) rack: Option<String>,
+    pub(crate) assignor: Option<ServerAssignor>,
+    /// The regular expression of the subscription.
+    pub(crate) pattern: Option<String>,
+    /// The topics that match `pattern` and that the member may describe, as of its last heartbeat.
+    pub(crate) matched: BTreeSet<String>,
+}
+
+impl Protocol {
+    /// Approximate encoded size in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Native => 0,
+            Self::Consumer(state) => {
+                state.matched.iter().chain(&state.rack).chain(&state.pattern).map(|text| text.len() + 2).sum()
+            }
+            Self::Classic { assignor } => assignor.len(),
+        }
+    }
+}
+
+/// A group's state for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NativeMember {
     /// The member's identity, timeouts and subscription.
     pub(crate) profile: Profile,
-    /// The member epoch. Starts at 1 and increases with each new assignment.
+    /// The member's protocol.
+    pub(crate) protocol: Protocol,
+    /// The member epoch. It is positive and increases with each new assignment.
     pub(crate) epoch: i32,
     /// Partitions assigned to the member.
     pub(crate) assigned: OwnedPartitions,
@@ -52,7 +93,11 @@ pub(crate) struct NativeMember {
     pub(crate) releasing: OwnedPartitions,
     /// Whether the member has confirmed its epoch, and so reads only `assigned`.
     pub(super) is_confirmed: bool,
-    /// The group version that created the member's epoch. The epoch is sent only once that version is durable.
+    /// Whether `assigned` is the member's target assignment.
+    pub(super) has_target: bool,
+    /// The partitions that an unconfirmed KIP-848 member last reported in its current epoch.
+    pub(super) reported: Option<BTreeSet<TopicPartition>>,
+    /// The group version of the member's latest change. The change is sent only once that version is durable.
     pub(super) version: u64,
     /// Sequence number of the latest commit. An earlier commit that arrives late is rejected.
     pub(super) commit_number: u64,
@@ -60,7 +105,9 @@ pub(crate) struct NativeMember {
     pub(super) expires: Monotonic,
     /// The deadline for confirming the current epoch.
     pub(super) confirm_by: Monotonic,
-    /// The pending heartbeat, if any.
+    /// The deadline under which the group has indexed the member.
+    pub(super) scheduled: Monotonic,
+    /// A native member's pending heartbeat, if any.
     pub(super) waiting: Option<PendingHeartbeat>,
 }
 
@@ -74,33 +121,54 @@ pub(super) struct PendingHeartbeat {
 }
 
 impl NativeMember {
-    /// Creates a member that has just joined.
-    pub(super) fn new(profile: Profile, version: u64, now: Monotonic) -> Self {
-        let mut member = Self::restored(profile, 1, (OwnedPartitions::new(), OwnedPartitions::new()));
-        (member.is_confirmed, member.version) = (true, version);
-        member.refresh(now);
-        member
-    }
-
-    /// Restores a stored member. It starts unconfirmed, because the record does not show whether it applied its
-    /// assignment.
-    pub(super) fn restored(
-        profile: Profile,
-        epoch: i32,
-        (assigned, releasing): (OwnedPartitions, OwnedPartitions),
-    ) -> Self {
+    /// Creates a member that owns no partitions.
+    pub(super) fn new(profile: Profile, protocol: Protocol, now: Monotonic) -> Self {
         Self {
+            expires: after(now, profile.session_timeout),
             profile,
-            epoch,
-            assigned,
-            releasing,
-            is_confirmed: false,
+            protocol,
+            epoch: 1,
+            assigned: OwnedPartitions::new(),
+            releasing: OwnedPartitions::new(),
+            is_confirmed: true,
+            has_target: false,
+            reported: None,
             version: 0,
             commit_number: 0,
-            expires: Monotonic::default(),
             confirm_by: Monotonic::default(),
+            scheduled: Monotonic::default(),
             waiting: None,
         }
+    }
+
+    pub(super) fn is_native(&self) -> bool {
+        matches!(self.protocol, Protocol::Native)
+    }
+
+    pub(super) fn is_classic(&self) -> bool {
+        matches!(self.protocol, Protocol::Classic { .. })
+    }
+
+    /// Returns the state of a KIP-848 member.
+    pub(super) fn consumer(&self) -> Option<&ConsumerState> {
+        match &self.protocol {
+            Protocol::Consumer(state) => Some(state),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_away(&self) -> bool {
+        self.consumer().is_some_and(|state| state.is_away)
+    }
+
+    /// Returns the topics that the member subscribes to by name or by pattern, possibly with duplicates.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &String> {
+        self.profile.topics.iter().chain(self.consumer().into_iter().flat_map(|state| &state.matched))
+    }
+
+    pub(super) fn subscribes_to(&self, topic: &str) -> bool {
+        self.profile.topics.contains(topic)
+            || self.consumer().is_some_and(|state| state.matched.contains(topic))
     }
 
     /// Restarts the session timer.
@@ -108,35 +176,51 @@ impl NativeMember {
         self.expires = after(now, self.profile.session_timeout);
     }
 
-    /// Applies a heartbeat. Returns whether the subscription changed and whether the heartbeat confirmed the epoch.
-    pub(super) fn on_heartbeat(&mut self, heartbeat: &NativeHeartbeat, now: Monotonic) -> HeartbeatChanges {
-        let subscription_changed = self.profile.topics != heartbeat.profile.topics;
-        let instance_id = self.profile.instance_id.take();
-        self.profile = Profile { instance_id, ..heartbeat.profile.clone() };
-        self.refresh(now);
-        let confirms = heartbeat.epoch == self.epoch && !self.is_confirmed;
-        if confirms {
-            self.is_confirmed = true;
-            self.releasing.clear();
-        }
-        HeartbeatChanges { subscription_changed, confirms }
+    /// Records that the member reads only its assigned partitions.
+    pub(super) fn confirm(&mut self) {
+        (self.is_confirmed, self.reported) = (true, None);
+        self.releasing.clear();
     }
 
-    /// Gives the member a new assignment in a new epoch. Returns `false` if the assignment is unchanged. A retained
-    /// partition keeps the epoch in which it was assigned.
-    pub(super) fn set_assignment(&mut self, assignment: &BTreeSet<TopicPartition>, now: Monotonic) -> bool {
-        if self.assigned.keys().eq(assignment) {
-            return false;
+    /// Restarts the confirmation timer. A member of a Kafka protocol learns of its assignment only when it next sends a
+    /// request, so it gets a session timeout more until [`NativeMember::on_notified`].
+    pub(super) fn await_confirmation(&mut self, now: Monotonic) {
+        let Profile { session_timeout, rebalance_timeout, .. } = self.profile;
+        let notified_by = if self.is_native() { now } else { after(now, session_timeout) };
+        self.confirm_by = after(notified_by, rebalance_timeout);
+    }
+
+    /// Records that a response tells the member of its assignment.
+    pub(super) fn on_notified(&mut self, now: Monotonic) {
+        self.confirm_by = self.confirm_by.min(after(now, self.profile.rebalance_timeout));
+    }
+
+    /// Starts the member's next epoch. A native member counts on its own; the others use the group's `last_epoch`.
+    pub(super) fn advance_epoch(&mut self, last_epoch: &mut i32) {
+        if let Protocol::Consumer(state) = &mut self.protocol {
+            state.previous_epoch = self.epoch;
         }
-        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        let earlier = std::mem::take(&mut self.assigned);
-        let since = |partition: &TopicPartition| earlier.get(partition).copied().unwrap_or(self.epoch);
-        self.assigned = assignment.iter().map(|partition| (*partition, since(partition))).collect();
-        self.releasing =
-            earlier.into_iter().filter(|(partition, _)| !assignment.contains(partition)).collect();
-        self.is_confirmed = false;
-        self.confirm_by = after(now, self.profile.rebalance_timeout);
-        true
+        let counter = if self.is_native() { &mut self.epoch } else { last_epoch };
+        *counter = counter.checked_add(1).unwrap_or(1);
+        self.epoch = *counter;
+    }
+
+    /// Gives the member an assignment in a new epoch, and revokes its other partitions. A retained partition keeps the
+    /// epoch in which it was assigned.
+    pub(super) fn assign(
+        &mut self,
+        assignment: &BTreeSet<TopicPartition>,
+        last_epoch: &mut i32,
+        now: Monotonic,
+    ) {
+        self.advance_epoch(last_epoch);
+        self.releasing.append(&mut self.assigned);
+        for partition in assignment {
+            let since = self.releasing.remove(partition).unwrap_or(self.epoch);
+            self.assigned.insert(*partition, since);
+        }
+        (self.is_confirmed, self.reported) = (false, None);
+        self.await_confirmation(now);
     }
 
     /// Returns every partition that the member may be reading.
@@ -157,11 +241,17 @@ impl NativeMember {
     }
 }
 
-/// What a heartbeat changed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct HeartbeatChanges {
+/// What a request changed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Changes {
+    /// The target assignment is outdated.
     pub(super) subscription_changed: bool,
+    /// A member has released partitions, or can take its next assignment.
     pub(super) confirms: bool,
+}
+
+impl Changes {
+    pub(super) const JOINED: Self = Self { subscription_changed: true, confirms: false };
 }
 
 pub(super) fn after(now: Monotonic, duration: Duration) -> Monotonic {

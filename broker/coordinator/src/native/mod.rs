@@ -1,12 +1,14 @@
-//! One native consumer group, as a pure state machine. Takes heartbeats, the time and write results; returns responses
-//! and writes to perform. Rebalancing is incremental, as in KIP-848: members keep reading the partitions that do not
-//! move.
+//! One consumer group whose coordinator assigns the partitions, as a pure state machine. Takes requests, the time and
+//! write results; returns responses and writes to perform. Members keep reading the partitions that do not move.
 //!
 //! ```text
-//!  members, subscriptions, partitions ──assign──► target            the desired assignment
-//!  target, unowned partitions ──────────direct──► assigned, epoch   sent to the member once it is durable
-//!  heartbeat with that epoch ───────────────────► confirmed         revoked partitions are free for their new owner
+//!  members, subscriptions, partitions ──assign─────► target            the desired assignment
+//!  target, unowned partitions ──────────reconcile──► assigned, epoch   sent to the member once it is durable
+//!  the member has applied that epoch ──────────────► confirmed         revoked partitions are free for their new owner
 //! ```
+//!
+//! Members of three protocols can share a group. Each protocol has a module that translates its requests into these
+//! steps: `heartbeat` for native (gRPC) members, `consumer` for KIP-848 and `classic` for Kafka's classic protocol.
 //!
 //! Invariants:
 //! * No partition has two owners. A member owns its assigned partitions. It also owns its revoked partitions until it
@@ -15,35 +17,47 @@
 //!   newer assignment.
 //! * An assignment is sent only after it is durable. A coordinator that reloads the group therefore knows everything
 //!   that its members may know.
+//! * A member of a Kafka protocol gets a successful response only after the changes of its request are durable, because
+//!   it does not repeat them.
 
 mod assign;
+mod classic;
 mod commit;
+mod consumer;
+mod deliver;
 mod describe;
+mod error;
+mod heartbeat;
 mod member;
+mod membership;
+mod migrate;
+mod range;
 mod reconcile;
+mod stored;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod timeouts;
 
-pub(crate) use describe::{StoredGroup, StoredMember};
-pub(crate) use member::NativeMember;
+pub use consumer::{ConsumerHeartbeat, ConsumerUpdate, ServerAssignor};
+pub use describe::{ConsumerDescription, ConsumerGroupDescription};
+pub use error::NativeError;
+pub use heartbeat::{AssignmentUpdate, NativeHeartbeat};
+pub(crate) use member::{ConsumerState, NativeMember, Protocol};
 pub use member::{OwnedPartitions, Profile};
+pub(crate) use stored::{StoredGroup, StoredMember};
 
-use crate::group::{GroupOptions, Waiter};
+use crate::group::{Effect, GroupOptions, Waiter};
 use cairn_base::{
     clock::Monotonic,
-    ids::{TopicId, TopicPartition},
+    ids::{MetadataIndex, TopicId, TopicPartition},
 };
-use member::{PendingHeartbeat, after};
-use std::{collections::BTreeMap, time::Duration};
-use thiserror::Error;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-/// Maximum number of topics in one member's subscription.
+/// Maximum number of topics in one native member's subscription.
 pub(crate) const TOPICS_MAX: usize = 1000;
-/// Limit on the total size of a group's member profiles, which are stored in one record.
-const PROFILES_BYTES_MAX: usize = 512 << 10;
-/// A heartbeat waits at most the session timeout divided by this number.
-const WAIT_DIVISOR: u32 = 3;
 
 /// Metadata of a subscribed topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +66,8 @@ pub(crate) struct TopicInfo {
     pub(crate) name: String,
     /// The partition count.
     pub(crate) partitions: u32,
+    /// Whether the topic is internal. Native members get no partitions of such a topic.
+    pub(crate) is_internal: bool,
 }
 
 /// The topics that a group's members subscribe to.
@@ -60,100 +76,53 @@ pub(crate) type Catalog = BTreeMap<TopicId, TopicInfo>;
 /// Resolves a topic name to its id and partition count.
 pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 
-/// A heartbeat. A member uses it to join, keep its session alive, confirm an assignment and receive the next one.
-#[derive(Clone, Debug)]
-pub struct NativeHeartbeat {
-    /// Identifies this request in the effect that responds to it.
-    pub waiter: Waiter,
-    /// The member id. The client chooses a new one for each incarnation.
-    pub member_id: String,
-    /// The epoch that the member has applied: it reads only partitions assigned in that epoch. 0 to join.
-    pub epoch: i32,
-    /// The latest epoch that the member has received.
-    pub known_epoch: i32,
-    /// The member's identity, timeouts and subscription.
-    pub profile: Profile,
-    /// How long the coordinator may hold the response while it waits for a new assignment.
-    pub wait: Duration,
-}
-
-/// The response to a heartbeat.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AssignmentUpdate {
-    /// The member's epoch.
-    pub epoch: i32,
-    /// The member's full assignment, or `None` if it is unchanged.
-    pub assigned: Option<Vec<(String, TopicPartition)>>,
-}
-
-/// Why a native group rejected a request.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum NativeError {
-    /// The session timeout is outside the allowed range.
-    #[error("the session timeout must be between {min:?} and {max:?}")]
-    InvalidSessionTimeout {
-        /// The shortest allowed timeout.
-        min: Duration,
-        /// The longest allowed timeout.
-        max: Duration,
-    },
-    /// The subscription is empty or has too many topics.
-    #[error("a member must subscribe to 1 to {TOPICS_MAX} topics, got {given}")]
-    InvalidTopics {
-        /// Number of topics in the subscription.
-        given: usize,
-    },
-    /// The member never joined or has been removed.
-    #[error("unknown or expired group member: rejoin with a new member id")]
-    UnknownMember,
-    /// Another process with the same instance id has replaced this member.
-    #[error("another process has taken over this instance id")]
-    FencedInstance,
-    /// The commit has an invalid epoch, or a later commit has superseded it.
-    #[error("stale request: the member's current epoch is {current}")]
-    StaleEpoch {
-        /// The member's current epoch.
-        current: i32,
-    },
-    /// The group has reached its size limit.
-    #[error("the group is full: the limit is {max} members")]
-    Full {
-        /// Maximum number of members.
-        max: usize,
-    },
-    /// The total size of the members' subscriptions would exceed the limit.
-    #[error("the group's subscriptions would exceed the limit of {max} bytes: subscribe to fewer topics")]
-    TooManyTopics {
-        /// The limit in bytes.
-        max: usize,
-    },
-    /// The group has classic (Kafka protocol) members.
-    #[error("the group has members that use the Kafka protocol: stop them first, or choose another name")]
-    OtherKind,
-    /// The write of the group's state failed.
-    #[error("the group's state could not be written: {0}")]
-    NotWritten(String),
+/// What a group needs from the cluster's metadata.
+#[derive(Clone, Copy)]
+pub(crate) struct Cluster<'a> {
+    /// The metadata's version. A group looks up its topics again only when this changes.
+    pub(crate) index: MetadataIndex,
+    pub(crate) lookup: Lookup<'a>,
+    pub(crate) is_internal: &'a dyn Fn(&str) -> bool,
+    /// Whether the feature level allows members of Kafka's protocols, which need the second record format.
+    pub(crate) allows_kafka_members: bool,
+    /// The session timeout of this group's KIP-848 members.
+    pub(crate) session_timeout: Duration,
+    /// The heartbeat interval of this group's KIP-848 members.
+    pub(crate) heartbeat_interval: Duration,
 }
 
 /// An action for the caller to perform.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NativeEffect {
-    /// Respond to a heartbeat.
+    /// Respond to a native member's heartbeat.
     Respond(Waiter, Result<AssignmentUpdate, NativeError>),
+    /// Respond to a KIP-848 member's heartbeat.
+    Consumer(Waiter, Result<ConsumerUpdate, NativeError>),
+    /// Perform an effect of the classic protocol.
+    Classic(Effect),
     /// Write the group's current state, then call [`NativeGroup::on_written`] with this version.
     Write(u64),
 }
 
-/// The state machine of one native group. See the module documentation.
+/// The state machine of one group. See the module documentation.
 #[derive(Clone, Debug)]
 pub(crate) struct NativeGroup {
     options: GroupOptions,
     /// Increases when the members, their subscriptions or the topics change. 0 if the group has never had a member.
     epoch: i32,
+    /// The highest epoch of any member of a Kafka protocol, or 0 if there has been none. Those members share this counter,
+    /// because their clients reuse member ids, and a commit from an earlier incarnation must be stale.
+    last_member_epoch: i32,
     members: BTreeMap<String, NativeMember>,
+    /// Each member's [`NativeMember::scheduled`] deadline.
+    deadlines: BTreeSet<(Monotonic, String)>,
+    /// Member ids that were issued to classic clients that have not joined yet, each with its deadline. Not stored.
+    issued_ids: BTreeMap<String, Monotonic>,
     /// The subscribed topics as of the last lookup. `None` until the first lookup after loading.
     catalog: Option<Catalog>,
-    /// Names of all topics in which a member owns a partition.
+    /// The version of the metadata in the last lookup.
+    catalog_index: Option<MetadataIndex>,
+    /// Names of the topics in the catalog, and of all topics in which a member owns a partition.
     names: BTreeMap<TopicId, String>,
     /// The target assignment: the desired owner of each partition.
     target: BTreeMap<TopicPartition, String>,
@@ -163,6 +132,8 @@ pub(crate) struct NativeGroup {
     durable_version: u64,
     /// The version whose write is in flight.
     writing: Option<u64>,
+    /// Responses to members of Kafka's protocols, each with the version that must be durable before it is sent.
+    held: Vec<(u64, NativeEffect)>,
 }
 
 impl NativeGroup {
@@ -171,13 +142,18 @@ impl NativeGroup {
         Self {
             options,
             epoch: 0,
+            last_member_epoch: 0,
             members: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            issued_ids: BTreeMap::new(),
             catalog: None,
+            catalog_index: None,
             names: BTreeMap::new(),
             target: BTreeMap::new(),
             version: 0,
             durable_version: 0,
             writing: None,
+            held: Vec::new(),
         }
     }
 
@@ -198,147 +174,13 @@ impl NativeGroup {
 
     /// Returns the topics that the members subscribe to, with duplicates.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &String> {
-        self.members.values().flat_map(|member| &member.profile.topics)
+        self.members.values().flat_map(NativeMember::topics)
     }
 
-    /// Handles a heartbeat. The response is always an effect, from this call or a later one.
-    pub(crate) fn heartbeat(
-        &mut self,
-        heartbeat: NativeHeartbeat,
-        lookup: Lookup<'_>,
-        now: Monotonic,
-    ) -> Vec<NativeEffect> {
-        let waiter = heartbeat.waiter;
-        match self.try_heartbeat(heartbeat, lookup, now) {
-            Ok(effects) => effects,
-            Err(error) => vec![NativeEffect::Respond(waiter, Err(error))],
-        }
+    /// Pairs each partition with the name of its topic.
+    fn named(&self, partitions: impl Iterator<Item = TopicPartition>) -> Vec<(String, TopicPartition)> {
+        partitions
+            .filter_map(|partition| Some((self.names.get(&partition.topic)?.clone(), partition)))
+            .collect()
     }
-
-    fn try_heartbeat(
-        &mut self,
-        heartbeat: NativeHeartbeat,
-        lookup: Lookup<'_>,
-        now: Monotonic,
-    ) -> Result<Vec<NativeEffect>, NativeError> {
-        self.check(&heartbeat)?;
-        let mut effects = Vec::new();
-        let changes = match self.members.get_mut(&heartbeat.member_id) {
-            Some(member) if heartbeat.epoch.max(heartbeat.known_epoch) > member.epoch => {
-                // The member has an epoch that this coordinator has no record of.
-                return Err(NativeError::UnknownMember);
-            }
-            Some(member) => member.on_heartbeat(&heartbeat, now),
-            None => {
-                effects.extend(self.admit(&heartbeat, now)?);
-                member::HeartbeatChanges { subscription_changed: true, confirms: false }
-            }
-        };
-        let topics_changed = self.refresh_catalog(lookup);
-        if changes.subscription_changed || topics_changed {
-            self.update_target();
-        }
-        let affects_all = changes.subscription_changed || changes.confirms || topics_changed;
-        if affects_all {
-            self.reconcile(now);
-        }
-        effects.extend(self.park_heartbeat(&heartbeat, now));
-        effects.extend(if affects_all { self.deliver() } else { self.deliver_to(&heartbeat.member_id) });
-        Ok(effects)
-    }
-
-    fn check(&self, heartbeat: &NativeHeartbeat) -> Result<(), NativeError> {
-        let (min, max) = (self.options.session_timeout_min, self.options.session_timeout_max);
-        let given = heartbeat.profile.topics.len();
-        if heartbeat.profile.session_timeout < min || heartbeat.profile.session_timeout > max {
-            return Err(NativeError::InvalidSessionTimeout { min, max });
-        }
-        if given == 0 || given > TOPICS_MAX {
-            return Err(NativeError::InvalidTopics { given });
-        }
-        if self
-            .members
-            .get(&heartbeat.member_id)
-            .is_none_or(|member| member.profile.topics != heartbeat.profile.topics)
-        {
-            let others = self.members.iter().filter(|(id, _)| **id != heartbeat.member_id);
-            let bytes: usize = others.map(|(_, member)| member.profile.bytes()).sum();
-            let max = PROFILES_BYTES_MAX;
-            if bytes + heartbeat.profile.bytes() > max {
-                return Err(NativeError::TooManyTopics { max });
-            }
-        }
-        match (&heartbeat.profile.instance_id, self.members.get(&heartbeat.member_id)) {
-            (Some(instance), None) if heartbeat.epoch > 0 && self.member_of_instance(instance).is_some() => {
-                Err(NativeError::FencedInstance)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Adds a member. A static member replaces the one with the same instance id.
-    fn admit(
-        &mut self,
-        heartbeat: &NativeHeartbeat,
-        now: Monotonic,
-    ) -> Result<Option<NativeEffect>, NativeError> {
-        if heartbeat.epoch != 0 {
-            return Err(NativeError::UnknownMember);
-        }
-        let instance = heartbeat.profile.instance_id.as_deref();
-        let replaced =
-            instance.and_then(|instance| self.member_of_instance(instance)).map(ToString::to_string);
-        let max = self.options.members_max;
-        if replaced.is_none() && self.members.len() >= max {
-            return Err(NativeError::Full { max });
-        }
-        self.version += 1;
-        let mut member = NativeMember::new(heartbeat.profile.clone(), self.version, now);
-        let Some(mut earlier) = replaced.and_then(|id| self.members.remove(&id)) else {
-            self.members.insert(heartbeat.member_id.clone(), member);
-            return Ok(None);
-        };
-        // The previous process has exited or is fenced from now on, so the new one inherits its assignment.
-        let assignment = earlier.assigned.keys().copied().collect();
-        member.epoch = earlier.epoch;
-        member.set_assignment(&assignment, now);
-        self.members.insert(heartbeat.member_id.clone(), member);
-        let waiting = earlier.waiting.take();
-        Ok(waiting.map(|waiting| NativeEffect::Respond(waiting.waiter, Err(NativeError::FencedInstance))))
-    }
-
-    fn member_of_instance(&self, instance: &str) -> Option<&str> {
-        let mut members = self.members.iter();
-        let found = members.find(|(_, member)| member.profile.instance_id.as_deref() == Some(instance));
-        found.map(|(id, _)| id.as_str())
-    }
-
-    /// Holds the heartbeat until the member has a new assignment. Responds to the member's previous pending heartbeat.
-    fn park_heartbeat(&mut self, heartbeat: &NativeHeartbeat, now: Monotonic) -> Option<NativeEffect> {
-        let member = self.members.get_mut(&heartbeat.member_id)?;
-        let longest = member.profile.session_timeout / WAIT_DIVISOR;
-        let until = after(now, heartbeat.wait.min(longest));
-        let waiting =
-            PendingHeartbeat { waiter: heartbeat.waiter, known_epoch: heartbeat.known_epoch, until };
-        let earlier = member.waiting.replace(waiting)?;
-        Some(unchanged(&earlier))
-    }
-
-    /// Removes a member and releases all its partitions.
-    ///
-    /// # Errors
-    /// The member is unknown.
-    pub(crate) fn leave(
-        &mut self,
-        member_id: &str,
-        now: Monotonic,
-    ) -> Result<Vec<NativeEffect>, NativeError> {
-        let effects = self.remove(member_id).ok_or(NativeError::UnknownMember)?;
-        Ok(self.after_removal(effects, now))
-    }
-}
-
-/// Builds the response to a heartbeat whose assignment has not changed.
-fn unchanged(waiting: &PendingHeartbeat) -> NativeEffect {
-    NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch: waiting.known_epoch, assigned: None }))
 }

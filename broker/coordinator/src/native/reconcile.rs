@@ -2,8 +2,10 @@
 //! has released it.
 
 use super::{
-    AssignmentUpdate, Catalog, Lookup, NativeEffect, NativeError, NativeGroup, TopicInfo,
+    Catalog, Cluster, NativeGroup, NativeMember, ServerAssignor, TopicInfo,
     assign::{Subscriptions, assign},
+    member::Changes,
+    range::assign_ranges,
 };
 use cairn_base::{
     clock::Monotonic,
@@ -12,13 +14,30 @@ use cairn_base::{
 use std::collections::{BTreeMap, BTreeSet};
 
 impl NativeGroup {
+    /// Applies the consequences of a request, and of changes to the topics. Returns whether other members may be affected.
+    pub(super) fn rebalance(&mut self, changes: Changes, cluster: &Cluster<'_>, now: Monotonic) -> bool {
+        let needs_lookup = changes.subscription_changed || self.catalog_index != Some(cluster.index);
+        let topics_changed = needs_lookup && self.refresh_catalog(cluster);
+        let needs_target = changes.subscription_changed || topics_changed;
+        if needs_target {
+            self.update_target();
+        }
+        let affects_all = needs_target || changes.confirms;
+        if affects_all {
+            self.reconcile(now);
+        }
+        affects_all
+    }
+
     /// Looks up the subscribed topics. Returns whether they have changed since the last lookup.
-    pub(super) fn refresh_catalog(&mut self, lookup: Lookup<'_>) -> bool {
+    fn refresh_catalog(&mut self, cluster: &Cluster<'_>) -> bool {
+        self.catalog_index = Some(cluster.index);
         let names: BTreeSet<&String> = self.topics().collect();
         let mut catalog = Catalog::new();
         for name in names {
-            if let Some((id, partitions)) = lookup(name) {
-                catalog.insert(id, TopicInfo { name: name.clone(), partitions });
+            if let Some((id, partitions)) = (cluster.lookup)(name) {
+                let is_internal = (cluster.is_internal)(name);
+                catalog.insert(id, TopicInfo { name: name.clone(), partitions, is_internal });
             }
         }
         if self.catalog.as_ref() == Some(&catalog) {
@@ -29,30 +48,56 @@ impl NativeGroup {
         true
     }
 
+    /// Returns the assignor that most members request. A tie goes to the default.
+    pub(super) fn assignor(&self) -> ServerAssignor {
+        let requested = || self.members.values().filter_map(|member| member.consumer()?.assignor);
+        let votes = |assignor| requested().filter(|requested| *requested == assignor).count();
+        match votes(ServerAssignor::Range) > votes(ServerAssignor::Uniform) {
+            true => ServerAssignor::Range,
+            false => ServerAssignor::Uniform,
+        }
+    }
+
     /// Recomputes the target assignment. Skips that until the first topic lookup, so that members do not lose
     /// partitions just because the coordinator has reloaded the group.
     pub(super) fn update_target(&mut self) {
         self.version += 1;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        let Some(catalog) = &self.catalog else { return };
-        let ids: BTreeMap<&String, TopicId> = catalog.iter().map(|(id, info)| (&info.name, *id)).collect();
-        let subscriptions: Subscriptions<'_> = self
-            .members
-            .iter()
-            .map(|(id, member)| {
-                let topics = member.profile.topics.iter().filter_map(|name| ids.get(name).copied());
-                (id.as_str(), topics.collect())
-            })
-            .collect();
-        // Prefer a partition's current owner, then its owner in the previous target.
+        let Some(mut catalog) = self.catalog.take() else { return };
+        let by_name: BTreeMap<&String, (TopicId, bool)> =
+            catalog.iter().map(|(id, info)| (&info.name, (*id, info.is_internal))).collect();
+        let topics_of = |member: &NativeMember| {
+            let found = member.topics().filter_map(|name| by_name.get(name));
+            found
+                .filter(|(_, is_internal)| !(*is_internal && member.is_native()))
+                .map(|(id, _)| *id)
+                .collect()
+        };
+        let subscriptions: Subscriptions<'_> =
+            self.members.iter().map(|(id, member)| (id.as_str(), topics_of(member))).collect();
+        let target = match self.assignor() {
+            ServerAssignor::Uniform => assign(&subscriptions, &catalog, &self.preferred_owners()),
+            ServerAssignor::Range => {
+                let instance_of = |id: &str| self.members.get(id)?.profile.instance_id.as_deref();
+                assign_ranges(&subscriptions, &catalog, instance_of)
+            }
+        };
+        self.target = target.into_iter().map(|(partition, id)| (partition, id.to_string())).collect();
+        // Drop the topics of removed members, or the next lookup would report a change.
+        let subscribed: BTreeSet<&String> = self.topics().collect();
+        catalog.retain(|_, info| subscribed.contains(&info.name));
+        self.catalog = Some(catalog);
+    }
+
+    /// Returns each partition's current owner, or else its owner in the previous target.
+    fn preferred_owners(&self) -> BTreeMap<TopicPartition, &str> {
         let present = self.target.iter().filter(|(_, id)| self.members.contains_key(*id));
         let mut owners: BTreeMap<TopicPartition, &str> =
             present.map(|(partition, id)| (*partition, id.as_str())).collect();
         for (id, member) in &self.members {
             owners.extend(member.assigned.keys().map(|partition| (*partition, id.as_str())));
         }
-        let target = assign(&subscriptions, catalog, &owners);
-        self.target = target.into_iter().map(|(partition, id)| (partition, id.to_string())).collect();
+        owners
     }
 
     /// Gives each member that has confirmed its assignment the next step toward the target.
@@ -60,111 +105,57 @@ impl NativeGroup {
         if self.catalog.is_none() {
             return;
         }
-        let mut wanted: BTreeMap<&str, BTreeSet<TopicPartition>> = BTreeMap::new();
-        for (partition, id) in &self.target {
-            wanted.entry(id).or_default().insert(*partition);
-        }
-        let owned: BTreeSet<TopicPartition> =
-            self.members.values().flat_map(|member| member.owned()).collect();
+        self.revoke_from_absent_members();
+        let mut wanted = by_member(&self.target);
+        let owned: BTreeSet<TopicPartition> = self.members.values().flat_map(NativeMember::owned).collect();
         for (id, member) in &mut self.members {
-            if !member.is_confirmed {
-                continue;
+            let target = wanted.remove(id.as_str()).unwrap_or_default();
+            if member.is_confirmed && !member.is_away() && !member.assigned.keys().eq(&target) {
+                let is_available = |partition: &TopicPartition| {
+                    member.owned_since(*partition).is_some() || !owned.contains(partition)
+                };
+                let assignment: BTreeSet<_> = target.iter().copied().filter(is_available).collect();
+                if !member.assigned.keys().eq(&assignment) {
+                    member.assign(&assignment, &mut self.last_member_epoch, now);
+                    self.version += 1;
+                    member.version = self.version;
+                }
             }
-            let mut assignment = wanted.remove(id.as_str()).unwrap_or_default();
-            assignment
-                .retain(|partition| member.assigned.contains_key(partition) || !owned.contains(partition));
-            if member.set_assignment(&assignment, now) {
-                self.version += 1;
-                member.version = self.version;
-            }
+            member.has_target = member.assigned.keys().eq(&target);
         }
-        self.check_exclusive();
-        let owned: BTreeSet<TopicId> = self
-            .members
-            .values()
-            .flat_map(|member| member.owned())
-            .map(|partition| partition.topic)
-            .collect();
+        let owned = self.check_exclusive();
         let catalog = self.catalog.as_ref();
         self.names
             .retain(|id, _| owned.contains(id) || catalog.is_some_and(|catalog| catalog.contains_key(id)));
     }
 
-    /// Asserts the group's main invariant: no partition has two owners.
-    fn check_exclusive(&self) {
-        let mut owned = BTreeSet::new();
-        for (id, member) in &self.members {
-            for partition in member.owned() {
-                assert!(owned.insert(partition), "{partition:?} is held by {id} and by another member");
-            }
+    /// Frees the partitions that the target takes from static members that are away. They read nothing, so there is no
+    /// release to wait for.
+    fn revoke_from_absent_members(&mut self) {
+        for (id, member) in self.members.iter_mut().filter(|(_, member)| member.is_away()) {
+            let before = member.assigned.len();
+            member.assigned.retain(|partition, _| self.target.get(partition) == Some(id));
+            self.version += u64::from(member.assigned.len() < before);
         }
     }
 
-    /// Responds to each pending heartbeat whose new assignment is durable, and requests a write if there are unwritten
-    /// changes.
-    pub(super) fn deliver(&mut self) -> Vec<NativeEffect> {
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        let mut effects: Vec<NativeEffect> = ids.iter().filter_map(|id| self.respond(id)).collect();
-        effects.extend(self.request_write());
-        effects
-    }
-
-    /// Like `deliver`, for one member.
-    pub(super) fn deliver_to(&mut self, id: &str) -> Vec<NativeEffect> {
-        let response = self.respond(id);
-        response.into_iter().chain(self.request_write()).collect()
-    }
-
-    fn respond(&mut self, id: &str) -> Option<NativeEffect> {
-        let durable = self.durable_version;
-        let member = self.members.get_mut(id)?;
-        let has_update =
-            |known: i32, member: &super::NativeMember| member.epoch > known && member.version <= durable;
-        let known = member.waiting.as_ref()?.known_epoch;
-        let waiting = if has_update(known, member) { member.waiting.take()? } else { return None };
-        let epoch = member.epoch;
-        let named =
-            |partition: &TopicPartition| Some((self.names.get(&partition.topic)?.clone(), *partition));
-        let assigned = self.members.get(id)?.assigned.keys().filter_map(named).collect();
-        Some(NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch, assigned: Some(assigned) })))
-    }
-
-    fn request_write(&mut self) -> Option<NativeEffect> {
-        if self.writing.is_some() || self.version == self.durable_version {
-            return None;
+    /// Asserts the group's main invariant: no partition has two owners. Returns the topics of the owned partitions.
+    fn check_exclusive(&self) -> BTreeSet<TopicId> {
+        let mut owned: Vec<TopicPartition> = self.members.values().flat_map(NativeMember::owned).collect();
+        owned.sort_unstable();
+        for (partition, next) in owned.iter().zip(owned.iter().skip(1)) {
+            assert!(partition != next, "{partition:?} is held by two members");
         }
-        self.writing = Some(self.version);
-        Some(NativeEffect::Write(self.version))
+        owned.dedup_by_key(|partition| partition.topic);
+        owned.iter().map(|partition| partition.topic).collect()
     }
+}
 
-    /// Discards the unwritten changes of an empty group that is being deleted, so that no write follows its tombstone.
-    pub(crate) fn drop_changes(&mut self) {
-        if self.is_empty() {
-            self.version = self.writing.unwrap_or(self.durable_version);
-        }
+/// Returns each member's partitions in a target assignment, in order.
+pub(super) fn by_member(target: &BTreeMap<TopicPartition, String>) -> BTreeMap<&str, Vec<TopicPartition>> {
+    let mut partitions: BTreeMap<&str, Vec<TopicPartition>> = BTreeMap::new();
+    for (partition, id) in target {
+        partitions.entry(id).or_default().push(*partition);
     }
-
-    /// Reports the result of a [`NativeEffect::Write`].
-    pub(crate) fn on_written(&mut self, version: u64, outcome: Result<(), String>) -> Vec<NativeEffect> {
-        if self.writing != Some(version) {
-            return Vec::new();
-        }
-        self.writing = None;
-        match outcome {
-            Ok(()) => {
-                self.durable_version = version;
-                self.deliver()
-            }
-            // The next heartbeat retries the write.
-            Err(reason) => {
-                let take_undelivered = |member: &mut super::NativeMember| {
-                    let waits = member.waiting.as_ref()?.known_epoch < member.epoch;
-                    member.waiting.take_if(|_| waits)
-                };
-                let waiting = self.members.values_mut().filter_map(take_undelivered);
-                let error = NativeError::NotWritten(reason);
-                waiting.map(|waiting| NativeEffect::Respond(waiting.waiter, Err(error.clone()))).collect()
-            }
-        }
-    }
+    partitions
 }

@@ -1,10 +1,12 @@
-//! Step-by-step tests of one native group in virtual time. `model` adds random fault injection.
+//! Step-by-step tests of native members in virtual time. `kafka` tests the other protocols, and `model` adds random faults.
 
+mod kafka;
 mod model;
+mod scale;
 
 use super::*;
 use cairn_base::ids::PartitionIndex;
-use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
 pub(super) const SESSION: Duration = Duration::from_secs(10);
@@ -16,6 +18,19 @@ pub(super) const fn at(seconds: u64) -> Monotonic {
 
 pub(super) fn topic(number: u128) -> TopicId {
     TopicId(Uuid::from_u128(number))
+}
+
+/// A cluster at the latest feature level. Each call returns a new version of the metadata.
+pub(crate) fn cluster(lookup: Lookup<'_>) -> Cluster<'_> {
+    static INDEX: AtomicU64 = AtomicU64::new(0);
+    Cluster {
+        index: MetadataIndex(INDEX.fetch_add(1, Ordering::Relaxed)),
+        lookup,
+        is_internal: &|name| name.starts_with("__"),
+        allows_kafka_members: true,
+        session_timeout: SESSION,
+        heartbeat_interval: Duration::from_secs(1),
+    }
 }
 
 fn four_partitions(name: &str) -> Option<(TopicId, u32)> {
@@ -73,6 +88,7 @@ impl Fixture {
                     let effects = self.group.on_written(version, Ok(()));
                     self.perform(effects);
                 }
+                other => panic!("{other:?}"),
             }
         }
     }
@@ -80,7 +96,7 @@ impl Fixture {
     fn send(&mut self, mut heartbeat: NativeHeartbeat) -> u64 {
         self.next_waiter += 1;
         heartbeat.waiter = Waiter(self.next_waiter);
-        let effects = self.group.heartbeat(heartbeat, &four_partitions, self.now);
+        let effects = self.group.heartbeat(heartbeat, &cluster(&four_partitions), self.now);
         self.perform(effects);
         self.next_waiter
     }
@@ -143,15 +159,15 @@ fn lost_response_is_resent_and_old_heartbeat_confirms_nothing() {
 #[test]
 fn assignment_is_sent_only_after_a_successful_write() {
     let mut group = NativeGroup::new(GroupOptions::default());
-    let effects = group.heartbeat(heartbeat(1, "a", 0), &four_partitions, at(0));
+    let effects = group.heartbeat(heartbeat(1, "a", 0), &cluster(&four_partitions), at(0));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
     let effects = group.on_written(version, Err("full".into()));
     assert_eq!(effects, [NativeEffect::Respond(Waiter(1), Err(NativeError::NotWritten("full".into())))]);
     // The next heartbeat tries again.
-    let effects = group.heartbeat(heartbeat(2, "a", 0), &four_partitions, at(1));
+    let effects = group.heartbeat(heartbeat(2, "a", 0), &cluster(&four_partitions), at(1));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
     // A change during the write causes a second write after it.
-    assert_eq!(group.heartbeat(heartbeat(3, "b", 0), &four_partitions, at(1)), []);
+    assert_eq!(group.heartbeat(heartbeat(3, "b", 0), &cluster(&four_partitions), at(1)), []);
     let effects = group.on_written(version, Ok(()));
     assert!(
         matches!(effects[..], [NativeEffect::Respond(Waiter(2), Ok(_)), NativeEffect::Write(_)]),
@@ -265,7 +281,7 @@ fn assignment_follows_topic_growth_recreation_and_deletion() {
         let lookup = |_: &str| topic_info.get();
         let effects = fixture.group.heartbeat(
             heartbeat(100 + fixture.responses.len() as u64, "a", epoch),
-            &lookup,
+            &cluster(&lookup),
             fixture.now,
         );
         fixture.perform(effects);

@@ -1,58 +1,50 @@
-//! Timeouts of a native group: removes members that stop sending heartbeats or do not release revoked partitions in
-//! time. The caller gets the next deadline from the group and calls [`NativeGroup::tick`] at that time.
+//! Timeouts of a group: removes members that stop sending heartbeats or do not confirm their assignment in time. The
+//! caller gets the next deadline from the group and calls [`NativeGroup::tick`] at that time.
 
-use super::{NativeEffect, NativeError, NativeGroup, unchanged};
+use super::{NativeEffect, NativeGroup, NativeMember, heartbeat::unchanged};
 use cairn_base::clock::Monotonic;
+use std::collections::BTreeSet;
 
 impl NativeGroup {
     /// Returns when [`NativeGroup::tick`] must be called next, unless another event comes first.
     pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
-        self.members.values().map(|member| member.deadline()).min()
+        self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     /// Removes members that have timed out, and responds to heartbeats whose wait time has elapsed.
     pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
-        let mut effects = Vec::new();
-        let is_late = |member: &super::NativeMember| {
-            member.expires <= now || (!member.is_confirmed && member.confirm_by <= now)
-        };
-        let late: Vec<String> =
-            self.members.iter().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
-        for id in &late {
-            effects.extend(self.remove(id).unwrap_or_default());
+        let due = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now);
+        let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
+        let (mut effects, members) = (Vec::new(), self.members.len());
+        for id in &due {
+            let Some(member) = self.members.get_mut(id) else { continue };
+            if member.expires <= now || (!member.is_confirmed && member.confirm_by <= now) {
+                effects.extend(self.remove(id));
+            } else {
+                effects
+                    .extend(member.waiting.take_if(|waiting| waiting.until <= now).as_ref().map(unchanged));
+                schedule(&mut self.deadlines, id, member);
+            }
         }
-        for member in self.members.values_mut() {
-            let waited = member.waiting.take_if(|waiting| waiting.until <= now);
-            effects.extend(waited.as_ref().map(unchanged));
-        }
-        if late.is_empty() { effects } else { self.after_removal(effects, now) }
-    }
-
-    /// Removes a member and fails its pending heartbeat. Returns `None` if the member is unknown.
-    pub(super) fn remove(&mut self, id: &str) -> Option<Vec<NativeEffect>> {
-        let mut member = self.members.remove(id)?;
-        let waiting = member.waiting.take();
-        let unknown = |waiter| NativeEffect::Respond(waiter, Err(NativeError::UnknownMember));
-        Some(waiting.map(|waiting| unknown(waiting.waiter)).into_iter().collect())
-    }
-
-    /// Reassigns the partitions of removed members.
-    pub(super) fn after_removal(
-        &mut self,
-        mut effects: Vec<NativeEffect>,
-        now: Monotonic,
-    ) -> Vec<NativeEffect> {
-        self.update_target();
-        self.reconcile(now);
-        effects.extend(self.deliver());
-        effects
+        if self.members.len() == members { effects } else { self.after_removal(effects, now) }
     }
 
     /// Restarts every member's session timer and confirmation deadline.
     pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
-        for member in self.members.values_mut() {
+        for (id, member) in &mut self.members {
             member.refresh(now);
-            member.confirm_by = super::after(now, member.profile.rebalance_timeout);
+            member.await_confirmation(now);
+            schedule(&mut self.deadlines, id, member);
         }
+    }
+}
+
+/// Indexes a member under its current deadline.
+pub(super) fn schedule(deadlines: &mut BTreeSet<(Monotonic, String)>, id: &str, member: &mut NativeMember) {
+    let deadline = member.deadline();
+    if deadline != member.scheduled {
+        deadlines.remove(&(member.scheduled, id.to_string()));
+        deadlines.insert((deadline, id.to_string()));
+        member.scheduled = deadline;
     }
 }

@@ -24,6 +24,7 @@ impl Machine for ShardState {
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
             heartbeats: BTreeMap::new(),
+            consumer_heartbeats: BTreeMap::new(),
             next_waiter: 0,
         }
     }
@@ -70,6 +71,7 @@ impl Machine for ShardState {
                 shard.perform(self, context, effect.map(|effect| (group, effect)));
             }
             AfterWrite::Native { group, version } => {
+                warn_if_too_large(&group, &result);
                 let outcome = result.as_ref().map(drop).map_err(ToString::to_string);
                 let effects = self.groups.on_native_written(&group, version, outcome, now_ms);
                 shard.perform_native(
@@ -145,6 +147,7 @@ impl Machine for ShardState {
         self.joins.clear();
         self.syncs.clear();
         self.heartbeats.clear();
+        self.consumer_heartbeats.clear();
         self.offsets_changed.send_replace(());
     }
 }

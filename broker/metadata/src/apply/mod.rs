@@ -2,6 +2,7 @@
 
 pub(crate) mod broker;
 pub(crate) mod election;
+mod group_config;
 pub(crate) mod leaderless;
 pub(crate) mod partition;
 pub(crate) mod partition_changes;

@@ -45,6 +45,8 @@ pub struct ClusterState {
     pub topic_defaults: Arc<TopicDefaults>,
     /// The topic defaults in each broker's configuration, as last reported. A broker without any has no entry.
     pub reported_defaults: OrdMap<BrokerId, Values>,
+    /// The settings of each consumer group that has any.
+    pub group_configs: OrdMap<String, Values>,
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityState>,
     /// The number of partitions in all topics.
@@ -79,6 +81,7 @@ impl ClusterState {
             feature_level: FeatureLevel::FIRST,
             topic_defaults: Arc::default(),
             reported_defaults: OrdMap::new(),
+            group_configs: OrdMap::new(),
             security: Arc::default(),
             partition_count: 0,
             collisions: OrdMap::new(),
@@ -169,6 +172,7 @@ impl ClusterState {
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
             Command::ChangePartition { .. } => self.change_partition(command),
             Command::ConfirmDurability { .. } => self.confirm_durability(command),
+            Command::AlterGroup { group, set, reset } => self.alter_group(group, set, reset),
             Command::AlterSecurity(change) => self.alter_security(change),
             Command::ReportListeners { broker, epoch, named } => {
                 self.report_listeners(*broker, *epoch, named)

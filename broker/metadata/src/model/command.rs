@@ -270,6 +270,17 @@ pub enum Command {
         /// Must be true. Acknowledged records may be lost, and the loss is recorded permanently.
         accept_data_loss: bool,
     },
+    /// Changes the settings of a consumer group.
+    AlterGroup {
+        /// The group's name.
+        group: String,
+        /// Values to set.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        set: BTreeMap<String, String>,
+        /// Settings to reset to their defaults.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        reset: Vec<String>,
+    },
     /// Changes users, ACLs or quotas.
     AlterSecurity(SecurityChange),
     /// Reports the advertised addresses of a broker's named listeners.

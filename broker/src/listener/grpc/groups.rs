@@ -301,6 +301,7 @@ impl ToErrorCode for GroupCallError {
         match self {
             Self::Rejected(rejection) => rejection.code(),
             Self::Topic(error) => error.code(),
+            Self::InvalidPattern(_) => ErrorCode::InvalidRequest,
             Self::Coordinator(error) => error.code(),
         }
     }
@@ -330,12 +331,12 @@ impl ToErrorCode for NativeError {
             Self::InvalidSessionTimeout { .. } | Self::InvalidTopics { .. } | Self::TooManyTopics { .. } => {
                 ErrorCode::InvalidRequest
             }
-            Self::UnknownMember => ErrorCode::UnknownMember,
-            Self::FencedInstance => ErrorCode::FencedInstance,
+            Self::UnknownMember | Self::FencedEpoch | Self::GroupNotFound => ErrorCode::UnknownMember,
+            Self::FencedInstance | Self::UnreleasedInstance => ErrorCode::FencedInstance,
             Self::StaleEpoch { .. } => ErrorCode::StaleMemberEpoch,
             Self::Full { .. } => ErrorCode::GroupFull,
-            Self::OtherKind => ErrorCode::GroupOfOtherKind,
-            Self::NotWritten(_) => ErrorCode::CoordinatorNotReady,
+            Self::OtherKind | Self::NotConvertible(_) | Self::NeedsLevel => ErrorCode::GroupOfOtherKind,
+            Self::NotWritten(_) | Self::Rebalancing => ErrorCode::CoordinatorNotReady,
         }
     }
 }
@@ -349,7 +350,9 @@ impl ToErrorCode for GroupError {
             Self::OtherKind => ErrorCode::GroupOfOtherKind,
             Self::Full { .. } | Self::MetadataTooLarge { .. } => ErrorCode::GroupFull,
             Self::NotWritten => ErrorCode::CoordinatorNotReady,
-            Self::IllegalGeneration { .. } | Self::RebalanceInProgress => ErrorCode::StaleMemberEpoch,
+            Self::IllegalGeneration { .. } | Self::StaleMemberEpoch { .. } | Self::RebalanceInProgress => {
+                ErrorCode::StaleMemberEpoch
+            }
             Self::InvalidSessionTimeout { .. } | Self::MemberIdRequired(_) | Self::InconsistentProtocol => {
                 ErrorCode::InvalidRequest
             }

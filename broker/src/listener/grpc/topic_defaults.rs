@@ -43,7 +43,7 @@ impl TopicDefaults for Services {
 
 fn topic_default((setting, described): &(&'static str, DescribedConfig)) -> v1::TopicDefault {
     let source = match described.source() {
-        ConfigSource::Topic | ConfigSource::Cluster => TopicDefaultSource::Cluster,
+        ConfigSource::Topic | ConfigSource::Group | ConfigSource::Cluster => TopicDefaultSource::Cluster,
         ConfigSource::Broker => TopicDefaultSource::Configuration,
         ConfigSource::Default => TopicDefaultSource::BuiltIn,
     };

@@ -11,6 +11,7 @@ use cairn_proto::kafka::ErrorCode;
 /// The protocol's resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 /// An error code with a human-readable message.
 pub(super) type ApiError = (ErrorCode, String);
@@ -23,6 +24,7 @@ pub(super) enum ConfigResource<'a> {
     OwnBroker,
     /// The broker settings that are set for the whole cluster at run time.
     AllBrokers,
+    Group(&'a str),
 }
 
 impl<'a> ConfigResource<'a> {
@@ -44,9 +46,11 @@ impl<'a> ConfigResource<'a> {
                     Err((ErrorCode::INVALID_REQUEST, message))
                 }
             },
+            GROUP if name.is_empty() => Err((ErrorCode::INVALID_REQUEST, "the group id is empty".into())),
+            GROUP => Ok(Self::Group(name)),
             other => {
                 let message = format!(
-                    "unsupported resource type {other}: expected topic ({TOPIC}) or broker ({BROKER})"
+                    "unsupported resource type {other}: expected topic ({TOPIC}), broker ({BROKER}) or group ({GROUP})"
                 );
                 Err((ErrorCode::INVALID_REQUEST, message))
             }
@@ -61,6 +65,7 @@ pub(super) fn source_number(source: ConfigSource) -> i8 {
         ConfigSource::Cluster => 3,
         ConfigSource::Broker => 4,
         ConfigSource::Default => 5,
+        ConfigSource::Group => 8,
     }
 }
 
@@ -81,16 +86,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_topic_own_broker_and_cluster_resources_parse() {
+    fn only_topic_group_own_broker_and_cluster_resources_parse() {
         let parse = |resource_type, name| ConfigResource::parse(resource_type, name, BrokerId(7));
         let code = |resource_type, name| parse(resource_type, name).map_err(|(code, _)| code);
         assert_eq!(parse(2, "orders"), Ok(ConfigResource::Topic("orders")));
         assert_eq!(parse(4, "7"), Ok(ConfigResource::OwnBroker));
         assert_eq!(parse(4, ""), Ok(ConfigResource::AllBrokers));
+        assert_eq!(parse(32, "a b"), Ok(ConfigResource::Group("a b")));
         for name in ["", "..", "a b"] {
             assert_eq!(code(2, name), Err(ErrorCode::INVALID_TOPIC_EXCEPTION), "{name:?}");
         }
-        for (resource_type, name) in [(4, "8"), (4, "x"), (4, "-1"), (0, "a"), (8, "7"), (16, "a"), (32, "a")]
+        for (resource_type, name) in [(4, "8"), (4, "x"), (4, "-1"), (0, "a"), (8, "7"), (16, "a"), (32, "")]
         {
             assert_eq!(
                 code(resource_type, name),

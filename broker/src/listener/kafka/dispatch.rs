@@ -180,6 +180,7 @@ impl Request {
         matches!(
             self.body,
             Body::Original(RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
+                | Body::Extended(ExtendedRequest::ConsumerGroupHeartbeat(_))
         )
     }
 
@@ -232,6 +233,12 @@ impl Call {
     /// The cluster as the client may see it.
     pub(super) fn view(&self) -> Result<ClusterView<'_>, AdmissionError> {
         self.shared.broker.view(&self.context)
+    }
+
+    /// The client's address as Kafka's tools display it for a group member.
+    pub(super) fn client_host(&self) -> String {
+        let address = self.context.principal.address();
+        address.map(|peer| format!("/{}", peer.ip().to_canonical())).unwrap_or_default()
     }
 
     /// Checks a permission of the client.

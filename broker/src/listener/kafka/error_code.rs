@@ -227,6 +227,7 @@ impl ToErrorCode for GroupCallError {
                 ErrorCode::COORDINATOR_NOT_AVAILABLE
             }
             Self::Rejected(rejection) => rejection.code(),
+            Self::InvalidPattern(_) => ErrorCode::INVALID_REGULAR_EXPRESSION,
             Self::Coordinator(error) => error.code(),
         }
     }
@@ -249,7 +250,6 @@ impl ToErrorCode for CoordinatorError {
     }
 }
 
-/// Kafka clients are never members of native groups, so only administrators can see these errors.
 impl ToErrorCode for NativeError {
     fn code(&self) -> ErrorCode {
         match self {
@@ -259,6 +259,12 @@ impl ToErrorCode for NativeError {
             Self::FencedInstance => ErrorCode::FENCED_INSTANCE_ID,
             Self::StaleEpoch { .. } => ErrorCode::ILLEGAL_GENERATION,
             Self::Full { .. } => ErrorCode::GROUP_MAX_SIZE_REACHED,
+            Self::FencedEpoch => ErrorCode::FENCED_MEMBER_EPOCH,
+            Self::UnreleasedInstance => ErrorCode::UNRELEASED_INSTANCE_ID,
+            Self::GroupNotFound | Self::NotConvertible(_) => ErrorCode::GROUP_ID_NOT_FOUND,
+            Self::NeedsLevel => ErrorCode::UNSUPPORTED_VERSION,
+            // Clients retry on this code without looking up the coordinator again.
+            Self::Rebalancing => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             Self::OtherKind => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::NotWritten(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         }
@@ -275,6 +281,7 @@ impl ToErrorCode for GroupError {
             Self::InconsistentProtocol | Self::OtherKind => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::RebalanceInProgress => ErrorCode::REBALANCE_IN_PROGRESS,
             Self::IllegalGeneration { .. } => ErrorCode::ILLEGAL_GENERATION,
+            Self::StaleMemberEpoch { .. } => ErrorCode::STALE_MEMBER_EPOCH,
             Self::Full { .. } | Self::MetadataTooLarge { .. } => ErrorCode::GROUP_MAX_SIZE_REACHED,
             Self::NotWritten => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         }

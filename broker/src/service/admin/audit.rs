@@ -75,6 +75,7 @@ impl Audit {
             Command::CreateTopic { name, .. } => Self::begin("create_topic").topic(name),
             Command::AlterTopic { topic, .. } => Self::begin("alter_topic").topic(&name(*topic)),
             Command::DeleteTopic { topic } => Self::begin("delete_topic").topic(&name(*topic)),
+            Command::AlterGroup { group, .. } => Self::begin("alter_group").group(group),
             Command::AlterTopicDefaults { .. } => Self::begin("alter_topic_defaults"),
             _ => return None,
         })

@@ -105,7 +105,7 @@ impl ConfigChanges {
     }
 }
 
-fn check_unique<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ConfigChangeError> {
+pub(super) fn check_unique<'a>(names: impl Iterator<Item = &'a String>) -> Result<(), ConfigChangeError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if !seen.insert(name) {

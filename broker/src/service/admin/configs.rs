@@ -16,6 +16,8 @@ use cairn_metadata::{
 pub enum ConfigSource {
     /// Set for the topic.
     Topic,
+    /// Set for the group.
+    Group,
     /// A cluster-wide default that was set at run time.
     Cluster,
     /// The broker's configuration: file, environment or flag.

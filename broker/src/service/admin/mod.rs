@@ -5,6 +5,7 @@ pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;
 pub(super) mod elections;
+mod group_configs;
 mod kafka_broker_configs;
 pub(super) mod partitions;
 pub(super) mod quorum;

@@ -1,12 +1,16 @@
-//! Native and classic groups together: a group name has one kind of member at a time, and both kinds share its offsets.
+//! Native and classic groups under one name. They share its offsets, and from feature level 2 on one converts into the other.
 
 use super::*;
-use crate::native::{AssignmentUpdate, NativeError, NativeHeartbeat, Profile};
+use crate::native::{AssignmentUpdate, Cluster, NativeError, NativeHeartbeat, Profile, tests::cluster};
 
 const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
 
 fn lookup(name: &str) -> Option<(TopicId, u32)> {
     (name == "topic").then_some((TOPIC_ID, 2))
+}
+
+fn first_level() -> Cluster<'static> {
+    Cluster { allows_kafka_members: false, ..cluster(&lookup) }
 }
 
 fn heartbeat(waiter: u64, epoch: i32) -> NativeHeartbeat {
@@ -30,7 +34,7 @@ fn heartbeat(waiter: u64, epoch: i32) -> NativeHeartbeat {
 fn responses(effects: Vec<NativeEffect>) -> Vec<Result<AssignmentUpdate, NativeError>> {
     let response = |effect| match effect {
         NativeEffect::Respond(_, response) => Some(response),
-        NativeEffect::Write(_) => None,
+        _ => None,
     };
     effects.into_iter().filter_map(response).collect()
 }
@@ -41,7 +45,7 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
         effects.iter().find(|effect| matches!(effect, NativeEffect::Write(_)))
     {
         let version = *version;
-        records.extend(groups.native_record("g", 0));
+        records.extend(groups.native_records("g", 0));
         effects = groups.on_native_written("g", version, Ok(()), 0);
     }
 }
@@ -50,7 +54,7 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
 fn with_native() -> (Groups, Vec<Record>) {
     let (mut groups, mut records) = (Groups::new(GroupOptions::default()), Vec::new());
     for (waiter, epoch) in [(1, 0), (2, 2)] {
-        let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &lookup, at(0));
+        let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &first_level(), at(0));
         write_all(&mut groups, effects, &mut records);
     }
     (groups, records)
@@ -81,7 +85,7 @@ fn group_has_members_of_one_kind_at_a_time() {
     assert!(groups.join("g", join(9), at(3)).is_empty());
     assert_eq!(groups.describe("g").map(|group| group.kind), Some(GroupKind::Classic));
     assert_eq!(groups.offset("g", &("topic".to_string(), 0)).map(|committed| committed.offset), Some(7));
-    let rejected = responses(groups.native_heartbeat("g", heartbeat(4, 0), &lookup, at(3)));
+    let rejected = responses(groups.native_heartbeat("g", heartbeat(4, 0), &first_level(), at(3)));
     assert_eq!(rejected, [Err(NativeError::OtherKind)]);
 }
 
@@ -97,7 +101,7 @@ fn native_group_is_replayed_expired_and_deleted() {
         Some((GroupKind::Native, 1))
     );
     assert_eq!(reloaded.offsets("g").count(), 2);
-    let effects = reloaded.native_heartbeat("g", heartbeat(1, 2), &lookup, at(51));
+    let effects = reloaded.native_heartbeat("g", heartbeat(1, 2), &first_level(), at(51));
     assert!(matches!(&effects[..], [NativeEffect::Write(_)]), "the assignment is unchanged: {effects:?}");
     write_all(&mut reloaded, effects, &mut records);
     let effects: Vec<_> = reloaded.tick(at(62)).native.into_iter().map(|(_, effect)| effect).collect();
@@ -121,11 +125,11 @@ fn deleted_group_is_not_written_again() {
     let effects = groups.native_heartbeat(
         "g",
         NativeHeartbeat { member_id: "native-2".into(), ..heartbeat(5, 0) },
-        &lookup,
+        &first_level(),
         at(1),
     );
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
-    records.extend(groups.native_record("g", 0));
+    records.extend(groups.native_records("g", 0));
     for id in ["native-1", "native-2"] {
         groups.native_leave("g", id, at(1)).expect("a member");
     }
@@ -141,8 +145,67 @@ fn deleted_group_is_not_written_again() {
 fn rejected_heartbeat_does_not_create_a_group() {
     let mut groups = Groups::new(GroupOptions::default());
     assert_eq!(
-        responses(groups.native_heartbeat("g", heartbeat(1, 3), &lookup, at(0))),
+        responses(groups.native_heartbeat("g", heartbeat(1, 3), &first_level(), at(0))),
         [Err(NativeError::UnknownMember)]
     );
     assert_eq!((groups.list().count(), groups.next_deadline()), (0, None));
+}
+
+/// Creates a stable classic group whose only member has no partitions.
+fn with_classic() -> (Groups, Vec<Record>) {
+    let mut groups = Groups::new(GroupOptions::default());
+    let metadata = crate::subscription::encode_subscription(&["topic".to_string()].into());
+    let assignors = vec![crate::group::Assignor { name: "range".into(), metadata }];
+    groups.join("g", JoinRequest { assignors, ..join(1) }, at(0));
+    let early = responses(groups.native_heartbeat("g", heartbeat(2, 0), &cluster(&lookup), at(1)));
+    assert_eq!(early, [Err(NativeError::Rebalancing)]);
+    groups.tick(at(3));
+    let request = SyncRequest {
+        waiter: Waiter(3),
+        member_id: "member-1".into(),
+        instance_id: None,
+        generation: 1,
+        protocol_type: None,
+        protocol: None,
+        assignments: Vec::new(),
+    };
+    assert_eq!(groups.sync("g", request, at(3)), [Effect::Write(1)]);
+    let records = groups.group_record("g", 0).into_iter().collect();
+    groups.on_written("g", (1, true), (at(3), 0));
+    (groups, records)
+}
+
+#[test]
+fn conversion_writes_the_classic_tombstone_until_it_is_durable() {
+    let (mut groups, mut records) = with_classic();
+    let kind = |groups: &Groups| groups.describe("g").map(|group| (group.kind, group.members.len()));
+    let mut invalid = heartbeat(4, 0);
+    invalid.profile.topics.clear();
+    assert!(responses(groups.native_heartbeat("g", invalid, &cluster(&lookup), at(4)))[0].is_err());
+    assert_eq!(kind(&groups), Some((GroupKind::Classic, 1)), "a rejected member converts nothing");
+
+    let effects = groups.native_heartbeat("g", heartbeat(5, 0), &cluster(&lookup), at(4));
+    let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
+    groups.on_native_written("g", version, Err("full".into()), 0);
+    let effects = groups.native_heartbeat("g", heartbeat(6, 0), &cluster(&lookup), at(4));
+    write_all(&mut groups, effects, &mut records);
+    let [classic, native, tombstone] = &records[..] else { panic!("{records:?}") };
+    assert!(tombstone.key == classic.key && tombstone.value.is_none());
+    assert_eq!(groups.native_records("g", 0).len(), 1);
+    assert_eq!(kind(&replayed(&records)), Some((GroupKind::Native, 2)));
+    let both = replayed(&[native.clone(), classic.clone()]);
+    assert_eq!(both.summaries().map(|group| group.members).sum::<usize>(), 1, "the later record wins");
+}
+
+#[test]
+fn first_level_rejects_consumers_and_writes_the_released_format() {
+    let (mut groups, records) = with_native();
+    assert!(
+        records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.starts_with(&[0, 1])))
+    );
+    let consumer = crate::native::ConsumerHeartbeat { member_id: "a".into(), ..Default::default() };
+    let effects = groups.consumer_heartbeat("g", (Waiter(7), &consumer), &first_level(), at(1));
+    assert_eq!(effects, [NativeEffect::Consumer(Waiter(7), Err(NativeError::NeedsLevel))]);
+    let effects = groups.route_join("g", join(8), &first_level(), at(1));
+    assert_eq!(effects, [NativeEffect::Classic(Effect::Joined(Waiter(8), Err(GroupError::OtherKind)))]);
 }

@@ -11,7 +11,7 @@ fn topic(number: u128) -> TopicId {
 }
 
 fn catalog(partitions: &[u32]) -> Catalog {
-    let info = |count: &u32| TopicInfo { name: String::new(), partitions: *count };
+    let info = |count: &u32| TopicInfo { name: String::new(), partitions: *count, is_internal: false };
     (0..).map(topic).zip(partitions.iter().map(info)).collect()
 }
 

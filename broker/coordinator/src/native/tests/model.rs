@@ -1,20 +1,26 @@
-//! Randomized simulation of a native group in virtual time. Members join, leave, crash and restart. Heartbeats and
+//! Randomized simulation of a group in virtual time. Members of every protocol join, leave, crash and restart. Requests and
 //! responses are lost, delayed and duplicated. Writes are slow or fail, and the coordinator crashes and reloads. Two
 //! members with live sessions must never read the same partition, and once the faults stop, all partitions must be
 //! assigned evenly.
 
+mod client;
+
 use super::{
-    super::{
-        AssignmentUpdate, NativeEffect, NativeError, NativeGroup, NativeHeartbeat, Profile, StoredGroup,
-        member::after,
-    },
-    SESSION, profile, topic,
+    super::{ConsumerHeartbeat, NativeEffect, NativeGroup, member::after},
+    SESSION, cluster,
+    kafka::{assignment, classic_group, classic_member, echo, partitions},
+    topic,
 };
-use crate::group::{GroupOptions, Waiter};
+use crate::{
+    group::{Effect, GroupOptions, LeavingMember, Waiter},
+    native_record::{decode_native, encode_native},
+};
+use bytes::Bytes;
 use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
 };
+use client::{Client, Kind, Phase, Request, Response, TOPICS};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::{
@@ -23,108 +29,74 @@ use std::{
 };
 
 const STEP: Duration = Duration::from_millis(250);
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 450;
 const FAULTY_STEPS: usize = 600;
 /// Enough for every session to end and every partition to move.
 const CALM_STEPS: usize = 400;
 
-/// A client that follows the protocol.
-#[derive(Debug, Default)]
-struct Client {
-    number: usize,
-    incarnation: usize,
-    instance: bool,
-    running: bool,
-    epoch: i32,
-    known: i32,
-    reading: BTreeSet<TopicPartition>,
-    /// An assignment that the client has received but not applied yet.
-    unapplied: Option<BTreeSet<TopicPartition>>,
-    /// The request whose response the client is waiting for, and its send time.
-    in_flight: Option<(u64, Monotonic)>,
-    /// Send time of the last request that got a response.
-    acked_at: Option<Monotonic>,
-}
-
-impl Client {
-    fn id(&self) -> String {
-        format!("c{}-{}", self.number, self.incarnation)
-    }
-
-    fn restart(&mut self) {
-        let (number, incarnation, instance) = (self.number, self.incarnation + 1, self.instance);
-        *self = Self { number, incarnation, instance, running: true, ..Self::default() };
-    }
-
-    /// Whether the client may read: its session cannot have expired at the coordinator yet.
-    fn is_alive(&self, now: Monotonic) -> bool {
-        self.running && self.acked_at.is_some_and(|acked_at| now < after(acked_at, SESSION))
-    }
-
-    fn profile(&self) -> Profile {
-        let instance_id = self.instance.then(|| format!("i{}", self.number));
-        Profile { instance_id, ..profile(&["t", "u"]) }
-    }
-
-    fn on_response(&mut self, response: Result<AssignmentUpdate, NativeError>, sent: Monotonic) {
-        match response {
-            Ok(AssignmentUpdate { epoch, assigned }) => {
-                self.acked_at = Some(sent);
-                if let Some(assigned) = assigned {
-                    self.known = epoch;
-                    let assignment: BTreeSet<_> =
-                        assigned.into_iter().map(|(_, partition)| partition).collect();
-                    // The client reads new partitions immediately, but takes a while to release revoked ones.
-                    self.reading.extend(assignment.iter().copied());
-                    self.unapplied = Some(assignment);
-                }
-            }
-            Err(NativeError::UnknownMember) => self.restart(),
-            Err(NativeError::FencedInstance) => self.running = false,
-            Err(_) => {}
-        }
-    }
-}
-
-enum Message {
-    Request(NativeHeartbeat),
-    Leave(String),
-}
-
 /// The simulated group, clients, network and disk.
 struct World {
     random: ChaCha8Rng,
+    options: GroupOptions,
     group: NativeGroup,
-    /// The last durable state. `writing` is the write in flight.
-    durable: Option<StoredGroup>,
-    writing: Option<(u64, StoredGroup)>,
+    /// The last durable record. `writing` is the write in flight.
+    durable: Option<Bytes>,
+    writing: Option<(u64, Bytes)>,
     clients: Vec<Client>,
-    network: Vec<Message>,
-    responses: Vec<(u64, Result<AssignmentUpdate, NativeError>)>,
-    sent: BTreeMap<u64, usize>,
+    network: Vec<(u64, Request)>,
+    responses: Vec<(u64, Response)>,
     partitions: (u32, u32),
     now: Monotonic,
     next_waiter: u64,
     faulty: bool,
 }
 
+fn lookup(partitions: (u32, u32)) -> impl Fn(&str) -> Option<(TopicId, u32)> {
+    move |name| Some(if name == "t" { (topic(1), partitions.0) } else { (topic(2), partitions.1) })
+}
+
 impl World {
-    fn new(seed: u64) -> Self {
-        let clients = (0..5).map(|number| Client { number, instance: number == 4, ..Client::default() });
-        Self {
+    /// A third of the seeds have only native members, and a third begin with a converted classic group.
+    fn new(seed: u64, options: GroupOptions) -> Self {
+        let kinds = match seed % 3 {
+            0 => [Kind::Native; 5],
+            1 => [Kind::Eager, Kind::Consumer, Kind::Consumer, Kind::Consumer, Kind::Native],
+            _ => [Kind::Consumer, Kind::Cooperative, Kind::Eager, Kind::Consumer, Kind::Native],
+        };
+        let client = |(number, kind)| Client { number, kind, instance: number == 4, ..Client::default() };
+        let mut world = Self {
             random: ChaCha8Rng::seed_from_u64(seed),
-            group: NativeGroup::new(GroupOptions::default()),
+            group: NativeGroup::new(options.clone()),
+            options,
             durable: None,
             writing: None,
-            clients: clients.collect(),
+            clients: kinds.into_iter().enumerate().map(client).collect(),
             network: Vec::new(),
             responses: Vec::new(),
-            sent: BTreeMap::new(),
             partitions: (5, 2),
             now: Monotonic::default(),
             next_waiter: 0,
             faulty: true,
+        };
+        if seed % 3 == 2 {
+            world.convert();
         }
+        world
+    }
+
+    /// Starts the two classic clients as members of a classic group, and a KIP-848 client that joins it.
+    fn convert(&mut self) {
+        let mut members = Vec::new();
+        for (client, indexes) in self.clients[1..].iter_mut().zip([&[0, 2, 4][..], &[1, 3]]) {
+            (client.id, client.known, client.phase) = (format!("old-{}", client.number), 7, Phase::Heartbeat);
+            (client.running, client.acked_at, client.reading) = (true, Some(self.now), partitions(indexes));
+            members.push(classic_member(&client.id, TOPICS, &BTreeSet::new(), assignment(&client.reading)));
+        }
+        let converted =
+            self.group.converted_from(&classic_group(members), &cluster(&lookup(self.partitions)), self.now);
+        self.group = converted.unwrap();
+        self.durable = Some(encode_native(&self.group.to_stored(), 0));
+        self.clients[0].restart();
     }
 
     fn chance(&mut self, probability: f64) -> bool {
@@ -134,20 +106,26 @@ impl World {
     fn perform(&mut self, effects: Vec<NativeEffect>) {
         for effect in effects {
             match effect {
-                NativeEffect::Respond(waiter, response) => self.responses.push((waiter.0, response)),
                 NativeEffect::Write(version) => {
                     assert!(self.writing.is_none(), "two writes at a time");
-                    self.writing = Some((version, self.group.to_stored()));
+                    self.writing = Some((version, encode_native(&self.group.to_stored(), 0)));
                 }
+                NativeEffect::Respond(waiter, _)
+                | NativeEffect::Consumer(waiter, _)
+                | NativeEffect::Classic(Effect::Joined(waiter, _) | Effect::Synced(waiter, _)) => {
+                    self.responses.push((waiter.0, Response::Effect(effect)));
+                }
+                NativeEffect::Classic(other) => panic!("{other:?}"),
             }
         }
     }
 
-    /// Clients apply their assignments and send heartbeats.
+    /// Clients apply their assignments and send requests.
     fn step_clients(&mut self) {
         for index in 0..self.clients.len() {
             let (begins, dies, leaves) = (self.chance(0.02), self.chance(0.005), self.chance(0.004));
             let (is_slow, gives_up_waiting) = (self.chance(0.3), self.chance(0.05));
+            let is_idle = self.chance(0.5);
             let client = &mut self.clients[index];
             if !client.running {
                 // Once the faults stop, all clients but one run.
@@ -156,66 +134,71 @@ impl World {
                 }
                 continue;
             }
-            if dies || (!self.faulty && client.number == 0) {
+            if dies || leaves || (!self.faulty && client.number == 0) {
                 client.running = false;
+                self.network.extend(leaves.then(|| (0, Request::Leave(client.kind, client.id.clone()))));
                 continue;
             }
-            if leaves {
-                client.running = false;
-                self.network.push(Message::Leave(client.id()));
-                continue;
+            if !is_slow {
+                client.apply();
             }
-            if !is_slow && let Some(assignment) = client.unapplied.take() {
-                client.reading = assignment;
-                client.epoch = client.known;
-                client.in_flight = None;
+            if gives_up_waiting
+                || client.in_flight.is_some_and(|(_, sent)| self.now.since(sent) > SESSION / 2)
+            {
+                client.time_out();
             }
-            if gives_up_waiting {
-                client.in_flight = None;
-            }
-            let waited = self.now.since(client.in_flight.map_or(self.now, |(_, sent)| sent));
-            if client.in_flight.is_none() || waited > SESSION / 2 {
+            // Only native clients always have a request in flight.
+            if client.in_flight.is_none() && (client.kind == Kind::Native || !is_idle) {
                 self.next_waiter += 1;
+                self.network.push((self.next_waiter, client.request(Waiter(self.next_waiter))));
                 client.in_flight = Some((self.next_waiter, self.now));
-                self.sent.insert(self.next_waiter, index);
-                self.network.push(Message::Request(NativeHeartbeat {
-                    waiter: Waiter(self.next_waiter),
-                    member_id: client.id(),
-                    epoch: client.epoch,
-                    known_epoch: client.known,
-                    profile: client.profile(),
-                    wait: Duration::from_secs(2),
-                }));
             }
         }
     }
 
     /// Delivers requests, which may be delayed, duplicated, reordered or dropped.
     fn step_network(&mut self) {
-        for message in std::mem::take(&mut self.network) {
-            if self.chance(0.05) {
+        for (waiter, request) in std::mem::take(&mut self.network) {
+            // A join has no epoch, so the classic protocol relies on a member's joins arriving in order.
+            let is_join = matches!(request, Request::Join(_));
+            let is_awaited = |client: &Client| client.in_flight.is_some_and(|(awaited, _)| awaited == waiter);
+            if self.chance(0.05) || (is_join && !self.clients.iter().any(is_awaited)) {
                 continue;
             }
             if self.chance(0.1) {
-                self.network.push(message);
+                self.network.push((waiter, request));
                 continue;
             }
-            let partitions = self.partitions;
-            let lookup = |name: &str| -> Option<(TopicId, u32)> {
-                match name {
-                    "t" => Some((topic(1), partitions.0)),
-                    _ => Some((topic(2), partitions.1)),
-                }
-            };
-            let effects = match message {
-                Message::Request(heartbeat) => {
-                    let repeated = self.chance(0.03).then(|| heartbeat.clone());
-                    self.network.extend(repeated.map(Message::Request));
-                    self.group.heartbeat(heartbeat, &lookup, self.now)
-                }
-                Message::Leave(id) => self.group.leave(&id, self.now).unwrap_or_default(),
-            };
+            if self.chance(0.03) && !is_join {
+                self.network.push((waiter, request.clone()));
+            }
+            let effects = self.serve(waiter, request);
             self.perform(effects);
+        }
+    }
+
+    fn serve(&mut self, waiter: u64, request: Request) -> Vec<NativeEffect> {
+        let lookup = lookup(self.partitions);
+        let (group, cluster, now) = (&mut self.group, &cluster(&lookup), self.now);
+        match request {
+            Request::Native(heartbeat) => group.heartbeat(heartbeat, cluster, now),
+            Request::Consumer(heartbeat) => {
+                group.consumer_heartbeat((Waiter(waiter), &heartbeat), cluster, now)
+            }
+            Request::Join(request) => group.classic_join(&request, cluster, now),
+            Request::Sync(request) => group.classic_sync(&request, cluster, now),
+            Request::Heartbeat(sender) => {
+                let (result, effects) = group.classic_heartbeat(&sender, cluster, now);
+                self.responses.push((waiter, Response::Heartbeat(result)));
+                effects
+            }
+            Request::Leave(Kind::Native, id) => group.leave(&id, now).unwrap_or_default(),
+            Request::Leave(Kind::Consumer, id) => {
+                group.consumer_heartbeat((Waiter(waiter), &echo(&id, ConsumerHeartbeat::LEAVE)), cluster, now)
+            }
+            Request::Leave(_, member_id) => {
+                group.classic_leave(&[LeavingMember { member_id, instance_id: None }], now).1
+            }
         }
     }
 
@@ -243,12 +226,9 @@ impl World {
             self.durable = Some(stored);
         }
         self.responses.clear();
-        self.group = match self.durable.clone() {
-            Some(stored) => {
-                assert!(stored.is_consistent());
-                NativeGroup::restore(GroupOptions::default(), stored)
-            }
-            None => NativeGroup::new(GroupOptions::default()),
+        self.group = match &self.durable {
+            Some(record) => NativeGroup::restore(self.options.clone(), decode_native(record).unwrap()),
+            None => NativeGroup::new(self.options.clone()),
         };
         self.group.begin_sessions(self.now);
     }
@@ -262,69 +242,90 @@ impl World {
                 self.responses.push((waiter, response));
                 continue;
             }
-            let Some(index) = self.sent.remove(&waiter) else { continue };
-            let client = &mut self.clients[index];
-            if let Some((awaited, sent)) = client.in_flight
-                && awaited == waiter
-                && client.running
-            {
-                client.in_flight = None;
+            let mut running = self.clients.iter_mut().filter(|client| client.running);
+            let awaiting = running.find_map(|client| {
+                Some((client.in_flight.take_if(|(awaited, _)| *awaited == waiter)?, client))
+            });
+            if let Some(((_, sent), client)) = awaiting {
                 client.on_response(response, sent);
             }
         }
     }
 
-    fn check(&self, seed: u64) {
-        let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
+    fn check(&self) -> Result<(), String> {
+        let mut owners: BTreeMap<TopicPartition, &Client> = BTreeMap::new();
         for client in self.clients.iter().filter(|client| client.is_alive(self.now)) {
             for partition in &client.reading {
-                let other = owners.insert(*partition, client.id());
-                assert_eq!(other, None, "seed {seed}: {partition:?} is read by {} as well", client.id());
+                if let Some(other) = owners.insert(*partition, client) {
+                    return Err(format!(
+                        "{partition:?} has two readers at {:?}: {other:?} and {client:?}",
+                        self.now
+                    ));
+                }
             }
         }
+        Ok(())
     }
 
-    fn step(&mut self, seed: u64) {
-        self.step_clients();
-        self.step_network();
-        self.step_disk();
-        self.step_coordinator();
-        self.deliver_responses();
-        self.check(seed);
-        self.now = after(self.now, STEP);
-        let effects = self.group.tick(self.now);
-        self.perform(effects);
-        self.check(seed);
-        if self.chance(0.002) {
-            self.partitions.0 += 1;
+    fn run(&mut self, steps: usize) -> Result<(), String> {
+        for _ in 0..steps {
+            self.step_clients();
+            self.step_network();
+            self.step_disk();
+            self.step_coordinator();
+            self.deliver_responses();
+            self.check()?;
+            self.now = after(self.now, STEP);
+            let effects = self.group.tick(self.now);
+            self.perform(effects);
+            if self.chance(0.002) {
+                self.partitions.0 += 1;
+            }
         }
+        Ok(())
     }
+}
+
+fn simulate(seed: u64, options: GroupOptions) -> Result<(), String> {
+    let mut world = World::new(seed, options);
+    world.run(FAULTY_STEPS)?;
+    world.faulty = false;
+    world.run(CALM_STEPS)?;
+    let assignments = |world: &World| -> Vec<_> {
+        world.clients[1..].iter().map(|client| client.reading.clone()).collect()
+    };
+    let (settled, epoch) = (assignments(&world), world.group.epoch());
+    let loads: Vec<usize> = settled.iter().map(BTreeSet::len).collect();
+    let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
+    if loads.iter().sum::<usize>() != expected
+        || loads.iter().max().unwrap() - loads.iter().min().unwrap() > 1
+    {
+        return Err(format!("{expected} partitions are assigned as {loads:?}"));
+    }
+    for _ in 0..100 {
+        if (world.group.describe().state, world.group.epoch()) != ("Stable", epoch)
+            || assignments(&world) != settled
+        {
+            return Err("the group keeps rebalancing".into());
+        }
+        world.run(1)?;
+    }
+    Ok(())
 }
 
 #[test]
 fn partitions_have_one_reader_under_faults_and_end_up_balanced() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        for _ in 0..FAULTY_STEPS {
-            world.step(seed);
-        }
-        world.faulty = false;
-        for _ in 0..CALM_STEPS {
-            world.step(seed);
-        }
-        let loads: Vec<usize> = world.clients.iter().map(|client| client.reading.len()).collect();
-        let loads = &loads[1..];
-        let all: BTreeSet<_> = world.clients[1..].iter().flat_map(|client| client.reading.clone()).collect();
-        let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
-        assert_eq!(all.len(), expected, "seed {seed}: some partitions have no reader: {loads:?}");
-        let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
-        assert!(most - least <= 1, "seed {seed}: uneven: {loads:?}");
-        assert_eq!(world.group.describe().state, "Stable", "seed {seed}");
-        // The assignment stays stable from here on.
-        let epoch = world.group.epoch();
-        for _ in 0..100 {
-            world.step(seed);
-        }
-        assert_eq!(world.group.epoch(), epoch, "seed {seed}: the group keeps rebalancing");
+        assert_eq!(simulate(seed, GroupOptions::default()), Ok(()), "seed {seed}");
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn planted_bugs_are_detected() {
+    use crate::{CoordinatorBug as Bug, Planted};
+    for bug in [Bug::EchoConfirms, Bug::ConfirmationNotPersisted, Bug::MigrationForgetsHoldings] {
+        let options = GroupOptions { planted: Planted::new(Some(bug)), ..GroupOptions::default() };
+        assert!((0..SEEDS).any(|seed| simulate(seed, options.clone()).is_err()), "{bug:?}");
     }
 }

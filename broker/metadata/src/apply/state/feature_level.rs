@@ -49,6 +49,10 @@ impl ClusterState {
                 Err(ConfigError::NeedsLevel { subject: "a cluster-wide default".into(), needed, level }
                     .into())
             }
+            Command::AlterGroup { .. } if !self.feature_level.allows(Feature::ConsumerGroups) => {
+                let (needed, level) = (Feature::ConsumerGroups.level(), self.feature_level);
+                Err(ConfigError::NeedsLevel { subject: "a group setting".into(), needed, level }.into())
+            }
             Command::AlterSecurity(_) | Command::ReportListeners { .. }
                 if !self.feature_level.allows(Feature::Security) =>
             {

@@ -1,4 +1,4 @@
-//! Why a topic setting is rejected. Each message says what is allowed.
+//! Why a topic or group setting is rejected. Each message says what is allowed.
 
 use cairn_base::levels::FeatureLevel;
 
@@ -12,6 +12,14 @@ pub enum ConfigError {
         name: String,
         /// The closest known name, if one is close.
         nearest: Option<&'static str>,
+    },
+    /// No such group setting.
+    #[error(
+        "there is no group setting {name:?}: use consumer.session.timeout.ms or consumer.heartbeat.interval.ms"
+    )]
+    UnknownForGroups {
+        /// The requested name.
+        name: String,
     },
     /// The value is invalid.
     #[error("{name} cannot be {value:?}: use {allowed}")]

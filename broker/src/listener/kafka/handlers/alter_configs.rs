@@ -1,4 +1,5 @@
-//! `AlterConfigs`: replaces a topic's settings or the cluster-wide defaults. Settings that the request omits are reset.
+//! `AlterConfigs`: replaces the settings of a topic or group, or the cluster-wide defaults. Settings that the request omits
+//! are reset.
 
 use super::Call;
 use crate::{
@@ -56,6 +57,10 @@ pub(super) async fn apply(
             let altered = broker.alter_topic_configs(&call.context, name, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
         }
+        ConfigResource::Group(name) => {
+            let altered = broker.alter_group_configs(&call.context, name, changes, validate_only).await;
+            altered.map_err(|error| (error.code(), error.to_string()))
+        }
         ConfigResource::OwnBroker => {
             let altered = broker.alter_broker_configs(&call.context, changes, validate_only).await;
             altered.map_err(|error| (error.code(), error.to_string()))
@@ -80,7 +85,7 @@ pub(super) fn check_resources<'a>(
     let check = |resource: (i8, &'a str)| match &too_many {
         Some(rejection) => Err((rejection.code(), rejection.to_string())),
         None if counts.get(&resource).is_some_and(|count| *count > 1) => {
-            Err((ErrorCode::INVALID_REQUEST, "the request names the topic or broker twice".into()))
+            Err((ErrorCode::INVALID_REQUEST, "the request names the resource twice".into()))
         }
         None => Ok(()),
     };

@@ -1,4 +1,4 @@
-//! `DescribeConfigs`: returns the settings of topics and of this broker, with their values, sources and documentation.
+//! `DescribeConfigs`: returns the settings of topics, groups and this broker, with their values, sources and documentation.
 
 use super::Call;
 use crate::{
@@ -65,6 +65,10 @@ fn describe(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<Descr
         ConfigResource::Topic(name) => {
             let configs = broker.describe_topic_configs(&call.context, name);
             configs.map_err(|error| (error.code(), error.to_string()))
+        }
+        ConfigResource::Group(name) => {
+            let configs = broker.describe_group_configs(&call.context, name);
+            configs.map_err(|rejection| (rejection.code(), rejection.to_string()))
         }
         ConfigResource::OwnBroker => {
             let configs = broker.describe_broker_configs(&call.context);

@@ -1,4 +1,5 @@
-//! `DescribeGroups`: returns groups and their members. A group that does not exist is reported as `Dead`.
+//! `DescribeGroups`: returns groups and their members. A group that does not exist is reported as `Dead`, and
+//! from version 6 on as an error too.
 
 use super::Call;
 use crate::{
@@ -7,38 +8,77 @@ use crate::{
     service::AdmissionError,
 };
 use cairn_access::{Operation, ResourceType};
-use cairn_proto::kafka::describe_groups::{
-    DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
+use cairn_proto::kafka::{
+    ErrorCode,
+    describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember},
+    later_versions,
 };
 use std::collections::BTreeSet;
 
-const GROUP_OPERATIONS: &[Operation] =
-    &[Operation::Read, Operation::Delete, Operation::Describe, Operation::DescribeConfigs, Operation::AlterConfigs];
+const GROUP_OPERATIONS: &[Operation] = &[
+    Operation::Read,
+    Operation::Delete,
+    Operation::Describe,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
 /// The only state in which an assignor is reported. Assignments keep their old values until new ones replace them.
 const STABLE: &str = "Stable";
+const DEAD: &str = "Dead";
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: DescribeGroupsRequest,
 ) -> Result<DescribeGroupsResponse, AdmissionError> {
+    Ok(DescribeGroupsResponse { groups: describe_all(call, request), ..Default::default() })
+}
+
+/// Handles version 6 and later.
+#[expect(clippy::unused_async, reason = "handlers are called alike")]
+pub(super) async fn handle_later(
+    call: &Call,
+    request: DescribeGroupsRequest,
+) -> later_versions::DescribeGroupsResponse {
+    let convert = |group: DescribedGroup| {
+        let is_missing = group.group_state == DEAD;
+        later_versions::DescribedGroup {
+            error_code: if is_missing { ErrorCode::GROUP_ID_NOT_FOUND } else { group.error_code },
+            error_message: is_missing.then(|| "the group does not exist".to_owned()),
+            group_id: group.group_id,
+            group_state: group.group_state,
+            protocol_type: group.protocol_type,
+            protocol_data: group.protocol_data,
+            members: group.members,
+            authorized_operations: if is_missing { i32::MIN } else { group.authorized_operations },
+        }
+    };
+    let groups = describe_all(call, request).into_iter().map(convert).collect();
+    later_versions::DescribeGroupsResponse { groups, ..Default::default() }
+}
+
+/// Returns the operations that the client may perform on a group, as Kafka's bit field.
+pub(super) fn authorized_operations(call: &Call, group: &str) -> i32 {
     let permissions = call.shared.broker.security().permissions(&call.context.principal);
+    permissions.operation_bits(GROUP_OPERATIONS, ResourceType::Group, group)
+}
+
+fn describe_all(call: &Call, request: DescribeGroupsRequest) -> Vec<DescribedGroup> {
     let describe = |group_id: String| {
         let mut result = match call.shared.broker.describe_group(&call.context, &group_id) {
             Ok(Some(group)) => encode_group(group),
-            Ok(None) => DescribedGroup { group_state: "Dead".into(), ..Default::default() },
+            Ok(None) => DescribedGroup { group_state: DEAD.into(), ..Default::default() },
             Err(error) => DescribedGroup { error_code: error.code(), ..Default::default() },
         };
         if request.include_authorized_operations && result.error_code.is_none() {
-            result.authorized_operations = permissions.operation_bits(GROUP_OPERATIONS, ResourceType::Group, &group_id);
+            result.authorized_operations = authorized_operations(call, &group_id);
         }
         DescribedGroup { group_id, ..result }
     };
     // Skip duplicates, because each result contains all members of a group.
     let mut seen = BTreeSet::new();
     let names = request.groups.into_iter().filter(|name| seen.insert(name.clone()));
-    let groups = names.map(describe).collect();
-    Ok(DescribeGroupsResponse { groups, ..Default::default() })
+    names.map(describe).collect()
 }
 
 fn encode_group(group: Description) -> DescribedGroup {

@@ -1,4 +1,4 @@
-//! `IncrementalAlterConfigs`: sets, resets, appends to or subtracts from individual topic settings or defaults.
+//! `IncrementalAlterConfigs`: sets, resets, appends to or subtracts from individual settings or defaults.
 
 use super::{
     Call,

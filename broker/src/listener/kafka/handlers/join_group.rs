@@ -48,7 +48,7 @@ fn parse_request(call: &Call, request: JoinGroupRequest) -> JoinRequest {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         client_id: call.context.client_id.to_string(),
-        client_host: call.context.principal.address().map(|peer| format!("/{}", peer.ip().to_canonical())).unwrap_or_default(),
+        client_host: call.client_host(),
         session_timeout,
         // Version 0 has no rebalance timeout.
         rebalance_timeout: milliseconds(request.rebalance_timeout_ms).unwrap_or(session_timeout),

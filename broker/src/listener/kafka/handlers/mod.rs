@@ -3,6 +3,8 @@
 
 mod acls;
 mod client_quotas;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod describe_transactions;
 pub(super) mod produce;
 mod scram_credentials;
@@ -99,14 +101,18 @@ handlers! {
         AddPartitionsToTxn => transactions::add_partitions,
         AlterClientQuotas => client_quotas::alter,
         AlterUserScramCredentials => scram_credentials::alter,
+        ConsumerGroupDescribe => consumer_group_describe::handle,
+        ConsumerGroupHeartbeat => consumer_group_heartbeat::handle,
         CreateAcls => acls::create,
         DeleteAcls => acls::delete,
         DescribeAcls => acls::describe,
         DescribeClientQuotas => client_quotas::describe,
+        DescribeGroups => describe_groups::handle_later,
         DescribeTransactions => describe_transactions::describe,
         DescribeUserScramCredentials => scram_credentials::describe,
         EndTxn => transactions::end,
         ListTransactions => describe_transactions::list,
+        OffsetFetch => offset_fetch::handle_later,
         TxnOffsetCommit => transactions::commit_offsets,
     }
 }

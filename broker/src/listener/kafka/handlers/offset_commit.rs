@@ -20,6 +20,9 @@ use cairn_proto::kafka::{
     },
 };
 
+/// The first version whose clients know member epochs (KIP-848).
+const MEMBER_EPOCH_SINCE: i16 = 9;
+
 pub(super) async fn handle(
     call: &Call,
     request: OffsetCommitRequest,
@@ -33,7 +36,13 @@ pub(super) async fn handle(
     };
     let committed =
         call.shared.broker.commit_offsets(&call.context, (&request.group_id, &member), offsets).await;
-    let group_code = committed.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
+    let group_code = match committed.map_err(|error| error.code()) {
+        Ok(()) => ErrorCode::NONE,
+        Err(ErrorCode::STALE_MEMBER_EPOCH) if call.version < MEMBER_EPOCH_SINCE => {
+            ErrorCode::ILLEGAL_GENERATION
+        }
+        Err(code) => code,
+    };
     Ok(OffsetCommitResponse { topics: parsed.results(group_code), ..Default::default() })
 }
 

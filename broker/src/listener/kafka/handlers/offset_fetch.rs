@@ -4,7 +4,10 @@
 use super::Call;
 use crate::service::Access;
 use crate::{
-    coordinator::{StableOffsets, groups::PartitionKey},
+    coordinator::{
+        StableOffsets,
+        groups::{MemberRef, PartitionKey},
+    },
     listener::kafka::{
         error_code::ToErrorCode as _,
         names::{NONE, item_weight},
@@ -13,7 +16,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_proto::kafka::{
-    ErrorCode,
+    ErrorCode, later_versions,
     offset_fetch::{
         OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
         OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -33,25 +36,14 @@ pub(super) async fn handle(
 ) -> Result<OffsetFetchResponse, AdmissionError> {
     let single =
         request.topics.iter().flatten().map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
-    let batched = request.groups.iter().flat_map(|group| group.topics.iter().flatten());
-    let batched = batched.map(|topic| item_weight(&topic.name, topic.partition_indexes.len()));
-    // A group without topics requests all its committed offsets.
-    let wants_all = |group: &&OffsetFetchRequestGroup| group.topics.as_ref().is_none_or(Vec::is_empty);
-    let unfiltered = request.groups.iter().filter(wants_all).count();
-    call.shared.broker.check_subscription_count(single.chain(batched).chain([unfiltered]).sum())?;
-    // All groups share one deadline.
-    let context = call.context_with_timeout(READY_TIMEOUT_MS);
+    call.shared
+        .broker
+        .check_subscription_count(single.sum::<usize>() + batch_weight(request.groups.iter()))?;
     if call.version >= BATCHED_SINCE {
-        // Skip duplicates, because a result may contain all of a group's offsets.
-        let mut seen = BTreeSet::new();
-        let mut groups = Vec::new();
-        for group in request.groups {
-            if seen.insert(group.group_id.clone()) {
-                groups.push(fetch_group(call, &context, (group, request.require_stable)).await);
-            }
-        }
-        return Ok(OffsetFetchResponse { groups, ..Default::default() });
+        let groups = request.groups.into_iter().map(|group| (group, None)).collect();
+        return Ok(fetch_groups(call, groups, request.require_stable).await);
     }
+    let context = call.context_with_timeout(READY_TIMEOUT_MS);
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
             name: topic.name,
@@ -63,6 +55,7 @@ pub(super) async fn handle(
         call,
         &context,
         (OffsetFetchRequestGroup { group_id: request.group_id, topics }, request.require_stable),
+        None,
     )
     .await;
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
@@ -70,6 +63,69 @@ pub(super) async fn handle(
         partitions: topic.partitions.into_iter().map(to_legacy).collect(),
     });
     Ok(OffsetFetchResponse { error_code: group.error_code, topics: topics.collect(), ..Default::default() })
+}
+
+/// Handles version 9 and later, in which a KIP-848 member identifies itself.
+pub(super) async fn handle_later(
+    call: &Call,
+    request: later_versions::OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let split = |group: later_versions::OffsetFetchRequestGroup| {
+        let later_versions::OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics } = group;
+        let member = MemberRef {
+            member_id: member_id.unwrap_or_default(),
+            instance_id: None,
+            generation: member_epoch,
+        };
+        (OffsetFetchRequestGroup { group_id, topics }, (member_epoch > 0).then_some(member))
+    };
+    let groups: Vec<_> = request.groups.into_iter().map(split).collect();
+    if call
+        .shared
+        .broker
+        .check_subscription_count(batch_weight(groups.iter().map(|(group, _)| group)))
+        .is_err()
+    {
+        let reject = |(group, _): (OffsetFetchRequestGroup, _)| OffsetFetchResponseGroup {
+            group_id: group.group_id,
+            error_code: ErrorCode::INVALID_REQUEST,
+            topics: Vec::new(),
+        };
+        return OffsetFetchResponse {
+            groups: groups.into_iter().map(reject).collect(),
+            ..Default::default()
+        };
+    }
+    fetch_groups(call, groups, request.require_stable).await
+}
+
+/// How much these groups count against the limit on partitions per request.
+fn batch_weight<'a>(groups: impl Iterator<Item = &'a OffsetFetchRequestGroup>) -> usize {
+    let weight = |group: &OffsetFetchRequestGroup| match group.topics.as_deref() {
+        // A group without topics requests all its committed offsets.
+        None | Some([]) => 1,
+        Some(topics) => {
+            topics.iter().map(|topic| item_weight(&topic.name, topic.partition_indexes.len())).sum()
+        }
+    };
+    groups.map(weight).sum()
+}
+
+async fn fetch_groups(
+    call: &Call,
+    requested: Vec<(OffsetFetchRequestGroup, Option<MemberRef>)>,
+    is_stable: bool,
+) -> OffsetFetchResponse {
+    // All groups share one deadline.
+    let context = call.context_with_timeout(READY_TIMEOUT_MS);
+    // Skip duplicates, because a result may contain all of a group's offsets.
+    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    for (group, member) in requested {
+        if seen.insert(group.group_id.clone()) {
+            groups.push(fetch_group(call, &context, (group, is_stable), member).await);
+        }
+    }
+    OffsetFetchResponse { groups, ..Default::default() }
 }
 
 /// Converts a partition's result to the single-group format of older versions.
@@ -87,6 +143,7 @@ async fn fetch_group(
     call: &Call,
     context: &Context,
     (request, is_stable): (OffsetFetchRequestGroup, bool),
+    member: Option<MemberRef>,
 ) -> OffsetFetchResponseGroup {
     let OffsetFetchRequestGroup { group_id, mut topics } = request;
     dedup_partitions(topics.iter_mut().flatten());
@@ -102,9 +159,11 @@ async fn fetch_group(
     });
     // If the coordinator is still not ready, the next call reports it.
     let _ = call.shared.broker.wait_for_group(context, &group_id).await;
-    let found = match (is_stable, &call.shared.broker, requested.as_deref()) {
-        (true, broker, requested) => broker.stable_offsets(context, &group_id, requested).await,
-        (false, broker, requested) => {
+    let (broker, requested) = (&call.shared.broker, requested.as_deref());
+    let found = match member.map_or(Ok(()), |member| broker.check_offset_fetch(context, &group_id, &member)) {
+        Err(error) => Err(error),
+        Ok(()) if is_stable => broker.stable_offsets(context, &group_id, requested).await,
+        Ok(()) => {
             let offsets = broker.committed_offsets(context, &group_id, requested);
             offsets.map(|offsets| StableOffsets { offsets, ..Default::default() })
         }

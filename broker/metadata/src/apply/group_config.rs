@@ -1,0 +1,77 @@
+//! Applies changes to the settings of consumer groups. A group need not exist to have settings, and keeps them when it is
+//! deleted.
+
+use crate::{ClusterState, Outcome, Rejection, group_config, topic_config::Values};
+
+/// The maximum number of groups with settings.
+const GROUPS_MAX: usize = 10_000;
+/// The maximum length of the name of a group with settings.
+const NAME_BYTES_MAX: usize = 1024;
+
+impl ClusterState {
+    pub(crate) fn alter_group(
+        &mut self,
+        group: &str,
+        set: &Values,
+        reset: &[String],
+    ) -> Result<Outcome, Rejection> {
+        if group.is_empty() || group.len() > NAME_BYTES_MAX {
+            return Err(Rejection::Invalid(format!(
+                "the name of a group with settings must be 1 to {NAME_BYTES_MAX} bytes long"
+            )));
+        }
+        let mut values = self.group_configs.remove(group).unwrap_or_default();
+        values.retain(|name, _| !reset.contains(name));
+        values.extend(set.clone());
+        if values.is_empty() {
+            return Ok(Outcome::Done);
+        }
+        if self.group_configs.len() >= GROUPS_MAX {
+            return Err(Rejection::Invalid(format!(
+                "{GROUPS_MAX} groups have settings already: reset those of unused groups"
+            )));
+        }
+        self.group_configs.insert(group.to_owned(), group_config::normalize(&values)?);
+        Ok(Outcome::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{ClusterState, Command, ConfigError, Rejection, group_config::*, snapshot};
+    use cairn_base::{ids::ClusterId, levels::FeatureLevel};
+
+    fn cluster(feature_level: FeatureLevel) -> ClusterState {
+        ClusterState {
+            cluster: Some(ClusterId(uuid::Uuid::from_u128(1))),
+            feature_level,
+            ..ClusterState::new()
+        }
+    }
+
+    fn alter(state: &mut ClusterState, set: &[(&str, &str)], reset: &[&str]) -> Result<(), Rejection> {
+        let set = set.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let reset = reset.iter().map(ToString::to_string).collect();
+        state.apply(state.index.next(), &Command::AlterGroup { group: "g".into(), set, reset }).map(drop)
+    }
+
+    #[test]
+    fn group_settings_are_validated_stored_and_reset() {
+        let (mut state, session) = (cluster(FeatureLevel::LATEST), SESSION_TIMEOUT.name);
+        alter(&mut state, &[(session, " 06000")], &[]).expect("valid");
+        for invalid in [(session, "999"), (session, "x"), (HEARTBEAT_INTERVAL.name, "6000"), ("other", "1")] {
+            assert!(matches!(alter(&mut state, &[invalid], &[]), Err(Rejection::Config(_))), "{invalid:?}");
+        }
+        assert_eq!(state.group_configs["g"], [(session.to_string(), "6000".to_string())].into());
+        let (restored, _) = snapshot::decode::<()>(&snapshot::encode::<()>(&state, None)).expect("intact");
+        assert_eq!(restored, state);
+        alter(&mut state, &[], &[session]).expect("valid");
+        assert!(state.group_configs.is_empty());
+    }
+
+    #[test]
+    fn group_settings_need_level_2() {
+        let result = alter(&mut cluster(FeatureLevel::FIRST), &[(SESSION_TIMEOUT.name, "6000")], &[]);
+        assert!(matches!(result, Err(Rejection::Config(ConfigError::NeedsLevel { .. }))), "{result:?}");
+    }
+}

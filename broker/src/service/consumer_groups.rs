@@ -1,0 +1,81 @@
+//! Operations of KIP-848 members. A member is assigned only topics that it may describe: a heartbeat that names another
+//! topic is denied, and a regular expression skips it.
+
+use super::{Access, Broker, Context, GroupCallError, groups::timeout_error, with_timeout};
+use cairn_access::Operation;
+use cairn_coordinator::{
+    groups::MemberRef,
+    native::{ConsumerGroupDescription, ConsumerHeartbeat, ConsumerUpdate},
+};
+use std::collections::BTreeSet;
+
+impl Broker {
+    /// Handles a heartbeat, and resolves the member's regular expression for it.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub async fn consumer_heartbeat(
+        &self,
+        context: &Context,
+        group: &str,
+        mut heartbeat: ConsumerHeartbeat,
+    ) -> Result<ConsumerUpdate, GroupCallError> {
+        let timeout = self.prepare_group(context, group, Operation::Read).await?;
+        self.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        let pattern = match &heartbeat.pattern {
+            None if heartbeat.epoch > 0 => self.coordinator().pattern_of(group, &heartbeat.member_id)?,
+            given => given.clone(),
+        };
+        if let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) {
+            heartbeat.matched = Some(self.matching_topics(context, &pattern).await?);
+        }
+        let update = with_timeout(timeout, self.coordinator().consumer_heartbeat(group, heartbeat)).await;
+        Ok(update.unwrap_or_else(|| Err(timeout_error()))?)
+    }
+
+    /// Returns the names of the topics that match the pattern and that the caller may describe.
+    async fn matching_topics(
+        &self,
+        context: &Context,
+        pattern: &str,
+    ) -> Result<BTreeSet<String>, GroupCallError> {
+        let view = self.view(context)?;
+        let matches = self.inner.topic_patterns.resolve(pattern, &view.image).await;
+        let matches = matches.map_err(GroupCallError::InvalidPattern)?;
+        Ok(matches.iter().filter_map(|id| Some(view.visible_topic_by_id(*id)?.name.clone())).collect())
+    }
+
+    /// Describes a group in the terms of KIP-848. Returns `None` if it does not exist or is a classic group.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`]. The caller must be allowed to describe every assigned topic.
+    pub fn describe_consumers(
+        &self,
+        context: &Context,
+        group: &str,
+    ) -> Result<Option<ConsumerGroupDescription>, GroupCallError> {
+        self.admission().admit(context, Access::group(Operation::Describe, group))?;
+        let description = self.coordinator().describe_consumers(group)?;
+        let members = description.iter().flat_map(|description| &description.members);
+        let topics: BTreeSet<&String> = members
+            .flat_map(|member| member.owned.iter().chain(&member.target))
+            .map(|(name, _)| name)
+            .collect();
+        self.admit_topics(context, Operation::Describe, topics.into_iter())?;
+        Ok(description)
+    }
+
+    /// Checks the id and epoch of a member that fetches offsets.
+    ///
+    /// # Errors
+    /// See [`GroupCallError`].
+    pub fn check_offset_fetch(
+        &self,
+        context: &Context,
+        group: &str,
+        member: &MemberRef,
+    ) -> Result<(), GroupCallError> {
+        self.admission().admit(context, Access::group(Operation::Describe, group))?;
+        Ok(self.coordinator().check_offset_fetch(group, member)?)
+    }
+}
