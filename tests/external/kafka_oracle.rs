@@ -33,13 +33,17 @@ use side::Side;
 const CAIRN_ARGUMENTS: [&str; 4] =
     ["--group-initial-rebalance-delay-ms", "0", "--offsets-topic-partitions", "8"];
 
+/// The cases send unsupported versions, let transactions time out, and leave some open.
+const EXPECTED_WARNINGS: [&str; 3] =
+    ["is not supported; the client id is", "transaction_timed_out", "transaction_long_running"];
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<()> {
     let apache = tokio::task::block_in_place(ApacheKafka::start)?;
     let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let command =
         CAIRN_ARGUMENTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
-    let command = command.expecting_warning("is not supported; the client id is");
+    let command = EXPECTED_WARNINGS.iter().fold(command, |command, text| command.expecting_warning(text));
     let broker = tokio::task::block_in_place(|| command.start())?;
 
     let mut reference = Side::open("Apache Kafka", apache.address()).await?;

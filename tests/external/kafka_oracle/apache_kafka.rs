@@ -12,6 +12,13 @@ use tempfile::TempDir;
 /// Another process can take a port between the check and its use.
 const ATTEMPTS: usize = 3;
 
+/// Kafka assigns a KIP-848 group's partitions within the heartbeat, and notices a transaction's timeout promptly.
+const SETTINGS: [&str; 3] = [
+    "group.consumer.assignment.interval.ms=0",
+    "group.consumer.assignor.offload.enable=false",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms=100",
+];
+
 pub(crate) struct ApacheKafka {
     address: String,
     /// Stops the broker when its input closes, which also happens if this process is killed.
@@ -71,6 +78,7 @@ fn start_at(program: &Path, directory: &Path, port: u16) -> Result<Option<String
     }
     let started = Command::new(program)
         .args(["start", "--heap", "512m", "--port", &port.to_string()])
+        .args(SETTINGS.iter().flat_map(|setting| ["--set", setting]))
         .env("KAFKA_PEER_DIR", directory)
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())

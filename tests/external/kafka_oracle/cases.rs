@@ -5,11 +5,14 @@ mod administration;
 mod batches;
 mod cluster;
 mod commits;
+mod consumer_groups;
+mod consumer_requests;
 mod consuming;
 mod coordinators;
 mod epochs;
 mod group_requests;
 mod groups;
+mod isolation;
 mod members;
 mod offsets;
 mod placement;
@@ -18,6 +21,8 @@ mod producing;
 mod sessions;
 mod settings;
 mod topics;
+mod transaction_requests;
+mod transactions;
 mod versions;
 
 use super::side::Side;
@@ -88,6 +93,22 @@ pub(crate) async fn run_all(side: &mut Side) -> Result<()> {
         groups::describing_and_listing,
         groups::deleting_groups,
         groups::deleting_offsets,
+        transactions::transaction_registration,
+        transactions::transaction_end,
+        transactions::transactional_produce,
+        transactions::transaction_fencing,
+        transactions::transaction_timeout,
+        transactions::transaction_listing,
+        isolation::transaction_isolation,
+        isolation::transactional_offsets,
+        consumer_groups::consumer_group_validation,
+        consumer_groups::consumer_group_reconciliation,
+        consumer_groups::consumer_group_static_members,
+        consumer_groups::consumer_group_patterns,
+        consumer_groups::consumer_group_offsets,
+        consumer_groups::consumer_group_administration,
+        consumer_groups::consumer_group_migration,
+        settings::consumer_group_settings,
     }
     Ok(())
 }

@@ -5,14 +5,15 @@
 //! The fields come from the message's pretty `Debug` form, so that every field of every API is compared without a line of
 //! code for any of them.
 
-use cairn_proto::kafka::ApiKey;
+use cairn_proto::kafka::{ApiKey, ExtendedApi};
 use std::collections::{BTreeMap, HashMap};
 
 /// Path to value.
 pub(crate) type Fields = BTreeMap<String, String>;
 
 /// Fields that identify a list element. The first one that is present and has a meaningful value is used.
-const IDENTITIES: [&str; 19] = [
+const IDENTITIES: [&str; 20] = [
+    "transactional_id",
     "name",
     "topic",
     "topic_name",
@@ -52,6 +53,8 @@ const MASKED: [&str; 8] = [
     "documentation",
     "client_host",
 ];
+/// Epochs of KIP-848 groups. The brokers count them differently, so all positive values are equal.
+const GROUP_EPOCHS: [&str; 3] = ["member_epoch", "group_epoch", "assignment_epoch"];
 /// Not compared at all.
 const DROPPED: [&str; 2] = ["error_message", "batch_index_error_message"];
 /// Numbers from this value up are taken to be timestamps in milliseconds.
@@ -179,6 +182,13 @@ fn is_test_uuid(value: &str) -> bool {
     value.starts_with("00000000-0000-0000-0000-")
 }
 
+/// Returns an API's name, or its number if Cairn does not know it.
+pub(crate) fn api_name(number: i16) -> String {
+    let name = ApiKey::from_number(number).map(ApiKey::name);
+    name.or_else(|| ExtendedApi::from_number(number).map(ExtendedApi::name))
+        .map_or_else(|| number.to_string(), Into::into)
+}
+
 /// Returns a field's normalised value, or `None` if the field is not compared.
 fn normalize(name: &str, value: &str, ids: &mut Placeholders) -> Option<String> {
     if DROPPED.contains(&name) {
@@ -188,15 +198,14 @@ fn normalize(name: &str, value: &str, ids: &mut Placeholders) -> Option<String> 
         return Some(if matches!(value, "None" | "b\"\"") { value.to_owned() } else { "batches".into() });
     }
     if name == "api_key" {
-        let api = value.parse().ok().and_then(ApiKey::from_number);
-        return Some(api.map_or_else(|| value.to_owned(), |api| api.name().to_owned()));
+        return Some(value.parse().map_or_else(|_| value.to_owned(), api_name));
     }
     let number = value.parse::<i64>().ok();
     if MASKED.contains(&name) && !matches!(value, "None" | "\"\"" | "-1" | "0") {
         return Some("(one)".into());
     }
-    if number.is_some_and(|number| number >= TIME_MS_MIN) {
-        return Some("(a time)".into());
+    if GROUP_EPOCHS.contains(&name) && number.is_some_and(|number| number > 0) {
+        return Some("(positive)".into());
     }
     let kind = GENERATED_IDS.iter().find(|(_, fields)| fields.contains(&name)).map(|(kind, _)| *kind);
     let is_generated = match number {
@@ -205,6 +214,7 @@ fn normalize(name: &str, value: &str, ids: &mut Placeholders) -> Option<String> 
     };
     match kind.filter(|_| is_generated) {
         Some(kind) => Some(ids.placeholder(kind, value)),
+        None if number.is_some_and(|number| number >= TIME_MS_MIN) => Some("(a time)".into()),
         None => Some(value.to_owned()),
     }
 }
@@ -213,6 +223,11 @@ impl Placeholders {
     /// Uses a topic's name as the placeholder for its id.
     pub(crate) fn register_topic(&mut self, id: uuid::Uuid, name: &str) {
         self.0.insert(("topic", id.to_string()), format!("(id of {name})"));
+    }
+
+    /// Uses a transactional id as the placeholder for its producer id.
+    pub(crate) fn register_producer(&mut self, id: i64, transactional_id: &str) {
+        self.0.insert(("producer", id.to_string()), format!("(id of {transactional_id})"));
     }
 
     fn placeholder(&mut self, kind: &'static str, value: &str) -> String {

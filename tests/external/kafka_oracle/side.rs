@@ -1,11 +1,11 @@
 //! One of the two brokers under comparison, and the transcript of its responses.
 
-use super::normalize::{Fields, Placeholders, fields};
+use super::normalize::{Fields, Placeholders, api_name, fields};
 use anyhow::{Context as _, Result, bail};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use cairn_proto::{
     kafka::{
-        ApiKey, Request,
+        ExtendedRequest, ExtendedResponse, Request,
         create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
     },
@@ -63,6 +63,10 @@ impl Side {
         self.ids = Placeholders::default();
     }
 
+    pub(crate) fn register_producer(&mut self, id: i64, transactional_id: &str) {
+        self.ids.register_producer(id, transactional_id);
+    }
+
     /// Sends a request and records the response. Returns `None` if the broker closed the connection, which is also
     /// recorded.
     pub(crate) async fn call<R: Request>(
@@ -84,6 +88,33 @@ impl Side {
     ) -> Result<Option<R::Response>> {
         let label = format!("{} {version} / {} / {case}", R::API, self.scenario);
         let mut result = self.kafka.call(version, request).await;
+        if let Ok(response) = &mut result {
+            prepare(response);
+        }
+        self.record_result(label, result).await
+    }
+
+    /// Like `call`, for an `ExtendedApi`.
+    pub(crate) async fn call_extended(
+        &mut self,
+        case: &str,
+        version: i16,
+        request: impl Into<ExtendedRequest>,
+    ) -> Result<Option<ExtendedResponse>> {
+        self.call_extended_with(case, version, request, |_| {}).await
+    }
+
+    /// Like `call_with`, for an `ExtendedApi`.
+    pub(crate) async fn call_extended_with(
+        &mut self,
+        case: &str,
+        version: i16,
+        request: impl Into<ExtendedRequest>,
+        prepare: impl Fn(&mut ExtendedResponse),
+    ) -> Result<Option<ExtendedResponse>> {
+        let request = request.into();
+        let label = format!("{} {version} / {} / {case}", request.api(), self.scenario);
+        let mut result = self.kafka.call_extended(version, request).await;
         if let Ok(response) = &mut result {
             prepare(response);
         }
@@ -159,7 +190,7 @@ impl Side {
         frame.put_i32(7);
         frame.put_i16(-1);
         frame.put_slice(body);
-        let api = ApiKey::from_number(api).map_or_else(|| api.to_string(), |api| api.name().to_owned());
+        let api = api_name(api);
         self.send_bytes(&format!("{api} {version}: {case}"), &frame).await
     }
 
@@ -245,9 +276,16 @@ impl Side {
                 break;
             };
             let header = batch.header();
+            let length = format!("length {}", header.batch_length);
+            let kind = match batch.marker() {
+                Some(marker) => {
+                    rows.push((format!("marker at {}", header.base_offset), length));
+                    format!("commits {}", marker.commits)
+                }
+                None => length,
+            };
             let outcome = format!(
-                "length {} attributes {} epoch {} last delta {} count {} sequence {}@{} checksum {}",
-                header.batch_length,
+                "{kind} attributes {} epoch {} last delta {} count {} sequence {}@{} checksum {}",
                 header.attributes,
                 header.leader_epoch,
                 header.last_offset_delta,
@@ -259,6 +297,23 @@ impl Side {
             rows.push((format!("batch at {}", header.base_offset), outcome));
         }
         self.record(case, rows);
+    }
+}
+
+/// Repeats `attempt` until it returns a value.
+pub(crate) async fn poll_until<T>(
+    condition: &str,
+    mut attempt: impl AsyncFnMut() -> Result<Option<T>>,
+) -> Result<T> {
+    let deadline = Instant::now() + VISIBLE_TIMEOUT;
+    loop {
+        if let Some(value) = attempt().await? {
+            return Ok(value);
+        }
+        if Instant::now() > deadline {
+            bail!("timed out waiting until {condition}");
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 

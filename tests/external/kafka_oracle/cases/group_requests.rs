@@ -6,8 +6,10 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use cairn_proto::kafka::{
     ApiKey, ErrorCode,
+    describe_groups::DescribeGroupsRequest,
     heartbeat::HeartbeatRequest,
     join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse},
+    later_versions,
     leave_group::{LeaveGroupRequest, MemberIdentity},
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch::{
@@ -15,6 +17,19 @@ use cairn_proto::kafka::{
     },
     sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
+use cairn_tests::kafka::metadata_request;
+
+/// The topic that classic members subscribe to.
+pub(super) const SUBSCRIBED: &str = "subscribed";
+
+/// Creates `SUBSCRIBED` with two partitions, unless another scenario has done so.
+pub(super) async fn create_subscribed_topic(side: &mut Side) -> Result<()> {
+    let metadata = side.kafka.call(12, &metadata_request(SUBSCRIBED, false)).await?;
+    if !metadata.topics[0].error_code.is_none() {
+        side.create_topic(SUBSCRIBED, 2, &[]).await?;
+    }
+    Ok(())
+}
 
 /// Encodes a consumer's subscription to one topic.
 pub(super) fn subscription(topic: &str) -> Bytes {
@@ -40,7 +55,7 @@ pub(super) fn join(version: i16, group: &str, member_id: &str) -> JoinGroupReque
 
 pub(super) fn protocols(names: &[&str]) -> Vec<JoinGroupRequestProtocol> {
     let entry =
-        |name: &&str| JoinGroupRequestProtocol { name: (*name).into(), metadata: subscription("subscribed") };
+        |name: &&str| JoinGroupRequestProtocol { name: (*name).into(), metadata: subscription(SUBSCRIBED) };
     names.iter().map(entry).collect()
 }
 
@@ -146,6 +161,40 @@ pub(super) fn offset_fetch(
                 ..Default::default()
             }
         }
+    }
+}
+
+/// Sends an OffsetFetch request in any version and records the response. Version 9 has its own struct.
+pub(super) async fn call_offset_fetch(
+    side: &mut Side,
+    case: &str,
+    version: i16,
+    request: OffsetFetchRequest,
+) -> Result<()> {
+    if ApiKey::OffsetFetch.served().contains(&version) {
+        return side.call(case, version, &request).await.map(drop);
+    }
+    let group = |group: OffsetFetchRequestGroup| later_versions::OffsetFetchRequestGroup {
+        group_id: group.group_id,
+        topics: group.topics,
+        ..Default::default()
+    };
+    let groups = request.groups.into_iter().map(group).collect();
+    let request = later_versions::OffsetFetchRequest { groups, require_stable: request.require_stable };
+    side.call_extended(case, version, request).await.map(drop)
+}
+
+/// Sends a DescribeGroups request in any version and records the response. Version 6 has its own response struct.
+pub(super) async fn call_describe_groups(
+    side: &mut Side,
+    case: &str,
+    version: i16,
+    request: DescribeGroupsRequest,
+) -> Result<()> {
+    if ApiKey::DescribeGroups.served().contains(&version) {
+        side.call(case, version, &request).await.map(drop)
+    } else {
+        side.call_extended(case, version, request).await.map(drop)
     }
 }
 

@@ -1,10 +1,13 @@
 //! Group administration requests.
 
-use super::group_requests::{commit, join_as_leader, join_without_sync, leave, offset_fetch};
+use super::group_requests::{
+    call_describe_groups, commit, create_subscribed_topic, join_as_leader, join_without_sync, leave,
+    offset_fetch,
+};
 use crate::kafka_oracle::side::Side;
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ApiKey,
+    ApiKey, ExtendedApi,
     delete_groups::DeleteGroupsRequest,
     describe_groups::DescribeGroupsRequest,
     list_groups::{ListGroupsRequest, ListGroupsResponse},
@@ -26,16 +29,24 @@ pub(crate) async fn describing_and_listing(side: &mut Side) -> Result<()> {
     let (id, _) = join_as_leader(side, "shown-left").await?;
     side.kafka.call(5, &leave(5, "shown-left", &[(&id, None)])).await?;
     side.kafka.call(8, &commit("shown-commits", NO_MEMBER, ("described", 0), (1, None))).await?;
-    for version in ApiKey::DescribeGroups.served() {
+    for version in ApiKey::DescribeGroups.served().chain(ExtendedApi::DescribeGroups.served()) {
         for group in ["shown-stable", "shown-completing", "shown-left", "shown-commits", "unheard-of", ""] {
-            side.call(&format!("group '{group}'"), version, &describe(&[group], false)).await?;
+            call_describe_groups(side, &format!("group '{group}'"), version, describe(&[group], false))
+                .await?;
         }
-        side.call("many", version, &describe(&["shown-stable", "unheard-of", "shown-left"], false)).await?;
-        side.call("a group twice", version, &describe(&["shown-left", "shown-left"], false)).await?;
-        side.call("none", version, &describe(&[], false)).await?;
+        call_describe_groups(
+            side,
+            "many",
+            version,
+            describe(&["shown-stable", "unheard-of", "shown-left"], false),
+        )
+        .await?;
+        call_describe_groups(side, "a group twice", version, describe(&["shown-left", "shown-left"], false))
+            .await?;
+        call_describe_groups(side, "none", version, describe(&[], false)).await?;
         if version >= 3 {
             let groups = ["shown-stable", "unheard-of"];
-            side.call("with operations", version, &describe(&groups, true)).await?;
+            call_describe_groups(side, "with operations", version, describe(&groups, true)).await?;
         }
     }
     for version in ApiKey::ListGroups.served() {
@@ -118,7 +129,7 @@ fn delete_offsets(group: &str, rows: &[(&str, &[i32])]) -> OffsetDeleteRequest {
 }
 
 pub(crate) async fn deleting_offsets(side: &mut Side) -> Result<()> {
-    side.create_topic("subscribed", 2, &[]).await?;
+    create_subscribed_topic(side).await?;
     side.create_topic("unsubscribed", 2, &[]).await?;
     let (id, generation) = join_as_leader(side, "reading").await?;
     for topic in ["subscribed", "unsubscribed"] {

@@ -24,15 +24,18 @@ pub(crate) async fn producer_ids(side: &mut Side) -> Result<()> {
         side.call("a name again", version, &init_request(Some(&name), 60_000)).await?;
         side.call("a name, no time", version, &init_request(Some("timeless"), 0)).await?;
         side.call("a name, less than no time", version, &init_request(Some("timeless"), -1)).await?;
-        side.call("a name, too much time", version, &init_request(Some("timeless"), 3_600_000)).await?;
+        side.call("a name, too much time", version, &init_request(Some("timeless"), 3_600_001)).await?;
+        side.call("a name, one hour", version, &init_request(Some(&format!("hourly-{version}")), 3_600_000))
+            .await?;
     }
     for version in 3..=5 {
         side.forget_ids();
+        let unknown = format!("unknown-id-{version}");
         for (case, name, producer_id, producer_epoch) in [
             ("an unknown id without a name", None, 424_242, 0),
             ("an id without an epoch", None, 424_242, -1),
             ("an epoch without an id", None, -1, 0),
-            ("an unknown id with a name", Some("unknown-id"), 424_242, 0),
+            ("an unknown id with a name", Some(unknown.as_str()), 424_242, 0),
             ("an id without an epoch with a name", Some("unknown-id"), 424_242, -1),
             ("an epoch without an id with a name", Some("unknown-id"), -1, 0),
         ] {
@@ -49,6 +52,7 @@ pub(crate) async fn producer_ids(side: &mut Side) -> Result<()> {
         let again =
             InitProducerIdRequest { producer_id, producer_epoch, ..init_request(Some(&name), 60_000) };
         side.call("its id", version, &again).await?;
+        side.call("its id again", version, &again).await?;
         let ahead = InitProducerIdRequest { producer_epoch: 99, ..again.clone() };
         side.call("its id and an epoch too far", version, &ahead).await?;
         side.call(

@@ -1,5 +1,6 @@
-//! Describing and changing topic and broker settings.
+//! Describing and changing topic, broker and group settings.
 
+use super::consumer_requests::{Consumer, reconcile};
 use crate::kafka_oracle::side::Side;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{
@@ -121,6 +122,37 @@ fn changes() -> Vec<(&'static str, Vec<Change<'static>>)> {
         ("back to the default again", vec![("retention.ms", RESET, None)]),
         ("nothing", vec![]),
     ]
+}
+
+/// The settings of KIP-848 groups.
+pub(crate) async fn consumer_group_settings(side: &mut Side) -> Result<()> {
+    const SESSION: &str = "consumer.session.timeout.ms";
+    const INTERVAL: &str = "consumer.heartbeat.interval.ms";
+    for (case, group, rows) in [
+        ("both", "configured", &[(SESSION, SET, Some("50000")), (INTERVAL, SET, Some("6000"))][..]),
+        ("a reset", "configured", &[(SESSION, RESET, None)]),
+        ("a short session", "misconfigured", &[(SESSION, SET, Some("10000"))]),
+        ("a short interval", "misconfigured", &[(INTERVAL, SET, Some("500"))]),
+        (
+            "an interval above the session",
+            "misconfigured",
+            &[(SESSION, SET, Some("50000")), (INTERVAL, SET, Some("55000"))],
+        ),
+        ("zero", "misconfigured", &[(INTERVAL, SET, Some("0"))]),
+        ("no number", "misconfigured", &[(SESSION, SET, Some("long"))]),
+        ("an unknown setting", "misconfigured", &[("no.such", SET, Some("1"))]),
+        ("an empty group id", "", &[(SESSION, SET, Some("50000"))]),
+    ] {
+        let resources = vec![alter(GROUP, group, rows)];
+        side.call(case, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
+    }
+    // Changes become visible in order, so the settings have been applied once this topic exists.
+    side.create_topic("after-group-settings", 1, &[]).await?;
+    side.call("a changed group", 4, &describe(GROUP, "configured", Some(&[SESSION, INTERVAL]))).await?;
+    let mut member = Consumer::new(1, "configured", "a");
+    member.send_unrecorded(side, member.join(&["after-group-settings"])).await?;
+    reconcile(side, &mut [&mut member], 1).await?;
+    member.send(side, "a changed interval", member.heartbeat()).await
 }
 
 /// Makes a change and waits until the broker has applied it, and therefore all earlier changes. Apache Kafka responds

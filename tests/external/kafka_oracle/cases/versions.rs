@@ -1,6 +1,6 @@
 //! The advertised API versions, and how the broker handles unsupported APIs and malformed requests.
 
-use crate::kafka_oracle::{normalize::Placeholders, side::Side};
+use crate::kafka_oracle::{comparison::compared_extended_apis, normalize::Placeholders, side::Side};
 use anyhow::Result;
 use cairn_proto::kafka::{
     ApiKey, Message as _, Reader, ResponseHeader,
@@ -46,6 +46,13 @@ pub(crate) async fn connections(side: &mut Side) -> Result<()> {
             side.send_body("before the first version", api.number(), *api.served().start() - 1, b"").await?;
         }
         side.send_body("half a body", api.number(), *api.served().end(), b"\0\xff\xff").await?;
+    }
+    for api in compared_extended_apis() {
+        let last = *api.served().end();
+        side.send_body("half a body", api.number(), last, b"\0\xff\xff").await?;
+        if ApiKey::from_number(api.number()).is_none() {
+            side.send_body("beyond all versions", api.number(), 99, b"").await?;
+        }
     }
     side.send_body("an unknown API", 999, 0, b"").await?;
     side.send_body("an API below 0", -1, 0, b"").await?;
