@@ -23,7 +23,7 @@ from wire import Message
 
 TIMEOUT_MS = 60_000
 UNKNOWN_ID = uuid.UUID(int=0x1234)
-TOPIC_CONFIG, BROKER_CONFIG = 2, 4
+TOPIC_CONFIG, BROKER_CONFIG, GROUP_CONFIG = 2, 4, 32
 SHA_256, SHA_512 = 1, 2
 
 
@@ -67,6 +67,27 @@ def create_topics(topics: list[str], validate_only: bool = False) -> Message:
 def commit(group: str, topics: list[str]) -> Message:
     partitions = [{"partition_index": 0, "committed_offset": 1, "committed_metadata": ""}]
     return {"group_id": group, "topics": [{"name": topic, "partitions": partitions} for topic in topics]}
+
+
+def add_partitions(producer: Message, topics: list[str]) -> Message:
+    """`producer` has the fields transactional_id, producer_id and producer_epoch."""
+    fields = {**producer, "topics": [{"name": topic, "partitions": [0]} for topic in topics]}
+    return {f"v3_and_below_{name}": value for name, value in fields.items()}
+
+
+def consumer_join(group: str, member: str, topics: list[str], pattern: str | None = None) -> Message:
+    return {
+        "group_id": group,
+        "member_id": member,
+        "member_epoch": 0,
+        "instance_id": None,
+        "rack_id": None,
+        "rebalance_timeout_ms": TIMEOUT_MS,
+        "subscribed_topic_names": topics,
+        "subscribed_topic_regex": pattern,
+        "server_assignor": None,
+        "topic_partitions": [],
+    }
 
 
 def credential(user: str, password: str, mechanism: int = SHA_256, iterations: int = 4096) -> Message:
@@ -139,6 +160,7 @@ def record_cases(user: str, ids: Mapping[str, uuid.UUID]) -> Iterator[Case]:
 
     yield Case("Produce", "plain", produce(topics), first=3, last=12)
     yield Case("Produce", "transactional", produce(topics, f"{user}.transaction"), first=3, last=11, once=True)
+    yield Case("Produce", "transactional", produce(topics, f"{user}.transaction"), first=12, last=12)
     yield Case("InitProducerId", "idempotent", {"transactional_id": None})
     yield Case("InitProducerId", "transactional", {"transactional_id": f"{user}.transaction", "transaction_timeout_ms": 9000})
 
@@ -186,6 +208,37 @@ def group_cases(user: str) -> Iterator[Case]:
     yield Case("OffsetDelete", "missing group", {"group_id": f"{user}.missing", "topics": offsets})
     yield Case("DeleteGroups", "missing", {"groups_names": [f"{user}.missing"]})
     yield Case("DeleteGroups", "existing", {"groups_names": [f"{user}.old"]}, once=True)
+
+
+def consumer_group_cases(user: str) -> Iterator[Case]:
+    """The group `USER.consumers` has a member that owns the partition of `USER.topic`."""
+    group = f"{user}.consumers"
+    groups = [group, f"{user}.group", f"{user}.missing", PRIVATE]
+    yield Case("ConsumerGroupDescribe", "by name", {"group_ids": groups, "include_authorized_operations": True})
+    for name, topics in ("no topics", []), ("own topic", [f"{user}.topic"]), ("private topic", [f"{user}.topic", PRIVATE]):
+        yield Case("ConsumerGroupHeartbeat", name, consumer_join(group, "joining", topics))
+    resources = [{"resource_type": GROUP_CONFIG, "resource_name": name} for name in (group, PRIVATE)]
+    key = "consumer.session.timeout.ms"
+    yield Case("DescribeConfigs", "groups", {"resources": [{**r, "configuration_keys": [key]} for r in resources]})
+    change = [{**resource, "configs": [{"name": key, "value": "50000"}]} for resource in resources]
+    for api in "AlterConfigs", "IncrementalAlterConfigs":
+        yield Case(api, "groups", {"resources": change, "validate_only": True})
+
+
+def transaction_cases(user: str, producer: Message) -> Iterator[Case]:
+    """`producer` has an open transaction with the user's topic and group, and the private topic."""
+    topics = [f"{user}.topic", f"{user}.missing", PRIVATE]
+    group = f"{user}.group"
+    yield Case("DescribeTransactions", "by name", {"transactional_ids": [f"{user}.open", f"{user}.missing", PRIVATE]})
+    yield Case("ListTransactions", "all", {"transactional_id_pattern": None})
+    yield Case("AddPartitionsToTxn", "own topic", add_partitions(producer, topics[:1]))
+    yield Case("AddPartitionsToTxn", "several topics", add_partitions(producer, topics))
+    yield Case("AddOffsetsToTxn", "own group", {**producer, "group_id": group})
+    yield Case("AddOffsetsToTxn", "private group", {**producer, "group_id": PRIVATE})
+    yield Case("TxnOffsetCommit", "no member", {**producer, **commit(group, topics)})
+    # The wrong producer id passes authorization without ending the transaction.
+    yield Case("EndTxn", "another producer id", {**producer, "producer_id": 7, "committed": True})
+    yield Case("EndTxn", "abort", {**producer, "committed": False}, last=4, once=True)
 
 
 def cluster_cases(user: str) -> Iterator[Case]:
@@ -251,10 +304,12 @@ def topic_cases(user: str, ids: Mapping[str, uuid.UUID]) -> Iterator[Case]:
     yield Case("DeleteTopics", "by id", {"topics": by_id, **timeout}, first=6, once=True)
 
 
-def authorization_cases(user: str, ids: Mapping[str, uuid.UUID]) -> Iterator[Case]:
+def authorization_cases(user: str, ids: Mapping[str, uuid.UUID], producer: Message) -> Iterator[Case]:
     """The requests that every user sends. `ids` maps the existing topics to their ids on one broker."""
     yield from record_cases(user, ids)
     yield from group_cases(user)
+    yield from consumer_group_cases(user)
+    yield from transaction_cases(user, producer)
     yield from cluster_cases(user)
     yield from topic_cases(user, ids)
 

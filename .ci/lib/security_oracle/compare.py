@@ -3,7 +3,7 @@
 Usage: compare.py KAFKA_PORT CAIRN_PORT PASSWORD_FILE
 
 Both ports are SASL_PLAINTEXT listeners on 127.0.0.1 of new single brokers. Both have the superuser `admin`, with the password in
-PASSWORD_FILE for SCRAM-SHA-512.
+PASSWORD_FILE for SCRAM-SHA-512. KAFKA_PEER_DIR names the directory whose `jars` hold Apache Kafka.
 """
 
 import sys
@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from fnmatch import fnmatchcase
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,11 +25,11 @@ from users import EXISTING_GROUPS, EXISTING_TOPICS, OPERATIONS, PRIVATE, USERS
 from wire import Connection, Message, request_class
 
 # The first of these fields that a list item has identifies it, because the brokers order their lists differently.
-IDENTITY = ("name", "topic", "topic_name", "group_id", "resource_name", "user", "key", "mechanism", "topic_id")
+IDENTITY = ("name", "topic", "topic_name", "group_id", "transactional_id", "resource_name", "user", "key", "mechanism", "topic_id")
 # Fields whose values must be equal.
 COMPARED = {"committed_offset", "host", "iterations", "operation", "permission_type", "principal", "topic_id"}
 # Fields of which only the presence is compared. A denied request must not reveal them.
-REVEALING = {"name", "records", "configs", "brokers", "current_voters", "log_dir"}
+REVEALING = {"name", "records", "configs", "brokers", "current_voters", "log_dir", "transaction_state", "assignor_name"}
 ABSENT = "absent"
 
 Fields = dict[str, str]
@@ -124,6 +125,29 @@ class Broker:
             for group in EXISTING_GROUPS:
                 self.require("OffsetCommit", 8, cases.commit(f"{user}.{group}", [f"{user}.topic", PRIVATE]))
 
+    def open_transaction(self, user: str) -> Message:
+        """Opens a transaction with the id `USER.open`, and returns the fields that identify its producer."""
+        name = {"transactional_id": f"{user}.open"}
+        response = self.admin.call("InitProducerId", 4, {**name, "transaction_timeout_ms": 600_000})
+        producer = {**name, "producer_id": response["producer_id"], "producer_epoch": response["producer_epoch"]}
+        self.require("AddPartitionsToTxn", 3, cases.add_partitions(producer, [f"{user}.topic", PRIVATE]))
+        self.require("AddOffsetsToTxn", 3, {**producer, "group_id": f"{user}.group"})
+        return producer
+
+    def assigned_topics(self, connection: Connection, join: Message) -> list[str]:
+        """Joins a KIP-848 group and waits for the first partitions. Kafka may assign them in the background."""
+        topics: list[str] = []
+
+        def has_partitions() -> bool:
+            response = connection.call("ConsumerGroupHeartbeat", 1, join)
+            if response["error_code"]:
+                sys.exit(f"port {self.port} rejected a member of {join['group_id']} with error {response['error_code']}")
+            topics.extend(self.topic_names[topic["topic_id"]] for topic in response["assignment"]["topic_partitions"])
+            return bool(topics)
+
+        wait_until("a member has partitions", has_partitions)
+        return sorted(topics)
+
     def label(self, item: Message, index: int) -> str:
         if "entity" in item:
             return ",".join(sorted(f"{part['entity_type']}={part['entity_name']}" for part in item["entity"]))
@@ -189,6 +213,9 @@ class Broker:
 
         yield "Produce", "denied with acks=0", logged_in("no-rights", produce_without_acks)
         yield "Produce", "allowed with acks=0", logged_in("wildcard-Write", produce_without_acks)
+        for user in "both-Read", "wildcard-Read":
+            join = cases.consumer_join(f"{user}.pattern", "matching", [], f"{user}[.]topic|{PRIVATE}")
+            yield "ConsumerGroupHeartbeat", f"pattern of {user}", logged_in(user, partial(self.assigned_topics, join=join))
         for name, user in ("same user again", "no-rights"), ("change of user", "topic-All"):
             yield "SaslAuthenticate", name, logged_in(user, lambda c: c.authenticate("no-rights", self.password))
 
@@ -196,7 +223,10 @@ class Broker:
         self.prepare()
         responses = {}
         for user in USERS:
-            responses.update(self.send_cases(user, cases.authorization_cases(user, self.topic_ids), versions))
+            # The member joins only now, because its session ends after 45 s.
+            self.assigned_topics(self.admin, cases.consumer_join(f"{user}.consumers", "owner", [f"{user}.topic"]))
+            selected = cases.authorization_cases(user, self.topic_ids, self.open_transaction(user))
+            responses.update(self.send_cases(user, selected, versions))
         for api, name, exchange in self.exchanges():
             with closing(Connection(self.port)) as connection:
                 try:

@@ -26,10 +26,10 @@ EXISTING_TOPICS = ["topic", "old-1", "old-2", "old-3"]
 EXISTING_GROUPS = ["group", "old"]
 NAMES = {
     TOPIC: [*EXISTING_TOPICS, "missing", "new", "auto-1", "auto-2"],
-    GROUP: [*EXISTING_GROUPS, "missing", "joined"],
-    TRANSACTIONAL_ID: ["transaction"],
+    GROUP: [*EXISTING_GROUPS, "missing", "joined", "consumers", "pattern"],
+    TRANSACTIONAL_ID: ["transaction", "open", "missing"],
 }
-# A topic and a group that only wildcard ACLs cover.
+# A topic, a group and a transactional id that only wildcard ACLs cover.
 PRIVATE = "private"
 
 
@@ -75,7 +75,7 @@ def single_operations(label: str, resource: int, operations: str) -> dict[str, l
 USERS: dict[str, list[Rule]] = {
     "no-rights": [],
     **single_operations("topic", TOPIC, "Describe Read Write Create Delete Alter DescribeConfigs AlterConfigs All"),
-    **single_operations("group", GROUP, "Describe Read Delete All"),
+    **single_operations("group", GROUP, "Describe Read Delete DescribeConfigs AlterConfigs All"),
     **single_operations(
         "cluster", CLUSTER, "Describe Create Alter DescribeConfigs AlterConfigs IdempotentWrite ClusterAction All"
     ),
@@ -90,6 +90,9 @@ USERS: dict[str, list[Rule]] = {
     "topic-Describe-cluster-Create": [Rule(TOPIC, "Describe"), Rule(CLUSTER, "Create")],
     "topic-Describe-cluster-Delete": [Rule(TOPIC, "Describe"), Rule(CLUSTER, "Delete")],
     "transaction-and-topic-Write": [Rule(TRANSACTIONAL_ID, "Write"), Rule(TOPIC, "Write")],
+    "transaction-and-topic-Describe": [Rule(TRANSACTIONAL_ID, "Describe"), Rule(TOPIC, "Describe")],
+    "transaction-Write-group-Read": [Rule(TRANSACTIONAL_ID, "Write"), Rule(GROUP, "Read")],
+    "transaction-Write-both-Read": [Rule(TRANSACTIONAL_ID, "Write"), *both("Read")],
     "prefix-All": both("All", scope="prefix"),
     "wildcard-Read": both("Read", scope="wildcard"),
     "wildcard-Write": [Rule(TOPIC, "Write", scope="wildcard")],

@@ -1,16 +1,45 @@
 """A blocking Kafka connection that takes requests and returns responses as dictionaries. kafka-python encodes them."""
 
+import functools
+import os
 import socket
+import sys
+import tempfile
+import types
+import zipfile
+from pathlib import Path
 from typing import Any
 
 from kafka.net.sasl.scram import ScramClient
 from kafka.protocol import admin, consumer, metadata, producer, sasl
+from kafka.protocol.api_message import ApiMessage
 
 Message = dict[str, Any]
+
+# kafka-python has no schemas for these APIs.
+KIP_848_APIS = ("ConsumerGroupHeartbeat", "ConsumerGroupDescribe")
+
+
+@functools.cache
+def kip_848_classes() -> dict[str, type]:
+    """Builds the message classes from the schemas in the client jar under KAFKA_PEER_DIR."""
+    (jar,) = Path(os.environ["KAFKA_PEER_DIR"]).glob("jars/kafka-clients-*.jar")
+    names = [api + kind for api in KIP_848_APIS for kind in ("Request", "Response")]
+    with zipfile.ZipFile(jar) as archive, tempfile.TemporaryDirectory() as directory:
+        # kafka-python reads schemas only from a package.
+        package = Path(directory, "kafka_schemas")
+        package.mkdir()
+        (package / "__init__.py").touch()
+        for name in names:
+            (package / f"{name}.json").write_bytes(archive.read(f"common/message/{name}.json"))
+        sys.path.append(directory)
+        return {name: types.new_class(name, (ApiMessage,), {"load_json": package.name}) for name in names}
 
 
 def request_class(api: str) -> Any:
     name = f"{api}Request"
+    if api in KIP_848_APIS:
+        return kip_848_classes()[name]
     return next(getattr(module, name) for module in (admin, consumer, metadata, producer, sasl) if hasattr(module, name))
 
 
