@@ -1,6 +1,6 @@
 //! Runs many seeds or fault cycles and records the result in `tests/ledger.csv`.
 //!
-//! `cargo run -p cairn-tests --bin ledger -- simulate --seeds N [--from SEED]`
+//! `cargo run -p cairn-tests --bin ledger -- simulate --seeds N [--from SEED] [--transactions]`
 //! `cargo run -p cairn-tests --bin ledger -- nemesis --scene kill-all --cycles N [--brokers 3] [--from SEED]`
 
 use anyhow::{Context, Result, bail};
@@ -14,7 +14,7 @@ use cairn_tests::{
 use rand::SeedableRng as _;
 use std::{path::Path, process::ExitCode, time::Instant};
 
-const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED]
+const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED] [--transactions]
        ledger nemesis --scene NAME --cycles N [--brokers N] [--from SEED]";
 
 /// When invoked under this name, the program runs as a broker. The nemesis needs a broker from the same build.
@@ -52,7 +52,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some("simulate") => {
             let count = flag_value(arguments, "--seeds")?.context(USAGE)?;
             let first = flag_value(arguments, "--from")?.unwrap_or(1);
-            simulate(first, count)
+            simulate(first, count, arguments.iter().any(|argument| argument == "--transactions"))
         }
         Some("nemesis") => {
             let at = arguments.iter().position(|argument| argument == "--scene").context(USAGE)?;
@@ -100,11 +100,12 @@ fn run_nemesis(fault: Fault, cycles: u32, brokers: u8, seed: u64) -> Result<()> 
     outcome
 }
 
-fn simulate(first: u64, count: u64) -> Result<()> {
+fn simulate(first: u64, count: u64, transactions: bool) -> Result<()> {
     let started = Instant::now();
-    let outcome = simulate_all(first..first + count, &Scenario::default(), 1);
+    let outcome = simulate_all(first..first + count, &Scenario { transactions, ..Scenario::default() }, 1);
     let failure = outcome.as_ref().err().and_then(|failures| failures.first());
     let result = match (&outcome, failure) {
+        (Ok(report), _) if transactions => format!("ok; {} transactions committed", report.transactions),
         (Ok(report), _) => format!("ok; {} batches acknowledged; {} read", report.acknowledged, report.read),
         (Err(_), failure) => {
             failure.map_or(String::new(), |failure| format!("seed {}: {}", failure.seed, failure.finding))
@@ -112,7 +113,7 @@ fn simulate(first: u64, count: u64) -> Result<()> {
     };
     print_status(&result);
     ledger::append(&Entry {
-        kind: "simulation".into(),
+        kind: if transactions { "simulation-transactions" } else { "simulation" }.into(),
         first_seed: Some(first),
         count,
         seconds: started.elapsed().as_secs(),

@@ -23,6 +23,8 @@ mod state;
 
 pub use calls::{Outgoing, Route, route};
 pub use handle::{TransactionCoordinator, TransactionCounts, TransactionWorker};
+#[doc(hidden)]
+pub use record::{StoredFacts, inspect};
 
 use cairn_base::ids::{ProducerId, TopicPartition};
 use std::{collections::BTreeSet, time::Duration};

@@ -127,3 +127,26 @@ fn take_partitions(bytes: &mut Bytes) -> Result<BTreeSet<TopicPartition>, Record
     };
     (0..count).map(take).collect()
 }
+
+/// What one stored record establishes, for the simulator's checks.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredFacts {
+    /// The partitions of the open transaction.
+    pub registered: Vec<(Identity, TopicPartition)>,
+    /// The decided transactions: producer id, number, and whether it committed.
+    pub decided: Vec<(ProducerId, i64, bool)>,
+}
+
+/// Decodes a record of the transaction topic. Returns `None` if it holds no state.
+#[doc(hidden)]
+pub fn inspect(key: &Bytes, value: Option<&Bytes>) -> Option<StoredFacts> {
+    let state = decode(key, value).ok()?.1?;
+    let open = state.open.iter().flat_map(|open| &open.partitions);
+    let decided =
+        |ended: &Ended| (ended.identity.producer_id, ended.number, ended.outcome == Outcome::Committed);
+    Some(StoredFacts {
+        registered: open.map(|partition| (state.identity, *partition)).collect(),
+        decided: state.ended.iter().filter(|ended| !ended.unmarked.is_empty()).map(decided).collect(),
+    })
+}

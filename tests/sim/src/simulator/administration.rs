@@ -6,6 +6,7 @@ use super::{
     pipelined_producer::PipelinedProducer,
     producer::Producer,
     proposals::Purpose,
+    transactions,
     world::{Client, World, partitions_of},
 };
 use anyhow::Result;
@@ -26,11 +27,17 @@ impl World {
     pub(super) fn run_admin_action(&mut self) -> Result<()> {
         self.env.schedule_between(200, 800, Event::Administration);
         self.delete_first_topic()?;
-        self.add_clients();
         let latest = self.env.quorum.latest();
-        let wants_topic = latest.topics.len() < usize::try_from(self.env.settings.topics)?;
+        let wants_topic = if self.env.settings.transactions {
+            self.create_transactional_topics()?;
+            self.run_transactional_clients();
+            false
+        } else {
+            self.add_clients();
+            latest.topics.len() < usize::try_from(self.env.settings.topics)?
+        };
         let command = if wants_topic {
-            self.new_topic(&latest)
+            self.new_topic(&latest, self.env.settings.compacted_fraction)
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)
         } else {
@@ -73,6 +80,42 @@ impl World {
         Ok(())
     }
 
+    /// Tells the oracle what kind each partition is.
+    pub(super) fn describe_partitions(&mut self, latest: &ClusterState) {
+        for partition in partitions_of(latest) {
+            let oracle = self.env.oracle.partition(partition);
+            oracle.is_compacted = latest
+                .topics
+                .get(&partition.topic)
+                .is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
+            oracle.has_transactions = self.env.settings.transactions;
+        }
+    }
+
+    /// Creates the missing topics of the transactional workload. All use `fsync`, because a loss may tear a transaction.
+    fn create_transactional_topics(&mut self) -> Result<()> {
+        for (name, count) in transactions::TOPICS {
+            let (latest, is_internal) = (self.env.quorum.latest(), name.starts_with("__"));
+            if latest.names.contains_key(name) {
+                continue;
+            }
+            let fraction = match name {
+                "input" | "output-0" => 0.0,
+                _ if is_internal => 1.0,
+                _ => self.env.settings.compacted_fraction.max(0.6),
+            };
+            let Some(mut command) = self.new_topic(&latest, fraction) else { break };
+            if let Command::CreateTopic { name: new_name, partitions, configs, internal, .. } = &mut command {
+                (*new_name, *partitions, *internal) = (name.into(), count, is_internal);
+                configs.insert("durability".into(), "fsync".into());
+            }
+            if self.env.quorum.leader.is_some() && self.env.quorum.preview(&command).is_ok() {
+                self.env.quorum.commit(&command)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds clients for each partition as soon as it appears.
     fn add_clients(&mut self) {
         let latest = self.env.quorum.latest();
@@ -81,9 +124,6 @@ impl World {
             if !self.served.insert(partition) {
                 continue;
             }
-            let topic = latest.topics.get(&partition.topic);
-            let is_compacted = topic.is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
-            self.env.oracle.partition(partition).is_compacted = is_compacted;
             for number in 0..wanted {
                 let client = self.clients.len();
                 self.clients.push(if number == 0 {
@@ -98,7 +138,7 @@ impl World {
         }
     }
 
-    fn new_topic(&mut self, latest: &ClusterState) -> Option<Command> {
+    fn new_topic(&mut self, latest: &ClusterState, compacted_fraction: f64) -> Option<Command> {
         let live = latest.brokers.values().filter(|record| record.is_live()).count();
         let factor_max =
             u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.env.settings.replicas_max);
@@ -123,7 +163,7 @@ impl World {
             ("retention.ms".to_string(), "-1".to_string()),
             ("segment.ms".to_string(), "3000".to_string()),
         ]);
-        if random.random_bool(self.env.settings.compacted_fraction) {
+        if random.random_bool(compacted_fraction) {
             configs.insert("cleanup.policy".to_string(), "compact".to_string());
             let ratio = if random.random_bool(0.7) { "0" } else { "0.5" };
             configs.insert("min.cleanable.dirty.ratio".to_string(), ratio.to_string());
@@ -174,7 +214,7 @@ impl World {
         // A replica with undetected corruption could be among the few that remain.
         let may_shrink = self.nemesis.bit_rot.is_none();
         brokers.truncate(if may_shrink { random.random_range(2..=4) } else { record.replicas.len() });
-        Some(match random.random_range(0..5_u8) {
+        Some(match random.random_range(0..5 - u8::from(self.env.settings.transactions)) {
             0 => Command::ReassignPartition {
                 partition: id,
                 partition_epoch,

@@ -53,14 +53,15 @@ impl PartitionOracle {
     }
 }
 
-/// Whether `header` is `original` with fewer records or with a delete horizon. An emptied batch may also have lost its
+/// Whether `header` is `original` with fewer records, a delete horizon or no transaction. An emptied batch may also have lost its
 /// producer.
 fn is_reduced(header: &BatchHeader, original: &BatchHeader) -> bool {
     let position = |batch: &BatchHeader| (batch.base_offset, batch.last_offset_delta, batch.leader_epoch);
     let producer = |batch: &BatchHeader| (batch.producer_id, batch.producer_epoch, batch.base_sequence);
     let is_emptied = header.record_count == 0;
     let is_stamped = header.has_delete_horizon() && header.record_count == original.record_count;
-    (is_emptied || is_stamped || header.record_count < original.record_count)
+    let has_left_transaction = original.is_transactional() && !header.is_transactional();
+    (is_emptied || is_stamped || has_left_transaction || header.record_count < original.record_count)
         && position(header) == position(original)
         && (producer(header) == producer(original) || (is_emptied && producer(header) == (-1, -1, -1)))
 }

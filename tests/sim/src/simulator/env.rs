@@ -9,11 +9,12 @@ use super::{
     quorum::Quorum,
     settings::Settings,
     trace::Trace,
+    transactions::History,
 };
 use cairn_base::ids::BrokerId;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use std::{fmt, time::Duration};
+use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
 
 /// The shared simulation state.
 pub(super) struct Env {
@@ -23,6 +24,7 @@ pub(super) struct Env {
     pub(super) quorum: Quorum,
     pub(super) trace: Trace,
     pub(super) oracle: Oracle,
+    pub(super) history: Rc<RefCell<History>>,
     pub(super) settings: Settings,
     /// Whether a topic is deleted before the others are created, so that producers may have outlived it.
     pub(super) deletes_a_topic: bool,

@@ -1,6 +1,6 @@
 //! All events and messages of the simulation. They are plain values, so the event queue holds all pending activity.
 
-use super::network::ConnectionId;
+use super::{network::ConnectionId, transactions::Packet};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition};
 use cairn_metadata::{Command, Heartbeat};
@@ -96,6 +96,8 @@ pub(super) enum Datagram {
     Proposed { incarnation: Incarnation, number: u64, response: super::proposals::ProposalResult },
     /// The quorum's commit index.
     Committed(MetadataIndex),
+    /// A message of the transactional workload.
+    Coordination(Packet),
 }
 
 /// A broker's background work.
@@ -128,6 +130,8 @@ pub(super) enum Event {
     Stop { broker: BrokerId, incarnation: Incarnation },
     /// A client takes its next step.
     Client(usize),
+    /// A task of a transactional client receives a response, or else its timer fires.
+    Task(usize, Option<Box<Packet>>),
     /// The voters check whether they have a leader.
     Election,
     /// The operator performs an administrative action.

@@ -16,8 +16,14 @@ impl World {
             return Ok(false);
         }
         let unmet = self.unmet_conditions();
+        let has_ended =
+            !self.env.settings.transactions || self.has_transactional_workload_ended(unmet.is_empty())?;
         if unmet.is_empty() {
+            if !has_ended {
+                return Ok(false);
+            }
             self.check_replicas()?;
+            self.partitions().into_iter().try_for_each(|id| self.check_transactions(id, true))?;
             return Ok(true);
         }
         if waited > self.env.settings.recovery_timeout {

@@ -41,6 +41,7 @@ mod settings;
 mod streams;
 mod targeted_faults;
 mod trace;
+mod transactions;
 mod view;
 mod world;
 

@@ -14,6 +14,7 @@ use super::{
     proposals::{Proposals, Purpose},
     streams::Streams,
     trace::summarize,
+    transactions::Coordinators,
 };
 use anyhow::{Context, Result};
 use cairn_base::{
@@ -56,6 +57,8 @@ pub(super) struct Process {
     pub(super) id: BrokerId,
     pub(super) incarnation: Incarnation,
     pub(super) replicas: Replicas,
+    /// Set in a run with transactions.
+    pub(super) coordinators: Option<Coordinators>,
     directory: DataDirectory,
     registration: Registration,
     /// The broker epoch, set once it is durable. The broker may act only after that.
@@ -125,8 +128,11 @@ impl Process {
         ));
         let known = env.quorum.latest().index.get();
         let image = env.quorum.image(MetadataIndex(env.random.random_range(0..=known)));
+        let coordinators =
+            || Coordinators::new((id, machine.incarnation), &replicas, Arc::new(machine.clock.clone()), env);
         Ok(Self {
             id,
+            coordinators: env.settings.transactions.then(coordinators),
             incarnation: machine.incarnation,
             isr_updates: replicas.isr_events(),
             image_updates: replicas.report_events(),
@@ -253,6 +259,10 @@ impl Process {
                 self.propose_isr_changes(env);
                 self.streams.reconcile((self.id, epoch), &self.image, &self.replicas, env);
                 self.send_heartbeat(epoch, env);
+                // A coordinator's timers may have appended.
+                if self.coordinators.is_some() {
+                    self.schedule_commit(0, env);
+                }
             }
         }
     }
@@ -274,9 +284,22 @@ impl Process {
         }
     }
 
-    /// Handles a datagram from the quorum.
-    pub(super) fn receive(&mut self, datagram: Datagram, env: &mut Env) {
+    /// Lets the coordinators react to the last event.
+    pub(super) fn run_coordinators(&mut self, env: &mut Env) {
+        if self.coordinators.as_mut().is_some_and(|coordinators| coordinators.run(env.now())) {
+            self.schedule_commit(0, env);
+        }
+    }
+
+    /// Handles a datagram.
+    pub(super) fn receive(&mut self, from: Endpoint, datagram: Datagram, env: &mut Env) {
         match datagram {
+            Datagram::Coordination(packet) => {
+                if let Some(coordinators) = &mut self.coordinators {
+                    coordinators.receive(from, packet, env);
+                }
+                self.schedule_commit(0, env);
+            }
             Datagram::Proposed { incarnation, number, response } if incarnation == self.incarnation => {
                 self.proposals.on_response(number, response);
                 self.complete_proposals(env);
@@ -296,6 +319,7 @@ impl Process {
         self.image_updates.mark_unchanged();
         let recorded = record_level(&self.directory.level_file(), &self.replicas, &self.image);
         let commands = self.replicas.apply_image(&self.image);
+        self.coordinators.iter().for_each(|coordinators| coordinators.on_image(&self.image));
         self.needs_reapply = !commands.is_empty() || recorded.is_err();
         for command in commands {
             self.propose(command, Purpose::Notify, env);
@@ -380,6 +404,7 @@ impl Process {
             self.propose_isr_changes(env);
         }
         self.streams.flush(self.id, env);
+        self.coordinators.iter_mut().for_each(|coordinators| coordinators.flush(env));
         for (to, datagram) in std::mem::take(&mut self.datagrams) {
             env.send_datagram(self.endpoint(), to, &datagram);
         }

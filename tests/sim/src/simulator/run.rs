@@ -24,6 +24,8 @@ pub struct Report {
     pub acknowledged: u64,
     /// Batches delivered to consumers.
     pub read: u64,
+    /// Committed transactions.
+    pub transactions: u64,
 }
 
 impl Report {
@@ -36,6 +38,7 @@ impl Report {
             commands: self.commands + other.commands,
             acknowledged: self.acknowledged + other.acknowledged,
             read: self.read + other.read,
+            transactions: self.transactions + other.transactions,
         }
     }
 }
@@ -56,7 +59,7 @@ impl fmt::Display for Failure {
         let Self { seed, finding, trace } = self;
         write!(
             f,
-            "{trace}seed {seed}: {finding}\nreplay with: SIMULATION_SEED={seed} cargo test -p cairn-sim no_seed"
+            "{trace}seed {seed}: {finding}\nreplay with: SIMULATION_SEED={seed} cargo test -p cairn-sim TEST"
         )
     }
 }
@@ -84,6 +87,7 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         commands: env.quorum.latest().index.get(),
         acknowledged: env.oracle.acknowledgements,
         read: env.oracle.reads,
+        transactions: env.history.borrow().commits(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The inputs of a simulation other than its seed, such as planted bugs.
 
 use crate::storage::planted::DiskPlant;
+use cairn_coordinator::GroupOptions;
 use cairn_metadata::ClusterState;
 use cairn_replication::ReplicasOptions;
 
@@ -11,6 +12,8 @@ pub struct Plants {
     pub disk: Option<DiskPlant>,
     /// In the brokers' partitions or storage.
     pub replicas: Option<fn(&mut ReplicasOptions)>,
+    /// In the coordinators.
+    pub coordinators: Option<fn(&mut GroupOptions)>,
     /// In the application of commands.
     pub metadata: Option<fn(&mut ClusterState)>,
 }
@@ -34,6 +37,8 @@ pub struct Scenario {
     pub faults: FaultProfile,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
+    /// Whether the clients are transactional group members, instead of plain producers and consumers.
+    pub transactions: bool,
     /// The planted bugs.
     pub plants: Plants,
 }

@@ -35,6 +35,9 @@ pub(super) struct Settings {
     level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,
+    pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
+    /// See [`Scenario::transactions`].
+    pub(super) transactions: bool,
 }
 
 impl Settings {
@@ -68,16 +71,19 @@ impl Settings {
             },
             compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
             faults: *faults,
-            sync_ms_max: 250,
+            // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
+            sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             fault_phase: Duration::from_secs(random.random_range(10..=25)),
             recovery_timeout: Duration::from_secs(60),
-            level_held_until: Duration::from_secs(if random.random_bool(0.3) {
+            level_held_until: Duration::from_secs(if random.random_bool(0.3) && !scenario.transactions {
                 random.random_range(1..=10)
             } else {
                 0
             }),
             replicas,
             disk_plant: plants.disk,
+            coordinator_plant: plants.coordinators,
+            transactions: scenario.transactions,
         }
     }
 }

@@ -18,9 +18,10 @@ use super::{
     quorum::Quorum,
     settings::Settings,
     trace::Trace,
+    transactions::{self, check_partition},
     view::View,
 };
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use cairn_base::ids::{BrokerId, ClusterId, MetadataIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command};
 use cairn_replication::PartitionStatus;
@@ -28,10 +29,14 @@ use rand::{Rng, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::Arc,
     time::Duration,
 };
 use uuid::Uuid;
+
+/// Far more events than a run needs.
+const EVENTS_MAX: u64 = 1_000_000;
 
 /// A simulated client.
 pub(super) enum Client {
@@ -45,6 +50,7 @@ pub(super) struct World {
     pub(super) env: Env,
     pub(super) machines: BTreeMap<BrokerId, Machine>,
     pub(super) clients: Vec<Client>,
+    pub(super) transactional: transactions::Clients,
     /// Partitions that have clients.
     pub(super) served: BTreeSet<TopicPartition>,
     pub(super) nemesis: Nemesis,
@@ -62,13 +68,14 @@ impl World {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let settings = Settings::sample(&mut random, scenario);
         let mut env = Env {
-            deletes_a_topic: random.random_bool(0.25),
+            deletes_a_topic: random.random_bool(0.25) && !scenario.transactions,
             queue: EventQueue::new(),
             random,
             network: Network::new(),
             quorum: Quorum::new(scenario.plants.metadata),
             trace: Trace::new(scenario.full_trace),
             oracle: Oracle::default(),
+            history: Default::default(),
             settings,
         };
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
@@ -85,6 +92,7 @@ impl World {
             env,
             machines,
             clients: Vec::new(),
+            transactional: transactions::Clients::default(),
             served: BTreeSet::new(),
             nemesis: Nemesis::default(),
             events: 0,
@@ -98,6 +106,7 @@ impl World {
     pub(super) fn run(&mut self) -> Result<()> {
         while let Some(event) = self.env.queue.next() {
             self.events += 1;
+            ensure!(self.events < EVENTS_MAX, "the run does not end");
             let affected = self.handle(event)?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
             self.check(affected)?;
@@ -160,6 +169,7 @@ impl World {
                 return Ok(Some(broker));
             }
             Event::Client(client) => self.step_client(client)?,
+            Event::Task(task, response) => return self.poll_task(task, response),
             Event::Election => {
                 elections::hold_election(&self.machines, &mut self.env);
                 elections::publish(&mut self.env);
@@ -182,7 +192,9 @@ impl World {
             env.queue.schedule_at(machine.paused_until, event);
             return None;
         }
-        action(machine.process.as_mut()?, env);
+        let process = machine.process.as_mut()?;
+        action(process, env);
+        process.run_coordinators(env);
         if machine.take_pending_crash(env) {
             env.schedule_between(100, 3_000, Event::Start(broker));
         } else if let Some(process) = &mut machine.process {
@@ -208,7 +220,7 @@ impl World {
         self.with_process(broker, deferred, |process, env| process.message(connection, message, env))
     }
 
-    fn deliver_datagram(
+    pub(super) fn deliver_datagram(
         &mut self,
         from: Endpoint,
         to: BrokerId,
@@ -231,7 +243,7 @@ impl World {
             return None;
         }
         let deferred = Event::Datagram { from, to, datagram: deliver_datagram.clone() };
-        self.with_process(to, deferred, |process, env| process.receive(deliver_datagram, env))
+        self.with_process(to, deferred, |process, env| process.receive(from, deliver_datagram, env))
     }
 
     fn message_to_client(&mut self, client: usize, connection: ConnectionId, message: Message) -> Result<()> {
@@ -288,6 +300,7 @@ impl World {
         if latest.index > self.checked {
             self.checked = latest.index;
             self.partitions = partitions_of(&latest);
+            self.describe_partitions(&latest);
             changed.clone_from(&self.partitions);
         } else if let Some(broker) = affected {
             let process = self.machines.get(&broker).and_then(|machine| machine.process.as_ref());
@@ -309,8 +322,18 @@ impl World {
             if let Some(mut view) = View::of(id, &self.machines, &mut self.env) {
                 invariants::check(&mut view)?;
             }
+            self.check_transactions(id, false)?;
         }
-        Ok(())
+        self.env.history.borrow().check()
+    }
+
+    /// Compares a partition's replicas with the model of its transactions.
+    pub(super) fn check_transactions(&mut self, id: TopicPartition, is_final: bool) -> Result<()> {
+        let history = self.env.settings.transactions.then(|| Rc::clone(&self.env.history));
+        let Some(history) = history else { return Ok(()) };
+        let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { return Ok(()) };
+        check_partition(&mut view, &mut history.borrow_mut(), is_final)
+            .with_context(|| format!("partition {id}"))
     }
 }
 

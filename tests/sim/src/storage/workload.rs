@@ -260,6 +260,9 @@ impl Run {
         self.leader_epochs.remove(&id);
         self.model.0.lock().record_truncate(id, end);
         let result = log.truncate(Offset(end));
+        let at_end = log.read(log.end(), log.end(), 1, cairn_storage::Residency::MayBlock);
+        let is_beyond = matches!(at_end, Err(cairn_storage::ReadError::OutOfRange { .. }));
+        anyhow::ensure!(!is_beyond, "log {id}: a truncation left an end that cannot be read: {at_end:?}");
         let done = result.is_ok();
         self.check_change(id, result)?;
         if done {

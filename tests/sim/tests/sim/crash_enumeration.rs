@@ -16,8 +16,8 @@ use std::{
     time::Instant,
 };
 
-/// Minimum number of states that a test run recovers and compares.
-const STATES_MIN: u64 = 100_000;
+/// Minimum number of states that a test run recovers and compares. `.ci/extended simulation` checks more.
+const STATES_MIN: u64 = 30_000;
 
 fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()

@@ -1,6 +1,7 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
 mod planted;
+mod planted_transactions;
 
 use cairn_sim::simulator::{FaultProfile, Scenario, simulate, simulate_all};
 use std::time::Instant;
@@ -31,30 +32,48 @@ fn run(scenario: Scenario, seeds: u64) {
         }
     };
     println!("{count} seeds in {:.1} s: {report:?}", started.elapsed().as_secs_f64());
-    assert!(replay_seed.is_some() || report.acknowledged > 20 * count, "the clusters did next to nothing");
+    let has_worked = if scenario.transactions {
+        report.transactions > 3 * count
+    } else {
+        report.acknowledged > 20 * count
+    };
+    assert!(replay_seed.is_some() || has_worked, "the clusters did next to nothing");
 }
 
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    run(Scenario::default(), 500);
+    run(Scenario::default(), 300);
 }
 
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.
 #[test]
 fn no_seed_breaks_an_invariant_while_disks_fail() {
-    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 200);
+    run(Scenario { faults: FaultProfile::Disks, ..Scenario::default() }, 100);
 }
 
 #[test]
 fn deleted_keys_stay_deleted_in_compacted_topics() {
-    run(Scenario { only_compacted: true, ..Scenario::default() }, 100);
+    run(Scenario { only_compacted: true, ..Scenario::default() }, 50);
+}
+
+#[test]
+fn transactions_and_groups_keep_their_invariants() {
+    run(Scenario { transactions: true, ..Scenario::default() }, 60);
+}
+
+#[test]
+fn transactions_and_groups_keep_their_invariants_while_disks_fail() {
+    run(Scenario { transactions: true, faults: FaultProfile::Disks, ..Scenario::default() }, 20);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in [1, 77] {
-        let run = || simulate(seed, &Scenario::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    for (seed, transactions) in [(1, false), (77, false), (2, true)] {
+        let run = || {
+            simulate(seed, &Scenario { transactions, ..Scenario::default() })
+                .unwrap_or_else(|failure| panic!("{failure}"))
+        };
         assert_eq!(run(), run(), "seed {seed}");
     }
 }

@@ -41,7 +41,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
             "b{} recovers {recovered:?}, it had {previous:?}",
             replica.broker
         );
-        if start.get() == 0 { check_producers(replica, &found) } else { Ok(()) }
+        if start.get() == 0 && !view.oracle.has_transactions {
+            check_producers(replica, &found)
+        } else {
+            Ok(())
+        }
     })
 }
 

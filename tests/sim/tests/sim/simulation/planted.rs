@@ -19,7 +19,7 @@ fn assert_found_under(storm: FaultProfile, plants: Plants) {
     assert_found_with(Scenario { faults: storm, plants, ..Scenario::default() });
 }
 
-fn assert_found_with(scenario: Scenario) {
+pub(super) fn assert_found_with(scenario: Scenario) {
     let plants = scenario.plants;
     match simulate_all(1..1 + SEEDS_MAX, &scenario, 1) {
         Ok(report) => panic!("{plants:?} was not found with {SEEDS_MAX} seeds: {report:?}"),

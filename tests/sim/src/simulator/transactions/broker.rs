@@ -1,0 +1,317 @@
+//! A simulated broker's coordinators. They are the real ones; this file stands in for the listeners, the service layer and
+//! the runtime.
+
+use super::{
+    GROUP, SESSION_TIMEOUT, SIDE_GROUP,
+    rpc::{Packet, Request, Response},
+};
+use crate::simulator::{
+    env::Env,
+    event::{Datagram, Endpoint, Event, Incarnation},
+};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{BrokerId, ProducerId},
+};
+use cairn_coordinator::{
+    CommittedOffsets, Coordinator, CoordinatorParts, GroupOptions, Worker,
+    transaction::{Outgoing, Route, TransactionCoordinator, TransactionWorker, route},
+};
+use cairn_metadata::ClusterState;
+use cairn_replication::{Isolation, PeerResult, ProduceError, ReadRequest, Replicas, Residency};
+use rand::Rng as _;
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// After this long a call between brokers counts as failed.
+const CALL_TIMEOUT: Duration = Duration::from_millis(700);
+
+type Pending = Pin<Box<dyn Future<Output = Packet>>>;
+
+/// Both coordinators of one process.
+pub(in crate::simulator) struct Coordinators {
+    id: (BrokerId, Incarnation),
+    replicas: Replicas,
+    images: watch::Sender<Arc<ClusterState>>,
+    groups: (Coordinator, Worker),
+    transactions: (TransactionCoordinator, TransactionWorker),
+    outgoing: mpsc::UnboundedReceiver<Outgoing>,
+    /// The calls in flight by number, with their deadlines.
+    calls: BTreeMap<u64, (Outgoing, Duration)>,
+    next_number: u64,
+    /// The requests and calls that are being served, each with its sender and that sender's task.
+    serving: Vec<(Endpoint, usize, Pending)>,
+    /// Packets to send at the next flush.
+    outbox: Vec<(Endpoint, usize, Packet)>,
+    /// The transactional commits in flight, each with its partition, until a fetch reports that partition as stable.
+    committing: Rc<RefCell<BTreeMap<ProducerId, (String, i32)>>>,
+}
+
+impl Coordinators {
+    pub(in crate::simulator) fn new(
+        id: (BrokerId, Incarnation),
+        replicas: &Replicas,
+        clock: SharedClock,
+        env: &Env,
+    ) -> Self {
+        let images = watch::Sender::new(Arc::new(ClusterState::new()));
+        let mut groups = GroupOptions {
+            session_timeout_min: SESSION_TIMEOUT,
+            consumer_session_timeout: SESSION_TIMEOUT,
+            initial_rebalance_delay: Duration::from_millis(200),
+            ..GroupOptions::default()
+        };
+        if let Some(plant) = env.settings.coordinator_plant {
+            plant(&mut groups);
+        }
+        let parts = CoordinatorParts {
+            broker: id.0,
+            replicas: replicas.clone(),
+            clock,
+            images: images.subscribe(),
+            on_written: Arc::new(|| ()),
+            groups,
+            retention: Duration::from_secs(86_400),
+        };
+        let (coordinator, worker, outgoing) = TransactionCoordinator::new(&parts);
+        let (groups, transactions, replicas) =
+            (Coordinator::new(parts), (coordinator, worker), replicas.clone());
+        let (calls, serving, outbox, committing) = Default::default();
+        Self {
+            id,
+            replicas,
+            images,
+            groups,
+            transactions,
+            outgoing,
+            calls,
+            next_number: 0,
+            serving,
+            outbox,
+            committing,
+        }
+    }
+
+    /// Passes on an image that the replicas have applied.
+    pub(in crate::simulator) fn on_image(&self, image: &Arc<ClusterState>) {
+        self.images.send_replace(Arc::clone(image));
+    }
+
+    pub(in crate::simulator) fn receive(&mut self, from: Endpoint, packet: Packet, env: &mut Env) {
+        match packet {
+            Packet::Request { task, number, request } => {
+                let response = self.serve(request, env);
+                self.serving.push((
+                    from,
+                    task,
+                    Box::pin(async move { Packet::Response { number, response: response.await } }),
+                ));
+            }
+            Packet::Call { incarnation, number, call } => {
+                env.history.borrow_mut().on_call(&call);
+                let (receiver, history) =
+                    (self.transactions.0.serve([call.clone()]).pop(), Rc::clone(&env.history));
+                let result = async move {
+                    receiver?.await.ok().inspect(|result| history.borrow_mut().on_result(&call, result))
+                };
+                let packet = async move {
+                    Packet::Result {
+                        incarnation,
+                        number,
+                        result: result.await.unwrap_or(PeerResult::Unavailable),
+                    }
+                };
+                self.serving.push((from, 0, Box::pin(packet)));
+            }
+            Packet::Result { incarnation, number, result } if incarnation == self.id.1 => {
+                if let Some((outgoing, _)) = self.calls.remove(&number) {
+                    env.log(format_args!("b{} gets {result:?} for {:?}", self.id.0, outgoing.call));
+                    self.transactions.0.complete(outgoing, result);
+                }
+            }
+            Packet::Result { .. } | Packet::Response { .. } => {}
+        }
+    }
+
+    fn serve(&self, request: Request, env: &mut Env) -> Pin<Box<dyn Future<Output = Response>>> {
+        let (groups, transactions, replicas) =
+            (self.groups.0.clone(), self.transactions.0.clone(), self.replicas.clone());
+        let allocated = ProducerId(env.history.borrow_mut().next_number().cast_signed());
+        let holders = match &request {
+            Request::Commit { group: GROUP, offsets, .. } => env.history.borrow().holders(offsets),
+            _ => Vec::new(),
+        };
+        let (committing, history) = (Rc::clone(&self.committing), Rc::clone(&env.history));
+        Box::pin(async move {
+            match request {
+                Request::Transaction(id, request) => {
+                    Response::Transaction(transactions.request(&id, request, Some(allocated)).await)
+                }
+                Request::Produce(request, writer) => {
+                    let (sender, receiver) = oneshot::channel();
+                    replicas.produce_observed(
+                        request.into(),
+                        Some(writer),
+                        None,
+                        Box::new(|result| drop(sender.send(result))),
+                    );
+                    Response::Produced(receiver.await.unwrap_or(Err(ProduceError::ShuttingDown)))
+                }
+                Request::Fetch(partition, offset) => {
+                    let (leader_epoch, last_epoch, isolation) = (None, None, Isolation::ReadCommitted);
+                    let request = ReadRequest {
+                        partition,
+                        offset,
+                        leader_epoch,
+                        last_epoch,
+                        bytes_max: 1 << 10,
+                        from_follower: false,
+                        isolation,
+                    };
+                    Response::Fetched(replicas.read(&request, Residency::MayBlock))
+                }
+                Request::DeleteRecords(partition) => {
+                    replicas.delete_records(partition, None, Box::new(drop));
+                    Response::Committed(Ok(Vec::new()))
+                }
+                Request::Commit { group, member, producer, offsets } => {
+                    let committed = match &producer {
+                        Some((id, producer, registers)) => {
+                            let key = offsets.keys().next().filter(|_| group == GROUP).cloned();
+                            committing.borrow_mut().extend(key.clone().map(|key| (allocated, key)));
+                            let result = groups
+                                .commit_in_transaction((group, &member), (id, *producer, *registers), offsets)
+                                .await;
+                            if committing.borrow_mut().remove(&allocated) != key && result.is_ok() {
+                                history
+                                    .borrow_mut()
+                                    .report(format!("T8: {key:?} was stable during a transactional commit"));
+                            }
+                            result
+                        }
+                        None => groups.commit(group, &member, offsets).await,
+                    };
+                    Response::Committed(committed.map(|()| holders))
+                }
+                Request::StableOffsets => {
+                    Response::StableOffsets(groups.stable_offsets(GROUP, None).inspect(|found| {
+                        committing.borrow_mut().retain(|_, key| found.unstable.contains(key));
+                    }))
+                }
+                Request::Join(request) => {
+                    Response::Joined(async { groups.join(GROUP, request)?.await }.await)
+                }
+                Request::Sync(request) => {
+                    Response::Synced(async { groups.sync(GROUP, request)?.await }.await)
+                }
+                Request::ClassicHeartbeat(member) => {
+                    Response::ClassicHeartbeat(groups.heartbeat(GROUP, &member))
+                }
+                Request::NativeHeartbeat(heartbeat) => {
+                    Response::NativeHeartbeat(groups.native_heartbeat(GROUP, heartbeat).await)
+                }
+                Request::ConsumerHeartbeat(heartbeat) => {
+                    Response::ConsumerHeartbeat(groups.consumer_heartbeat(GROUP, heartbeat).await)
+                }
+            }
+        })
+    }
+
+    /// Does all work that is due. Returns whether there was any, which may have appended to a log.
+    pub(in crate::simulator) fn run(&mut self, now: Duration) -> bool {
+        let overdue: Vec<_> = self.calls.extract_if(.., |_, (_, deadline)| *deadline <= now).collect();
+        overdue
+            .into_iter()
+            .for_each(|(_, (outgoing, _))| self.transactions.0.complete(outgoing, PeerResult::Unavailable));
+        let mut has_worked = false;
+        loop {
+            self.serving.retain_mut(|(from, task, pending)| {
+                match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(packet) => {
+                        self.outbox.push((*from, *task, packet));
+                        false
+                    }
+                    Poll::Pending => true,
+                }
+            });
+            let mut is_working = self.groups.1.step() | self.transactions.1.step();
+            while let Ok(outgoing) = self.outgoing.try_recv() {
+                self.send(outgoing, now);
+                is_working = true;
+            }
+            if !is_working {
+                return has_worked;
+            }
+            has_worked = true;
+        }
+    }
+
+    fn send(&mut self, outgoing: Outgoing, now: Duration) {
+        let route = route(&self.images.borrow(), &outgoing.call);
+        match route {
+            Route::Done(result) => self.transactions.0.complete(outgoing, result),
+            Route::To(broker) => {
+                self.next_number += 1;
+                let packet = Packet::Call {
+                    incarnation: self.id.1,
+                    number: self.next_number,
+                    call: outgoing.call.clone(),
+                };
+                self.outbox.push((Endpoint::Broker(broker), 0, packet));
+                self.calls.insert(self.next_number, (outgoing, now + CALL_TIMEOUT));
+            }
+        }
+    }
+
+    /// Sends all pending packets.
+    pub(in crate::simulator) fn flush(&mut self, env: &mut Env) {
+        let from = Endpoint::Broker(self.id.0);
+        for (to, task, packet) in self.outbox.drain(..) {
+            match to {
+                Endpoint::Broker(broker) => send_to_broker(from, broker, packet, env),
+                Endpoint::Client(_) => {
+                    if let Packet::Response { number, response } = &packet
+                        && !matches!(response, Response::Fetched(Ok(_)))
+                    {
+                        env.log(format_args!("{from} responds to {number} of {to}: {response:?}"));
+                    }
+                    for due in env.network.send_datagram(from, to, env.queue.now(), &mut env.random) {
+                        env.queue.schedule_at(due, Event::Task(task, Some(Box::new(packet.clone()))));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the offsets of the processors' group and of the side group, once all are stable.
+    pub(super) fn final_offsets(&self) -> Option<[CommittedOffsets; 2]> {
+        let stable =
+            |group| self.groups.0.stable_offsets(group, None).ok().filter(|found| found.unstable.is_empty());
+        Some([stable(GROUP)?.offsets, stable(SIDE_GROUP)?.offsets])
+    }
+}
+
+/// Sends a call or a result. During faults, some arrive late or twice, so that they meet a later transaction.
+fn send_to_broker(from: Endpoint, to: BrokerId, packet: Packet, env: &mut Env) {
+    let datagram = Datagram::Coordination(packet);
+    if !env.history.borrow().is_ending() && env.random.random_bool(0.15) {
+        let delay_ms_max = if env.random.random_bool(0.3) { 3 } else { 600 };
+        env.schedule_between(0, delay_ms_max, Event::Datagram { from, to, datagram: datagram.clone() });
+        if env.random.random_bool(0.4) {
+            return;
+        }
+    }
+    if from == Endpoint::Broker(to) {
+        env.schedule_between(0, 1, Event::Datagram { from, to, datagram });
+    } else {
+        env.send_datagram(from, to, &datagram);
+    }
+}
