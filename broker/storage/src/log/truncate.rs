@@ -89,9 +89,10 @@ impl Log {
             }
             state.replace_producers(producers);
         }
-        self.swap(&mut state, end, position, copy).map_err(|error| engine.fail(error))?;
+        let swapped = self.swap(&mut state, end, position, copy).map_err(|error| engine.fail(error));
+        // A failed swap has lowered the end too. A reader that saw the old end would never reach it.
         engine.publish(&self.core, &state);
-        Ok(())
+        Ok(swapped?)
     }
 
     /// Ensures that a checkpoint records the files that compaction installed before the log is truncated. A recovery
