@@ -3,6 +3,7 @@
 mod bad_input;
 mod compaction;
 mod configs;
+mod consumer_groups;
 mod consuming;
 mod discovery;
 mod groups;
@@ -13,6 +14,7 @@ mod partitions;
 mod producing;
 mod sequences;
 mod topics;
+mod transactions;
 mod traps;
 
 use anyhow::Result;

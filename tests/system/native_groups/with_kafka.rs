@@ -1,4 +1,4 @@
-//! Kafka clients and native clients share a group's committed offsets, but cannot be members of it at the same time.
+//! Kafka clients and native clients share a group's committed offsets, and can be members of it at the same time.
 
 use super::{
     GROUP, PARTITIONS, Reads, TIMEOUT, TOPIC, assignment_sizes, client, fixture, member, produce, read, start,
@@ -14,6 +14,7 @@ use cairn_proto::kafka::{
     list_groups::ListGroupsRequest,
     offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup},
+    sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
 };
 use cairn_tests::kafka::{KafkaConnection, expect_code};
 
@@ -23,8 +24,8 @@ fn join() -> JoinGroupRequest {
         Bytes::from([&b"\0\0\0\0\0\x01\0\x06"[..], TOPIC.as_bytes(), b"\xff\xff\xff\xff"].concat());
     JoinGroupRequest {
         group_id: GROUP.into(),
-        session_timeout_ms: 6000,
-        rebalance_timeout_ms: 6000,
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
         protocol_type: "consumer".into(),
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
         ..Default::default()
@@ -70,7 +71,7 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     let (mut reads, mut members) = (Reads::default(), vec![member(&client).build().await?]);
     read(&mut members, &mut reads, |reads, _| reads.is_complete(20)).await?;
 
-    // While the group has a native member, Kafka clients can describe it but cannot join it or commit.
+    // While the group has a native member, Kafka clients can describe it, but only members can commit.
     let described = kafka
         .call(5, &DescribeGroupsRequest { groups: vec![GROUP.into()], ..Default::default() })
         .await?
@@ -84,8 +85,6 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     );
     let listed = kafka.call(5, &ListGroupsRequest::default()).await?.groups.remove(0);
     ensure!(listed.group_id == GROUP && listed.group_type == "consumer", "{listed:?}");
-    let rejected = kafka.call(9, &join()).await?.error_code;
-    expect_code(rejected, ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "JoinGroup")?;
     expect_code(commit(&mut kafka, 3).await?, ErrorCode::UNKNOWN_MEMBER_ID, "OffsetCommit")?;
 
     members.remove(0).close().await?;
@@ -102,29 +101,54 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     Ok(())
 }
 
+/// Encodes a classic assignment of the first `count` partitions.
+fn assignment(count: u32) -> Bytes {
+    let numbers = [count].into_iter().chain(0..count).chain([u32::MAX]).flat_map(u32::to_be_bytes);
+    b"\0\0\0\0\0\x01\0\x06".iter().chain(TOPIC.as_bytes()).copied().chain(numbers).collect()
+}
+
+/// Joins and syncs as a classic member, and returns its assignment. As the leader, it assigns itself `own`.
+async fn rejoin(kafka: &mut KafkaConnection, member_id: &str, own: Bytes) -> Result<Bytes> {
+    let joined = kafka.call(9, &JoinGroupRequest { member_id: member_id.into(), ..join() }).await?;
+    expect_code(joined.error_code, ErrorCode::NONE, "JoinGroup")?;
+    let request = SyncGroupRequest {
+        group_id: GROUP.into(),
+        generation_id: joined.generation_id,
+        member_id: member_id.into(),
+        assignments: vec![SyncGroupRequestAssignment { member_id: member_id.into(), assignment: own }],
+        ..Default::default()
+    };
+    let synced = kafka.call(4, &request).await?;
+    expect_code(synced.error_code, ErrorCode::NONE, "SyncGroup")?;
+    Ok(synced.assignment)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn classic_group_rejects_native_members_until_it_is_empty() -> Result<()> {
+async fn native_member_converts_a_classic_group_and_shares_it() -> Result<()> {
     let fixture = fixture()?;
     let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
-    // The first client to join determines the group's kind. The coordinator must exist before that.
-    ensure!(client.admin().list_groups().await?.is_empty());
-    client.admin().set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let initial = kafka.call(9, &join()).await?;
     expect_code(initial.error_code, ErrorCode::MEMBER_ID_REQUIRED, "the first JoinGroup")?;
-    let joined = kafka.call(9, &JoinGroupRequest { member_id: initial.member_id.clone(), ..join() }).await?;
-    expect_code(joined.error_code, ErrorCode::NONE, "JoinGroup")?;
+    rejoin(&mut kafka, &initial.member_id, "opaque".into()).await?;
     let rejected = member(&client).build().await.err();
     let other =
         matches!(&rejected, Some(ConsumeError::Group(GroupError::OtherKind { group })) if group == GROUP);
     ensure!(other, "{rejected:?}");
     ensure!(client.admin().describe_group(GROUP).await?.summary.kind == GroupKind::Classic);
-    let members = vec![MemberIdentity { member_id: initial.member_id, ..Default::default() }];
-    kafka.call(5, &LeaveGroupRequest { group_id: GROUP.into(), members, ..Default::default() }).await?;
-    let mut members = vec![member(&client).build().await?];
-    read(&mut members, &mut Reads::default(), |_, members| assignment_sizes(members) == [6]).await?;
-    ensure!(client.admin().describe_group(GROUP).await?.summary.kind == GroupKind::Native);
+
+    rejoin(&mut kafka, &initial.member_id, assignment(PARTITIONS)).await?;
+    let (mut reads, mut members) = (Reads::default(), vec![member(&client).build().await?]);
+    let summary = client.admin().describe_group(GROUP).await?.summary;
+    ensure!(summary.kind == GroupKind::Native && summary.members == 2, "{summary:?}");
+    ensure!(rejoin(&mut kafka, &initial.member_id, Bytes::new()).await? == assignment(3));
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [3]).await?;
+    let leaving = vec![MemberIdentity { member_id: initial.member_id, ..Default::default() }];
+    kafka
+        .call(5, &LeaveGroupRequest { group_id: GROUP.into(), members: leaving, ..Default::default() })
+        .await?;
+    read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [6]).await?;
     drop(members);
     client.close().await;
     Ok(())

@@ -1,4 +1,4 @@
-//! The cost of large groups. `docs/consumer-groups.md` has the figures of the ignored test.
+//! The cost of large groups. The ignored test measures it.
 
 use super::{
     super::*,
