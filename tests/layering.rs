@@ -38,6 +38,7 @@ const CRATES: &[Layers] = &[
             &["stream"],
             &["protocol"],
             &["error", "request", "setup", "status", "traffic"],
+            &["transactions"],
         ],
     },
     Layers {

@@ -4,7 +4,7 @@ use super::adapter::Adapter;
 use anyhow::{Context as _, Result};
 use std::path::{Path, PathBuf};
 
-/// Selects a comma-separated subset of the clients, for work on an adapter. Such a run does not compare the page.
+/// Selects a comma-separated subset of the clients. Such a run does not compare the page.
 const ONLY: &str = "INTEROP_CLIENTS";
 
 /// Returns `target/interop`. Test binaries are two levels below `target`.

@@ -34,7 +34,7 @@ async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
         expect_code(response.error_code, ErrorCode::NONE, "ApiVersions")?;
         for api in TIER_1 {
             let row = response.api_keys.iter().find(|row| row.api_key == api.number()).context(api)?;
-            let expected = if api == ApiKey::Produce { 0..=11 } else { api.served() };
+            let expected = if api == ApiKey::Produce { 0..=12 } else { api.served() };
             ensure!((row.min_version..=row.max_version) == expected, "{api}: {row:?}");
         }
         // Other tests call every advertised version of every API.

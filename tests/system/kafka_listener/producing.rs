@@ -232,7 +232,10 @@ async fn trap_08_five_idempotent_batches_in_flight_are_deduplicated() -> Result<
             };
             let response = server.kafka.call(version, &request).await?;
             expect_code(response.error_code, ErrorCode::NONE, "InitProducerId")?;
-            ensure!(seen.insert(response.producer_id) && response.producer_epoch == 0, "{response:?}");
+            let is_new = seen.insert(response.producer_id);
+            // A transactional id keeps its producer id, and each call raises the epoch.
+            let epoch = if request.transactional_id.is_some() { version } else { 0 };
+            ensure!(response.producer_epoch == epoch && is_new == (epoch == 0), "{response:?}");
         }
     }
     let producer_id = *seen.first().context("an id")?;
@@ -276,8 +279,8 @@ async fn init_producer_id_rejects_partial_identity_and_invalid_timeout() -> Resu
         (named.clone(), -1, 0, 60_000, ErrorCode::INVALID_REQUEST),
         (named.clone(), -1, -1, 0, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
         (named.clone(), -1, -1, -1, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
-        (named.clone(), -1, -1, 900_001, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
-        (named, -1, -1, 900_000, ErrorCode::NONE),
+        (named.clone(), -1, -1, 3_600_001, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
+        (named, -1, -1, 3_600_000, ErrorCode::NONE),
         (None, -1, -1, 0, ErrorCode::NONE),
     ] {
         let request =

@@ -90,9 +90,12 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
         CreateTopicsRequest { topics: vec![created], ..Default::default() }.into(),
         DescribeClusterRequest::default().into(),
     ];
+    // Version 4 of ApiVersions reports features in tagged fields. The affected clients send version 3.
+    let is_checked =
+        |api: ApiKey, version| api.flexible(version) && (api, version) != (ApiKey::ApiVersions, 4);
     let mut checked = 0;
     for request in requests {
-        for version in request.api().served().filter(|version| request.api().flexible(*version)) {
+        for version in request.api().served().filter(|version| is_checked(request.api(), *version)) {
             let (body, tagged) = tagged_fields(&mut server.kafka, version, &request).await?;
             ensure!(tagged == 0, "version {version} of {request:?}: {tagged} tagged fields in {body:?}");
             checked += 1;
@@ -105,7 +108,7 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
         // The extended APIs define no tagged fields.
         let Some(api) = ApiKey::from_number(row.api_key) else { continue };
         let waits = [ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Fetch, ApiKey::Produce].contains(&api);
-        for version in api.served().filter(|version| api.flexible(*version) && !waits) {
+        for version in api.served().filter(|version| is_checked(api, *version) && !waits) {
             for length in [0, 40, 200] {
                 let mut entropy = vec![0; length];
                 random.fill_bytes(&mut entropy);
@@ -126,9 +129,9 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_03_produce_is_advertised_from_zero_and_served_from_three() -> Result<()> {
     let mut server = TestServer::start().await?;
-    ensure!(advertised(&versions(&mut server.kafka).await?, ApiKey::Produce)? == (0, 11), "not from 0 to 11");
+    ensure!(advertised(&versions(&mut server.kafka).await?, ApiKey::Produce)? == (0, 12), "not from 0 to 12");
     server.kafka.create_topic(TOPIC, 1).await?;
-    for version in 3..=11 {
+    for version in 3..=12 {
         let result = server.kafka.produce(version, TOPIC, batch(&[b"x"])?).await?;
         expect_code(result.error_code, ErrorCode::NONE, &format!("version {version}"))?;
     }

@@ -4,7 +4,9 @@
 use super::{Needs, PASSWORD, Secured, TOPIC, USER, basic};
 use anyhow::Result;
 use bytes::{Buf as _, BufMut as _, Bytes};
-use cairn_client::{Channel, NewTopic, Operation, Operation::*, Pattern, Security};
+use cairn_client::{
+    Channel, NewTopic, Operation, Operation::*, Pattern, PatternType, ResourceType, Security,
+};
 use cairn_proto::{access::NOT_AUTHORIZED, record::BatchOptions, v1};
 use prost::Message;
 use std::collections::BTreeSet;
@@ -165,6 +167,48 @@ fn group_rules() -> Vec<Rule> {
     ]
 }
 
+fn transaction_rules() -> Vec<Rule> {
+    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(GROUP));
+    let id = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
+    let (named, producer) =
+        (m!(TransactionalIdRequest { transactional_id: "x" }), v1::ProducerIdentity::default());
+    let offsets = [m!(OffsetToCommit { topic: TOPIC, offset: 1 })];
+    let partitions = [m!(TopicPartitions { topic: TOPIC, partitions: [0] })];
+    vec![
+        rule("Transactions/FindCoordinator", named.clone(), [(Describe, id)]),
+        rule(
+            "Transactions/InitProducer",
+            m!(InitProducerRequest { transactional_id: "x", timeout_ms: 1000_u32 }),
+            [(Write, id)],
+        ),
+        rule(
+            "Transactions/EndTransaction",
+            m!(EndTransactionRequest { transactional_id: "x", producer: producer }),
+            [(Write, id)],
+        ),
+        rule(
+            "Transactions/CommitOffsets",
+            m!(CommitTransactionOffsetsRequest {
+                transactional_id: "x",
+                producer: producer,
+                group: GROUP,
+                offsets: offsets
+            }),
+            [(Write, id), (Read, group), (Read, topic)],
+        ),
+        rule(
+            "Transactions/FetchStableOffsets",
+            m!(FetchOffsetsRequest { group: GROUP, topics: partitions }),
+            [(Describe, group), (Describe, topic)],
+        ),
+        rule("Transactions/Describe", named.clone(), [(Describe, id)]),
+        rule("Transactions/Abort", named, [(Write, id)]),
+        // `permissions` checks that the lists are filtered.
+        rule("Transactions/List", (), []),
+        rule("Transactions/ListOpen", (), []),
+    ]
+}
+
 fn cluster_rules() -> Vec<Rule> {
     let cluster = &Pattern::cluster();
     let with_empty_requests: [(Operation, &[&str]); 4] = [
@@ -239,7 +283,7 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
     secured.admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
     let id = Bytes::copy_from_slice(id.as_bytes());
-    let rules = [topic_rules(&id)?, group_rules(), cluster_rules()].concat();
+    let rules = [topic_rules(&id)?, group_rules(), transaction_rules(), cluster_rules()].concat();
     assert_eq!(rules.iter().map(|(method, ..)| method.clone()).collect::<BTreeSet<_>>(), declared_methods()?);
     let anonymous =
         Security::default().tls(secured.files.tls()?).channel(secured.broker.grpc_address(), "test")?;

@@ -233,11 +233,74 @@ fn group_rules(name: &str) -> Vec<Rule> {
     ]
 }
 
+fn extended<const N: usize>(
+    request: impl Into<ExtendedRequest>,
+    needs: [(cairn_client::Operation, &Pattern); N],
+) -> Rule {
+    Rule(
+        Call::Extended(request.into()),
+        needs.map(|(operation, pattern)| (operation, pattern.clone())).into(),
+    )
+}
+
+fn transaction_rules(name: &str) -> Vec<Rule> {
+    let (topic, group) = (&Pattern::topic(name), &Pattern::group(GROUP));
+    let id = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
+    let added = m!(transactions::TransactionTopic { name: name, partitions: [0] });
+    let offsets =
+        m!(transactions::TxnOffsetCommitRequestTopic { name: name, partitions: [Default::default()] });
+    vec![
+        extended(
+            m!(transactions::AddPartitionsToTxnRequest { transactional_id: "x", topics: [added] }),
+            [(Write, id), (Write, topic)],
+        ),
+        extended(
+            m!(transactions::AddOffsetsToTxnRequest { transactional_id: "x", group_id: GROUP }),
+            [(Write, id), (Read, group)],
+        ),
+        extended(
+            m!(transactions::TxnOffsetCommitRequest {
+                transactional_id: "x",
+                group_id: GROUP,
+                topics: [offsets]
+            }),
+            [(Write, id), (Read, group), (Read, topic)],
+        ),
+        extended(m!(transactions::EndTxnRequest { transactional_id: "x" }), [(Write, id)]),
+        extended(
+            m!(describe_transactions::DescribeTransactionsRequest { transactional_ids: ["x".to_owned()] }),
+            [(Describe, id)],
+        ),
+        // `permissions` checks that the list is filtered.
+        extended(m!(describe_transactions::ListTransactionsRequest {}), []),
+    ]
+}
+
+fn consumer_group_rules(name: &str) -> Vec<Rule> {
+    let (topic, group) = (&Pattern::topic(name), &Pattern::group("modern"));
+    let heartbeat = m!(consumer_group::ConsumerGroupHeartbeatRequest {
+        group_id: "modern",
+        member_id: "m",
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: vec![name.to_owned()],
+        topic_partitions: Vec::new()
+    });
+    let groups = || ["modern".to_owned()];
+    let fetch = m!(later_versions::OffsetFetchRequestGroup { group_id: "modern" });
+    vec![
+        extended(
+            m!(consumer_group::ConsumerGroupDescribeRequest { group_ids: groups() }),
+            [(Describe, group)],
+        ),
+        extended(m!(describe_groups::DescribeGroupsRequest { groups: groups() }), [(Describe, group)]),
+        extended(m!(later_versions::OffsetFetchRequest { groups: [fetch] }), [(Describe, group)]),
+        extended(heartbeat, [(Read, group), (Describe, topic)]),
+    ]
+}
+
 fn cluster_rules() -> Vec<Rule> {
     let cluster = &Pattern::cluster();
-    let extended = |request: ExtendedRequest, operation| {
-        Rule(Call::Extended(request), vec![(operation, Pattern::cluster())])
-    };
+    let extended = |request: ExtendedRequest, operation| extended(request, [(operation, cluster)]);
     let filter = m!(acls::DescribeAclsRequest {
         resource_type: 1_i8,
         operation: 1_i8,
@@ -274,8 +337,10 @@ fn cluster_rules() -> Vec<Rule> {
 }
 
 fn rules(topic: &str) -> Result<Vec<Rule>> {
-    Ok([record_rules(topic)?, topic_rules(topic), group_rules(topic), cluster_rules()]
+    let groups = [group_rules(topic), transaction_rules(topic), consumer_group_rules(topic)];
+    Ok([record_rules(topic)?, topic_rules(topic), cluster_rules()]
         .into_iter()
+        .chain(groups)
         .flatten()
         .collect())
 }

@@ -2,7 +2,7 @@
 
 use super::{Secured, TOPIC, USER, code};
 use anyhow::{Context as _, Result};
-use cairn_client::{Acl, AclMode, NewTopic, Operation, Pattern, Record, StartAt};
+use cairn_client::{Acl, AclMode, NewTopic, Operation, Pattern, PatternType, Record, ResourceType, StartAt};
 use cairn_proto::kafka::{list_groups::ListGroupsRequest, metadata::MetadataRequest};
 use cairn_tests::waiting::eventually;
 use serde_json::Value;
@@ -42,6 +42,34 @@ async fn lists_show_only_what_the_client_may_describe() -> Result<()> {
     );
     let groups = kafka.call(4, &ListGroupsRequest::default()).await?.groups;
     assert_eq!(groups.iter().map(|group| &group.group_id).collect::<Vec<_>>(), ["team-a"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn transactions_need_their_id_and_are_listed_only_with_it() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let id = |name| Pattern::new(ResourceType::TransactionalId, name, PatternType::Literal);
+    let topic = (Operation::Write, Pattern::topic(TOPIC));
+    secured.grant(&[(Operation::Write, id("mine")), (Operation::Write, id("other")), topic.clone()]).await?;
+    let client = secured.user_client().await?;
+    let mut mine = client.producer().transactional("mine").build().await?;
+    let mut other = client.producer().transactional("other").build().await?;
+    let mut open = mine.begin();
+    open.send(Record::to(TOPIC).value("open")).await?;
+    open.flush().await?;
+
+    secured.grant(&[(Operation::Write, id("mine")), topic]).await?;
+    let mut denied = other.begin();
+    denied.send(Record::to(TOPIC).value("denied")).await?;
+    let error = denied.flush().await.err().context("the batch was accepted")?;
+    assert!(format!("{error:?}").contains("not authorized"), "{error:?}");
+    assert_eq!(client.admin().open_transactions().await?.len(), 1);
+
+    secured.grant(&[(Operation::Describe, id("mine"))]).await?;
+    let listed = client.admin().list_transactions().await?;
+    let listed: Vec<_> =
+        listed.iter().map(|found| (&*found.transactional_id, found.partitions.len())).collect();
+    assert_eq!((listed, client.admin().open_transactions().await?.len()), (vec![("mine", 0)], 0));
     Ok(())
 }
 

@@ -55,3 +55,25 @@ impl Resolver {
         due
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_base::ids::{PartitionIndex, TopicId};
+
+    #[test]
+    fn old_transaction_is_resolved_repeatedly_and_reported_once() {
+        let partition = TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(0) };
+        let (first_offset, end_offset) = (Offset(3), Offset(4));
+        let open =
+            vec![OpenTransaction { producer_id: 9, epoch: 0, first_offset, end_offset, started_ms: 0 }];
+        let partitions =
+            [OpenTransactions { partition, high_watermark: end_offset, stable_offset: first_offset, open }];
+        let mut resolver = Resolver::default();
+        let due = [0, 9, 10, 12, 13, 60, 70].map(|seconds| {
+            let due = resolver.scan(&partitions, Monotonic(Duration::from_secs(seconds)));
+            (due.to_resolve.len(), due.to_report.len())
+        });
+        assert_eq!(due, [(0, 0), (0, 0), (1, 0), (0, 0), (1, 0), (1, 1), (1, 0)]);
+    }
+}

@@ -143,6 +143,7 @@ impl State {
             }
             (Outcome::TimedOut, true) => Err((TransactionError::TimedOut, false)),
             (Outcome::Fenced, _) => Err((TransactionError::Fenced, false)),
+            _ if self.previous == Some(producer) => Err((TransactionError::NothingOpen, false)),
             _ => self.check(producer).and(Err((TransactionError::NothingOpen, true))),
         }
     }

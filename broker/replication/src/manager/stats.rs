@@ -12,6 +12,8 @@ use std::{collections::BTreeMap, sync::Arc};
 const DISK_READS_MAX: usize = 32;
 /// One call of [`Replicas::unread`] stops reading batches after this many bytes, cached or not.
 const READ_BYTES_MAX: usize = 32 << 20;
+/// A lookup of unread records skips at most this many transaction markers.
+const MARKERS_SKIPPED_MAX: usize = 64;
 
 /// Counts what a consumer receives from one partition. A fetch may read several times before it responds, so the read
 /// itself counts nothing.
@@ -43,7 +45,7 @@ pub struct UnreadQuery {
 pub struct Unread {
     /// The first offset of the log.
     pub log_start: Offset,
-    /// The exclusive end of what consumers may read.
+    /// The exclusive end of what consumers may read. If only transaction markers are unread, it is the first of them.
     pub high_watermark: Offset,
     /// The greatest timestamp of the first unread batch, in ms. `None` if the leader did not read that batch.
     pub timestamp_ms: Option<i64>,
@@ -56,8 +58,26 @@ struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// Returns the timestamp of the batch that `request` starts in, unless the budget is spent or the read fails.
-    fn timestamp_ms(&mut self, partition: &Partition, request: &ReadRequest) -> Option<i64> {
+    /// Returns the header of the first batch from `request` on that is not a marker, or of the last marker. Returns `None`
+    /// if the budget is spent or the read fails.
+    fn first_data(
+        &mut self,
+        partition: &Partition,
+        mut request: ReadRequest,
+        end: Offset,
+    ) -> Option<BatchHeader> {
+        let mut header = self.header(partition, &request)?;
+        for _ in 0..MARKERS_SKIPPED_MAX {
+            request.offset = Offset(header.next_offset());
+            if !header.is_control() || request.offset >= end {
+                break;
+            }
+            header = self.header(partition, &request)?;
+        }
+        Some(header)
+    }
+
+    fn header(&mut self, partition: &Partition, request: &ReadRequest) -> Option<BatchHeader> {
         if self.bytes == 0 {
             return None;
         }
@@ -70,7 +90,7 @@ impl ReadBudget {
         };
         let batch = read.ok()?.batches;
         self.bytes = self.bytes.saturating_sub(batch.len());
-        Some(BatchHeader::parse(&batch).ok()?.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0)
+        BatchHeader::parse(&batch).ok()
     }
 }
 
@@ -136,7 +156,13 @@ impl Replicas {
                 isolation: crate::Isolation::ReadUncommitted,
             };
             let is_wanted = offset < high_watermark && query.known != Some(offset);
-            let timestamp_ms = is_wanted.then(|| budget.timestamp_ms(&partition, &request)).flatten();
+            let first = is_wanted.then(|| budget.first_data(&partition, request, high_watermark)).flatten();
+            // A consumer commits the offset after its last record, which may be that of a marker.
+            if first.is_some_and(|last| last.is_control() && last.next_offset() >= high_watermark.get()) {
+                return Some(Unread { log_start, high_watermark: offset, timestamp_ms: None });
+            }
+            let timestamp_ms =
+                first.map(|first| first.max_timestamp_ms).filter(|timestamp_ms| *timestamp_ms >= 0);
             Some(Unread { log_start, high_watermark, timestamp_ms })
         };
         queries.iter().map(lookup).collect()

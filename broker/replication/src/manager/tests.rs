@@ -5,6 +5,7 @@ mod compacted;
 mod fixture;
 mod retention;
 mod stats;
+mod transactions;
 mod validation;
 
 use super::*;

@@ -7,7 +7,7 @@ use cairn_coordinator::transaction::{Outgoing, Route, TransactionCoordinator, ro
 use cairn_replication::{CallKind, PeerCall, PeerResult};
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, time::Duration};
-use tokio::{sync::mpsc::UnboundedReceiver, task::JoinSet, time::Instant};
+use tokio::{sync::mpsc::UnboundedReceiver, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum number of calls that are taken from the queue at once.
@@ -26,12 +26,16 @@ pub trait TransactionPeers: Send + Sync {
 
 /// Starts serving calls that were routed to this broker. The future yields one result per call.
 pub(crate) fn serve_calls(coordinator: &TransactionCoordinator, calls: Vec<PeerCall>) -> Exchanged {
-    let (receivers, deadline) = (coordinator.serve(calls), Instant::now() + SERVE_TIMEOUT);
+    let receivers = coordinator.serve(calls);
     Box::pin(async move {
+        let mut timeout = std::pin::pin!(tokio::time::sleep(SERVE_TIMEOUT));
         let mut results = Vec::with_capacity(receivers.len());
         for receiver in receivers {
-            let result = tokio::time::timeout_at(deadline, receiver).await;
-            results.push(result.ok().and_then(Result::ok).unwrap_or(PeerResult::Unavailable));
+            results.push(tokio::select! {
+                biased;
+                result = receiver => result.unwrap_or(PeerResult::Unavailable),
+                () = &mut timeout => PeerResult::Unavailable,
+            });
         }
         results
     })

@@ -60,10 +60,10 @@ fn advertised_versions_match_the_table() {
     assert!(rows.is_sorted_by_key(|row| row.api_key));
     assert_eq!(
         rows[0],
-        ApiVersion { api_key: 0, min_version: 0, max_version: 11 },
+        ApiVersion { api_key: 0, min_version: 0, max_version: 12 },
         "Produce is advertised from 0"
     );
-    assert_eq!(ApiKey::Produce.served(), 3..=11);
+    assert_eq!(ApiKey::Produce.served(), 3..=12);
     for (row, api) in rows.iter().zip(ApiKey::ALL) {
         assert_eq!((ApiKey::from_number(row.api_key), row.max_version), (Some(*api), *api.served().end()));
         assert!(*api == ApiKey::Produce || row.min_version == *api.served().start());
