@@ -187,7 +187,7 @@ async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session)
         require_all(names, session).await?;
     }
     if !yes && confirm::is_interactive() {
-        confirm::deletion(names, session).await?;
+        Box::pin(confirm::deletion(names, session)).await?;
     }
     for name in names {
         let (deleted, text) = match session.client.admin().delete_topic(name).await {

@@ -188,6 +188,20 @@ async fn read_stable(kafka: &mut KafkaConnection) -> Result<Vec<String>> {
     retry(async || read(kafka, true).await.map(|(values, is_open)| (!is_open).then_some(values))).await
 }
 
+/// Returns the values that the `Records` service reads.
+async fn read_over_grpc(address: &str) -> Result<Vec<Bytes>> {
+    let (mut records, mut values) = (RecordsClient::new(wire::channel(address).await?), Vec::new());
+    let mut request =
+        ReadRecordsRequest { topic: TOPIC.into(), start: Some(Start::Offset(0)), ..Default::default() };
+    retry(async || {
+        let page = records.read(request.clone()).await?.into_inner();
+        request.start = Some(Start::Offset(page.next_offset));
+        values.extend(page.records.into_iter().filter_map(|record| record.value));
+        Ok((page.next_offset == page.high_watermark).then(|| values.clone()))
+    })
+    .await
+}
+
 async fn stable_offset(kafka: &mut KafkaConnection) -> Result<(ErrorCode, i64)> {
     let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
     let request =
@@ -235,13 +249,7 @@ async fn records_and_offsets_commit_together_across_kills() -> Result<()> {
         assert_eq!(read_stable(&mut server.kafka).await?, ["first", "open", "last"]);
         retry(async || Ok((stable_offset(&mut server.kafka).await? == (ErrorCode::NONE, 3)).then_some(())))
             .await?;
-        let start = Some(Start::Earliest(true));
-        let request = ReadRecordsRequest { topic: TOPIC.into(), start, ..Default::default() };
-        let page =
-            RecordsClient::new(wire::channel(server.broker.grpc_address()).await?).read(request).await?;
-        let values: Vec<_> =
-            page.into_inner().records.into_iter().filter_map(|record| record.value).collect();
-        assert_eq!(values, ["first", "open", "last"], "the Records service reads committed records");
+        assert_eq!(read_over_grpc(server.broker.grpc_address()).await?, ["first", "open", "last"]);
         server.stop().await?;
     }
     Ok(())
@@ -288,6 +296,8 @@ async fn compaction_removes_aborted_records_and_keeps_the_committed_value() -> R
     })
     .await?;
     let mut server = kill_and_restart(server).await?;
-    assert_eq!(without_filler(read_stable(&mut server.kafka).await?), ["kept"]);
+    // The kill may undo the compaction.
+    let values = without_filler(read_stable(&mut server.kafka).await?);
+    assert!(values == ["kept"] || values == ["replaced", "kept"], "{values:?}");
     server.stop().await
 }

@@ -45,6 +45,8 @@ struct AssignmentBuilder<'a> {
     assignments: BTreeMap<&'a str, BTreeMap<TopicId, BTreeSet<PartitionIndex>>>,
     /// Partition count by member.
     loads: BTreeMap<&'a str, usize>,
+    /// The same, ordered by count and then by member id.
+    by_load: BTreeSet<(usize, &'a str)>,
 }
 
 impl<'a> AssignmentBuilder<'a> {
@@ -56,7 +58,8 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
         let loads = subscriptions.keys().map(|member| (*member, 0)).collect();
-        Self { subscribers, assignments: BTreeMap::new(), loads }
+        let by_load = subscriptions.keys().map(|member| (0, *member)).collect();
+        Self { subscribers, assignments: BTreeMap::new(), loads, by_load }
     }
 
     fn is_subscribed(&self, member: &str, topic: TopicId) -> bool {
@@ -70,17 +73,40 @@ impl<'a> AssignmentBuilder<'a> {
     fn assign_to(&mut self, member: &'a str, partition: TopicPartition) {
         let topics = self.assignments.entry(member).or_default();
         topics.entry(partition.topic).or_default().insert(partition.partition);
-        *self.loads.entry(member).or_default() += 1;
+        self.set_load(member, self.load(member) + 1);
+    }
+
+    fn set_load(&mut self, member: &'a str, load: usize) {
+        if let Some(previous) = self.loads.insert(member, load) {
+            self.by_load.remove(&(previous, member));
+        }
+        self.by_load.insert((load, member));
     }
 
     /// Returns the topic's subscriber with the fewest partitions. A tie goes to the first by member id.
     fn least_loaded(&self, topic: TopicId) -> Option<&'a str> {
-        self.subscribers.get(&topic)?.iter().copied().min_by_key(|member| self.load(member))
+        let subscribers = self.subscribers.get(&topic)?;
+        let overall =
+            self.by_load.first().map(|(_, member)| *member).filter(|member| subscribers.contains(member));
+        overall.or_else(|| subscribers.iter().copied().min_by_key(|member| self.load(member)))
+    }
+
+    /// Returns a move from the most loaded member to the least loaded one, if their loads and subscriptions allow it. This
+    /// avoids a search in the usual group, whose members have the same subscription.
+    fn direct_move(&self) -> Option<(&'a str, TopicId, &'a str)> {
+        let ((least, to), (most, _)) = (*self.by_load.first()?, *self.by_load.last()?);
+        let (_, from) = *self.by_load.range((most, "")..).next()?;
+        let topic = *self.assignments.get(from)?.keys().next()?;
+        (most >= least + 2 && self.is_subscribed(to, topic)).then_some((from, topic, to))
     }
 
     /// Shifts one partition of load from a member to another that has at least two fewer. Returns `false` if no such
     /// move exists.
     fn improve(&mut self) -> bool {
+        if let Some((from, topic, to)) = self.direct_move() {
+            self.transfer(from, topic, to);
+            return true;
+        }
         let least = self.loads.values().min().copied().unwrap_or(0);
         let mut loaded: Vec<&'a str> =
             self.loads.iter().filter(|(_, load)| **load >= least + 2).map(|(member, _)| *member).collect();
@@ -135,9 +161,7 @@ impl<'a> AssignmentBuilder<'a> {
         if partitions.is_empty() {
             topics.remove(&topic);
         }
-        if let Some(load) = self.loads.get_mut(from) {
-            *load = load.saturating_sub(1);
-        }
+        self.set_load(from, self.load(from).saturating_sub(1));
         self.assign_to(to, TopicPartition { topic, partition });
     }
 

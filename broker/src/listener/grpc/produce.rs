@@ -193,6 +193,9 @@ impl Reader {
             Err(error) => return replier.reject(&error),
         };
         let (partition, no_ack) = (request.partition, request.acks == Acks::None);
+        if let Err(error) = self.session.authorize(&self.context) {
+            return replier.reject(&error);
+        }
         if let Err(error) =
             self.services.broker.authorize_topic(&self.context, Operation::Write, partition.topic)
         {

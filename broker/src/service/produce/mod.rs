@@ -8,9 +8,7 @@
 pub(super) mod once;
 pub(super) mod producer_ids;
 
-use super::{
-    AdmissionError, AppliedImages, Broker, Context, MemoryPermit, Principal, admission::acquire_bytes,
-};
+use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
 use crate::service::Access;
 use cairn_access::Operation;
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
@@ -29,8 +27,8 @@ pub struct ProduceSession {
     broker: Broker,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
-    /// The stream's transactional id, and the client that must have permission for it.
-    transaction: Option<(Arc<str>, Principal)>,
+    /// The stream's transactional id, if it has one.
+    writer: Option<TransactionalWriter>,
 }
 
 impl Broker {
@@ -45,24 +43,21 @@ impl Broker {
             broker: self.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
-            transaction: None,
+            writer: None,
         })
     }
 
-    /// Opens a stream that accepts the batches of this transactional id.
+    /// Opens a stream that accepts the batches of this transactional id. See [`ProduceSession::authorize`].
     ///
     /// # Errors
-    /// The caller may not write with this id, or the broker is shutting down.
+    /// The broker is shutting down.
     pub fn produce_in_transactions(
         &self,
         context: &Context,
         id: &str,
     ) -> Result<ProduceSession, AdmissionError> {
-        self.admission().admit(context, Access::transactional_id(Operation::Write, id))?;
-        Ok(ProduceSession {
-            transaction: Some((id.into(), context.principal.clone())),
-            ..self.produce(context)?
-        })
+        let writer = TransactionalWriter { transactional_id: id.into(), registers: true, is_internal: false };
+        Ok(ProduceSession { writer: Some(writer), ..self.produce(context)? })
     }
 }
 
@@ -137,23 +132,17 @@ impl ProduceSession {
             broker.maintenance().wake();
             done(outcome);
         };
-        self.broker.append((request, self.writer()), complete);
+        self.broker.append((request, self.writer.clone()), complete);
     }
 
-    /// Returns the stream's transactional id, unless the permission for it has been revoked.
-    fn writer(&self) -> Option<TransactionalWriter> {
-        let (id, principal) = self.transaction.as_ref()?;
-        let is_allowed = self
-            .broker
-            .security()
-            .permissions(principal)
-            .check(Access::transactional_id(Operation::Write, id))
-            .is_ok();
-        is_allowed.then(|| TransactionalWriter {
-            transactional_id: Arc::clone(id),
-            registers: true,
-            is_internal: false,
-        })
+    /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.
+    ///
+    /// # Errors
+    /// The caller may not write with this id, or the broker is shutting down.
+    pub fn authorize(&self, context: &Context) -> Result<(), AdmissionError> {
+        let Some(writer) = &self.writer else { return Ok(()) };
+        let access = Access::transactional_id(Operation::Write, &writer.transactional_id);
+        self.broker.admission().admit(context, access).map(drop)
     }
 
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need. A

@@ -158,7 +158,6 @@ impl Call<'_> {
                 leader_epoch: -1,
                 isolation: v1::Isolation::ReadCommitted.into(),
                 at: Some(at),
-                ..v1::OffsetQuery::default()
             };
             let found = self.client_for(&leader).list_offset(&leader.address, query).await;
             let found = found.map_err(|error| forward_failure(&leader.address, error))?;

@@ -16,7 +16,6 @@ use cairn_proto::kafka::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
     call: &Call,
     request: ConsumerGroupDescribeRequest,

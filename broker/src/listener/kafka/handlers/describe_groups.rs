@@ -35,7 +35,6 @@ pub(super) async fn handle(
 }
 
 /// Handles version 6 and later.
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle_later(
     call: &Call,
     request: DescribeGroupsRequest,

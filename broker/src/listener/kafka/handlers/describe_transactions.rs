@@ -74,7 +74,6 @@ fn encode(call: &Call, found: TransactionDescription) -> DescribedTransaction {
     }
 }
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn list(call: &Call, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let failed = |error_code| ListTransactionsResponse { error_code, ..Default::default() };
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());

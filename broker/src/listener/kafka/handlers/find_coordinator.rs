@@ -53,7 +53,9 @@ async fn find(call: &Call, context: &Context, key: String, key_type: i8) -> Coor
             found.map_err(|error| (error.code(), error.to_string()))
         }
         // Kafka rejects an empty id only in the next request.
-        TRANSACTIONAL_ID if !key.is_empty() && call.shared.broker.feature_level().allows(Feature::Transactions) => {
+        TRANSACTIONAL_ID
+            if !key.is_empty() && call.shared.broker.feature_level().allows(Feature::Transactions) =>
+        {
             call.shared.broker.find_transaction_coordinator(context, &key).await.map_err(api_error)
         }
         TRANSACTIONAL_ID => call

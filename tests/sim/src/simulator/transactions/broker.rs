@@ -11,7 +11,7 @@ use crate::simulator::{
 };
 use cairn_base::{
     clock::SharedClock,
-    ids::{BrokerId, ProducerId},
+    ids::{BrokerId, Offset, ProducerId, TopicPartition},
 };
 use cairn_coordinator::{
     CommittedOffsets, Coordinator, CoordinatorParts, GroupOptions, Worker,
@@ -157,27 +157,11 @@ impl Coordinators {
                 }
                 Request::Produce(request, writer) => {
                     let (sender, receiver) = oneshot::channel();
-                    replicas.produce_observed(
-                        request.into(),
-                        Some(writer),
-                        None,
-                        Box::new(|result| drop(sender.send(result))),
-                    );
+                    let done = Box::new(|result| drop(sender.send(result)));
+                    replicas.produce_observed(request.into(), Some(writer), None, done);
                     Response::Produced(receiver.await.unwrap_or(Err(ProduceError::ShuttingDown)))
                 }
-                Request::Fetch(partition, offset) => {
-                    let (leader_epoch, last_epoch, isolation) = (None, None, Isolation::ReadCommitted);
-                    let request = ReadRequest {
-                        partition,
-                        offset,
-                        leader_epoch,
-                        last_epoch,
-                        bytes_max: 1 << 10,
-                        from_follower: false,
-                        isolation,
-                    };
-                    Response::Fetched(replicas.read(&request, Residency::MayBlock))
-                }
+                Request::Fetch(partition, offset) => fetch(&replicas, partition, offset),
                 Request::DeleteRecords(partition) => {
                     replicas.delete_records(partition, None, Box::new(drop));
                     Response::Committed(Ok(Vec::new()))
@@ -297,6 +281,19 @@ impl Coordinators {
             |group| self.groups.0.stable_offsets(group, None).ok().filter(|found| found.unstable.is_empty());
         Some([stable(GROUP)?.offsets, stable(SIDE_GROUP)?.offsets])
     }
+}
+
+fn fetch(replicas: &Replicas, partition: TopicPartition, offset: Offset) -> Response {
+    let request = ReadRequest {
+        partition,
+        offset,
+        leader_epoch: None,
+        last_epoch: None,
+        bytes_max: 1 << 10,
+        from_follower: false,
+        isolation: Isolation::ReadCommitted,
+    };
+    Response::Fetched(replicas.read(&request, Residency::MayBlock))
 }
 
 /// Sends a call or a result. During faults, some arrive late or twice, so that they meet a later transaction.

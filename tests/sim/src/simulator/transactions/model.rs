@@ -13,12 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The views of all replicas are read in full once per this many changes, and whenever a replica starts or stops.
 const CHECK_EVERY: u64 = 32;
 
+/// The offset, key and serial of an output record.
+type Output = (Offset, Bytes, u64);
+
 /// The committed log of one partition.
 #[derive(Default)]
 pub(in crate::simulator) struct Model {
     end: Offset,
-    /// Each producer's open transaction: its first offset and, in an output, the key and serial of each record.
-    open: BTreeMap<i64, (Offset, Vec<(Offset, Bytes, u64)>)>,
+    /// Each producer's open transaction: its first offset and its output records.
+    open: BTreeMap<i64, (Offset, Vec<Output>)>,
     /// The number of each producer's newest marker.
     marked: BTreeMap<i64, i64>,
     /// The last stable offset for each high watermark.
