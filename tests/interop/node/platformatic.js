@@ -19,12 +19,15 @@ async function withAdmin (args, use) {
 
 /** Joins a group. With KIP-848, the broker sets the session timeout and the heartbeat interval. */
 async function join (args, group, topic) {
-  const classic = { sessionTimeout: SESSION_TIMEOUT_MS, heartbeatInterval: HEARTBEAT_INTERVAL_MS }
+  const classic = {
+    sessionTimeout: SESSION_TIMEOUT_MS,
+    heartbeatInterval: HEARTBEAT_INTERVAL_MS,
+    rebalanceTimeout: 2 * SESSION_TIMEOUT_MS
+  }
   const consumer = new Consumer({
     ...base(args),
     groupId: group,
     ...(args.protocol === 'consumer' ? { groupProtocol: 'consumer' } : classic),
-    rebalanceTimeout: 2 * SESSION_TIMEOUT_MS,
     isolationLevel: args.readCommitted ? FetchIsolationLevels.READ_COMMITTED : FetchIsolationLevels.READ_UNCOMMITTED,
     autocommit: false,
     maxWaitTime: 200

@@ -72,13 +72,12 @@ async fn only_released_partitions_move_even_across_a_crash() -> Result<()> {
     let mut server = crash(server, &mut [&mut a.kafka, &mut b.kafka]).await?;
     ensure!(b.poll().await?.is_empty(), "a has not released its partitions");
     expect_code(a.commit(first, 3).await?, ErrorCode::NONE, "a revoked partition")?;
-    expect_code(b.commit(b.epoch, 3).await?, ErrorCode::STALE_MEMBER_EPOCH, "another member's partition")?;
     ensure!(describe(&mut server.kafka).await?.group_state == "Reconciling");
     ensure!(a.confirm().await? == [0, 1]);
 
     let mut server = crash(server, &mut [&mut a.kafka, &mut b.kafka]).await?;
     ensure!(b.poll().await? == [2, 3] && b.confirm().await? == [2, 3], "the confirmation of a is durable");
-    expect_code(a.commit(a.epoch, 3).await?, ErrorCode::STALE_MEMBER_EPOCH, "a released partition")?;
+    expect_code(a.commit(first, 3).await?, ErrorCode::STALE_MEMBER_EPOCH, "a released partition")?;
     let current = b.epoch;
     ensure!(fetch_offsets(&mut b, current).await? == (ErrorCode::NONE, vec![3]));
     ensure!(fetch_offsets(&mut a, first).await? == (ErrorCode::STALE_MEMBER_EPOCH, vec![]));

@@ -39,7 +39,7 @@ impl NativeGroup {
     }
 
     /// Checks that a member of a Kafka protocol may commit all of these partitions. In its current epoch it may also commit
-    /// partitions that no member owns.
+    /// partitions that no member owns, and a KIP-848 member any partition (decision 037).
     ///
     /// # Errors
     /// The member is unknown, or may not commit one of the partitions.
@@ -54,7 +54,8 @@ impl NativeGroup {
             partitions.filter(|partition| !member.may_commit(*partition, epoch)).collect();
         let are_unowned =
             || !self.members.values().flat_map(NativeMember::owned).any(|owned| others.contains(&owned));
-        match member.has_issued(epoch) && (others.is_empty() || (epoch == current && are_unowned())) {
+        let allows_others = || epoch == current && (member.consumer().is_some() || are_unowned());
+        match member.has_issued(epoch) && (others.is_empty() || allows_others()) {
             true => Ok(()),
             false => Err(member.stale_epoch()),
         }

@@ -170,13 +170,14 @@ fn commits_are_checked_per_partition() {
         (plain.is_ok(), fixture.group.check_transactional_commit(&sender, partitions()).is_ok())
     };
     assert_eq!(allows(&fixture, "a", first, 3), (true, true), "revoked but not released");
-    assert_eq!(allows(&fixture, "b", b, 3), (false, false));
+    assert_eq!(allows(&fixture, "b", b, 3), (true, false), "another member owns it");
     assert_eq!(allows(&fixture, "a", a, 9), (true, false), "no member owns it");
     assert_eq!(allows(&fixture, "a", first, 9), (false, false));
     assert_eq!(allows(&fixture, "a", a + 100, 0), (false, false));
     assert_eq!(fixture.group.check_offset_fetch(&sender("a", first)), Ok(()));
     fixture.send(report("a", a, &[0, 1])).unwrap();
-    assert_eq!(allows(&fixture, "a", a, 3), (false, false));
+    assert_eq!(allows(&fixture, "a", a, 3), (true, false));
+    assert_eq!(allows(&fixture, "a", first, 3), (false, false));
     assert_eq!(allows(&fixture, "a", first, 0), (true, true), "the partition has not moved");
     assert_eq!(allows(&fixture, "b", b, 3), (false, false), "the epoch predates the assignment");
     assert_eq!(
