@@ -37,8 +37,7 @@ const CRATES: &[Layers] = &[
             &["partition"],
             &["stream"],
             &["protocol"],
-            &["error", "request", "setup", "status", "traffic"],
-            &["transactions"],
+            &["error", "request", "setup", "status", "traffic", "transactions"],
         ],
     },
     Layers {

@@ -77,7 +77,9 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     ensure!(extra < EXTRA_BYTES_MAX, "{} idle connections hold {extra} bytes", kept.len());
 
     // Also new clients are served, until the limit is reached.
-    Client::connect(server.address()).await?.admin().list_topics().await?;
+    // The client stays connected, because its close would free a place at an unknown time.
+    let client = Client::connect(server.address()).await?;
+    client.admin().list_topics().await?;
     let mut over_limit = Vec::new();
     for _ in 0..SPARE {
         let connection = TcpStream::connect(server.address()).await?;
@@ -85,7 +87,7 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     }
     let message = read_rejection(server.address()).await?;
     ensure!(message.contains("connections-max") && message.contains(&connections_max), "{message:?}");
-    drop((kept, over_limit));
+    drop((kept, over_limit, client));
     let served = async {
         while Client::connect(server.address()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;

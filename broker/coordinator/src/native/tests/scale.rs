@@ -11,7 +11,7 @@ use crate::{
     native_record::encode_native,
 };
 use cairn_record::BatchOptions;
-use std::{cell::Cell, time::Instant};
+use std::cell::Cell;
 
 /// KIP-848 members that take turns to send heartbeats, and follow each response at once.
 struct Crowd {
@@ -101,17 +101,17 @@ fn steady_heartbeat_neither_writes_nor_looks_up_topics() {
 
 #[test]
 #[ignore = "a measurement"]
-#[expect(clippy::disallowed_methods, reason = "measures real time")]
 fn measure_joins_and_steady_heartbeats() {
+    let clock = cairn_base::clock::SystemClock::shared();
     for members in [10_u32, 1000] {
         let lookup = |_: &str| Some((topic(1), 2 * members));
-        let (cluster, start) = (cluster(&lookup), Instant::now());
+        let (cluster, start) = (cluster(&lookup), clock.now());
         let mut crowd = Crowd::settle(members as usize, 10, &cluster);
-        let settled = start.elapsed();
+        let settled = clock.now().since(start);
         let round = |ms| {
-            let start = Instant::now();
+            let start = clock.now();
             crowd.steady_round(&cluster, Monotonic(Duration::from_millis(ms)));
-            start.elapsed() / members
+            clock.now().since(start) / members
         };
         let steady = (1..=50).map(round).min().unwrap();
         let (heartbeats, writes, bytes) =
