@@ -159,10 +159,11 @@ async fn classic_group_migrates_and_rolls_back() -> Result<()> {
         ErrorCode::NONE,
         "before rejoining",
     )?;
+    let earlier = old.generation;
     ensure!(!old.join().await? && old.sync(None).await? == assignment(&[0, 1])?);
     ensure!(new.poll().await? == [2, 3] && new.confirm().await? == [2, 3]);
     expect_code(
-        commit(&mut old.kafka, (&old.id, old.generation), 3).await?,
+        commit(&mut old.kafka, (&old.id, earlier), 3).await?,
         ErrorCode::ILLEGAL_GENERATION,
         "released",
     )?;

@@ -4,7 +4,6 @@
 use super::{NativeError, NativeGroup, NativeMember};
 use crate::{group::GroupError, groups::MemberRef};
 use cairn_base::ids::TopicPartition;
-use std::collections::BTreeSet;
 
 /// The result of commit validation for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,24 +37,21 @@ impl NativeGroup {
         Ok(partitions.map(check).collect())
     }
 
-    /// Checks that a member of a Kafka protocol may commit all of these partitions. In its current epoch it may also commit
-    /// partitions that no member owns, and a KIP-848 member any partition (decision 037).
+    /// Checks that a member of a Kafka protocol may commit all of these partitions. In its current epoch it may commit any
+    /// partition (decision 037).
     ///
     /// # Errors
     /// The member is unknown, or may not commit one of the partitions.
     pub(crate) fn check_kafka_commit(
         &self,
         sender: &MemberRef,
-        partitions: impl Iterator<Item = TopicPartition>,
+        mut partitions: impl Iterator<Item = TopicPartition>,
     ) -> Result<(), GroupError> {
         let member = self.kafka_member(sender)?;
-        let (epoch, current) = (sender.generation, member.epoch);
-        let others: BTreeSet<_> =
-            partitions.filter(|partition| !member.may_commit(*partition, epoch)).collect();
-        let are_unowned =
-            || !self.members.values().flat_map(NativeMember::owned).any(|owned| others.contains(&owned));
-        let allows_others = || epoch == current && (member.consumer().is_some() || are_unowned());
-        match member.has_issued(epoch) && (others.is_empty() || allows_others()) {
+        let epoch = sender.generation;
+        let is_allowed =
+            epoch == member.epoch || partitions.all(|partition| member.may_commit(partition, epoch));
+        match member.has_issued(epoch) && is_allowed {
             true => Ok(()),
             false => Err(member.stale_epoch()),
         }

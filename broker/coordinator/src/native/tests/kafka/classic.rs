@@ -68,10 +68,7 @@ fn eager_member_releases_with_its_join() {
     assert_eq!(fixture.classic_heartbeat("old", generation), Ok(()));
     let illegal = Err(GroupError::IllegalGeneration { current: generation });
     assert_eq!(fixture.classic_heartbeat("old", generation + 1), illegal);
-    assert_eq!(
-        fixture.group.check_kafka_commit(&sender("old", generation), partitions(&[3]).into_iter()),
-        illegal
-    );
+    assert_eq!(fixture.group.check_kafka_commit(&sender("old", 7), partitions(&[3]).into_iter()), illegal);
     assert_eq!(fixture.group.describe().state, "Stable");
 }
 
