@@ -150,7 +150,12 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
         let args = args.into_iter().chain([input.clone().into_os_string()]);
         children.push(cairn.command(args).stdin(Stdio::null()).spawn()?);
     }
-    sleep(Duration::from_millis(150));
+    // A command retries only after it has connected, which its first record proves.
+    for partition in 0..inputs.len() {
+        let partition = partition.to_string();
+        let first = ["consume", "text", "--partition", &partition, "--from", "beginning", "--count", "1"];
+        cairn.run(first.into_iter().chain(["--format", "%o"]))?.expect_code(0)?;
+    }
     broker.kill()?;
     let kills = 1 + kill_while_running(&command, &address, children)?;
     println!("produced in {:?} under {kills} kills", started.elapsed());
