@@ -214,7 +214,7 @@ fn timeout_runs_on_under_a_successor_and_lets_the_producer_continue() {
     assert_eq!(shard.request(end(producer, false)), Ok(Identity { epoch: 1, ..producer }));
 }
 
-/// Returns whether a leader is told to abort before a write has proved that the coordinator is not deposed.
+/// Returns whether the coordinator responds with `Abort` before its barrier write is durable.
 fn aborts_without_barrier(planted: Planted) -> bool {
     let mut shard = Shard { ids: Ids::new(0, planted), ..Shard::default() };
     let producer = shard.begin();

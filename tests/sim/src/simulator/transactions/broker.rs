@@ -1,4 +1,4 @@
-//! A simulated broker's coordinators. They are the real ones; this file stands in for the listeners, the service layer and
+//! A simulated broker's coordinators. They are the real ones; this file replaces the listeners, the service layer and
 //! the runtime.
 
 use super::{
