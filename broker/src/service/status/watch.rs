@@ -6,7 +6,7 @@ use crate::service::Access;
 use crate::service::{AdmissionError, Broker, Context, Principal, Security};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, MetadataIndex};
-use cairn_metadata::{BrokerRecord, ClusterState, Topic};
+use cairn_metadata::{BrokerRecord, ClusterState, SecurityState, Topic};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -33,7 +33,8 @@ pub struct WatchSession {
     images: watch::Receiver<Arc<ClusterState>>,
     /// `None`: all topics.
     names: Option<BTreeSet<String>>,
-    seen: Option<Arc<ClusterState>>,
+    /// The last image, and the ACLs that filtered it.
+    seen: Option<(Arc<ClusterState>, Arc<SecurityState>)>,
     /// The oldest image that may be reported.
     index_min: MetadataIndex,
     security: Security,
@@ -80,8 +81,10 @@ impl WatchSession {
                 }
             }
             let image = self.images.borrow_and_update().clone();
-            let before = self.seen.replace(image.clone());
-            let update = self.update(before.as_deref(), image);
+            // Permissions come from the newest image, which may be ahead of the applied one.
+            let acls = self.security.state();
+            let before = self.seen.replace((image.clone(), acls.clone()));
+            let update = self.update(before.as_ref().map(|(image, acls)| (&**image, acls)), (image, &acls));
             if before.is_none()
                 || !(update.brokers.is_empty() && update.topics.is_empty() && update.missing.is_empty())
             {
@@ -91,20 +94,24 @@ impl WatchSession {
     }
 
     /// Computes the update from `before` to `image`, with the topics that the client may describe.
-    fn update(&self, before: Option<&ClusterState>, image: Arc<ClusterState>) -> MetadataUpdate {
-        let permissions =
-            |image: &ClusterState| self.security.permissions_in(Arc::clone(&image.security), &self.principal);
-        let (now, earlier) = (permissions(&image), before.map(permissions));
+    fn update(
+        &self,
+        before: Option<(&ClusterState, &Arc<SecurityState>)>,
+        (image, acls): (Arc<ClusterState>, &Arc<SecurityState>),
+    ) -> MetadataUpdate {
+        let (before, earlier_acls) = before.unzip();
+        let permissions = |acls| self.security.permissions_in(Arc::clone(acls), &self.principal);
+        let (now, earlier) = (permissions(acls), earlier_acls.map(permissions));
         let was_visible = |name: &str| {
             earlier.as_ref().is_some_and(|earlier| earlier.allows(Access::topic(Operation::Describe, name)))
         };
         let is_visible = |name: &str| now.allows(Access::topic(Operation::Describe, name));
         // Changed ACLs may hide or reveal any topic.
-        let has_same_acls = |before: &&ClusterState| {
-            before.security.acl_mode == image.security.acl_mode
-                && Arc::ptr_eq(&before.security.acls, &image.security.acls)
-        };
-        let mut update = diff_images(before.filter(has_same_acls), Arc::clone(&image), self.names.as_ref());
+        let has_same_acls = earlier_acls.is_some_and(|earlier| {
+            earlier.acl_mode == acls.acl_mode && Arc::ptr_eq(&earlier.acls, &acls.acls)
+        });
+        let mut update =
+            diff_images(before.filter(|_| has_same_acls), Arc::clone(&image), self.names.as_ref());
         if self.names.is_some() {
             for name in update.topics.iter().map(|topic| &topic.name).chain(&update.missing) {
                 if let Err(denial) = now.check(Access::topic(Operation::Describe, name)) {
@@ -116,7 +123,7 @@ impl WatchSession {
             // The order must not reveal which of the denied topics exist.
             update.missing.sort_unstable();
         } else {
-            if let Some(before) = before.filter(|before| !has_same_acls(before)) {
+            if let Some(before) = before.filter(|_| !has_same_acls) {
                 let is_gone = |name: &&String| !image.names.contains_key(*name) || !is_visible(name);
                 update.missing = before.names.keys().filter(is_gone).cloned().collect();
             }
