@@ -1,7 +1,10 @@
 //! I46 and I29: within bounded time after the last fault, every partition has a leader and a full ISR, every producer
 //! has its responses, and consumers have read all committed records. All replicas are then intact (I37).
 
-use super::world::{Client, World};
+use super::{
+    machine::Crash,
+    world::{Client, World},
+};
 use anyhow::{Result, bail};
 use cairn_metadata::PartitionRecord;
 use std::fmt::Write as _;
@@ -15,6 +18,7 @@ impl World {
         if !self.events.is_multiple_of(64) && waited < self.env.settings.recovery_timeout {
             return Ok(false);
         }
+        self.restart_failed_brokers();
         let unmet = self.unmet_conditions();
         let has_ended =
             !self.env.settings.transactions || self.has_transactional_workload_ended(unmet.is_empty())?;
@@ -30,6 +34,17 @@ impl World {
             bail!("I46: {waited:?} after the last fault: {unmet}");
         }
         Ok(false)
+    }
+
+    /// A disk error from the fault phase may surface only at a later write or sync. An operator then restarts the broker.
+    fn restart_failed_brokers(&mut self) {
+        let faulty = self.machines.values().filter(|machine| machine.is_disk_faulty);
+        let failed =
+            faulty.filter_map(|machine| machine.process.as_ref().filter(|process| process.has_failed()));
+        for (broker, failure) in failed.map(|process| (process.id, process.failure())).collect::<Vec<_>>() {
+            self.env.log(format_args!("b{broker} is restarted after a late failure: {failure:?}"));
+            self.crash(broker, Crash::Kill);
+        }
     }
 
     /// Describes the conditions that are not met yet.

@@ -42,7 +42,7 @@ pub(super) struct Machine {
     /// A pending crash in the middle of an event, with its disk image once it has fired.
     pending_crash: Option<Arc<PendingCrash>>,
     /// Whether a disk error or a full disk was ever injected.
-    is_disk_faulty: bool,
+    pub(super) is_disk_faulty: bool,
 }
 
 impl Machine {

@@ -108,6 +108,10 @@ impl World {
             self.clear_faults();
             return Ok(());
         }
+        if self.env.settings.stale_resolvers {
+            self.isolate_for_long();
+            return Ok(());
+        }
         self.clear_finished_bit_rot();
         if let Some(broker) = self.nemesis.repeat_target.take() {
             self.env.schedule_between(100, 2_500, Event::Fault);
@@ -157,6 +161,15 @@ impl World {
             _ => self.machine_fault(fault, broker),
         }
         Ok(())
+    }
+
+    /// Isolates one broker until the others have replaced it and run new transactions.
+    fn isolate_for_long(&mut self) {
+        let broker = BrokerId(self.env.random.random_range(1..=self.env.settings.brokers));
+        self.env.log(format_args!("fault: only b{broker} is isolated"));
+        self.env.network.restore();
+        self.network_fault(Fault::Isolate, broker);
+        self.env.schedule_between(6_000, 10_000, Event::Fault);
     }
 
     /// Returns the number of brokers that lost data and have not registered again.

@@ -156,9 +156,14 @@ impl Process {
         })
     }
 
+    /// Why the broker's data directory is fenced, if it is.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.replicas.status().failure
+    }
+
     /// Whether the broker's data directory is fenced until a restart.
     pub(super) fn has_failed(&self) -> bool {
-        self.replicas.status().failure.is_some()
+        self.replicas.has_failed()
     }
 
     /// Whether the broker knows of corrupt records.

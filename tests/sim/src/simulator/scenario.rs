@@ -39,6 +39,9 @@ pub struct Scenario {
     pub only_compacted: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.
     pub transactions: bool,
+    /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
+    /// is then the long isolation of a broker.
+    pub stale_resolvers: bool,
     /// The planted bugs.
     pub plants: Plants,
 }

@@ -38,6 +38,8 @@ pub(super) struct Settings {
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
     /// See [`Scenario::transactions`].
     pub(super) transactions: bool,
+    /// See [`Scenario::stale_resolvers`].
+    pub(super) stale_resolvers: bool,
 }
 
 impl Settings {
@@ -84,6 +86,7 @@ impl Settings {
             disk_plant: plants.disk,
             coordinator_plant: plants.coordinators,
             transactions: scenario.transactions,
+            stale_resolvers: scenario.stale_resolvers,
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::{
     GROUP, SESSION_TIMEOUT, SIDE_GROUP,
     rpc::{Packet, Request, Response},
+    stale_resolver::{self, StaleResolver},
 };
 use crate::simulator::{
     env::Env,
@@ -47,6 +48,7 @@ pub(in crate::simulator) struct Coordinators {
     /// The calls in flight by number, with their deadlines.
     calls: BTreeMap<u64, (Outgoing, Duration)>,
     next_number: u64,
+    stale_resolver: StaleResolver,
     /// The requests and calls that are being served, each with its sender and that sender's task.
     serving: Vec<(Endpoint, usize, Pending)>,
     /// Packets to send at the next flush.
@@ -94,6 +96,7 @@ impl Coordinators {
             outgoing,
             calls,
             next_number: 0,
+            stale_resolver: StaleResolver::default(),
             serving,
             outbox,
             committing,
@@ -132,6 +135,7 @@ impl Coordinators {
                 self.serving.push((from, 0, Box::pin(packet)));
             }
             Packet::Result { incarnation, number, result } if incarnation == self.id.1 => {
+                self.stale_resolver.on_result(number, &result, &self.replicas);
                 if let Some((outgoing, _)) = self.calls.remove(&number) {
                     env.log(format_args!("b{} gets {result:?} for {:?}", self.id.0, outgoing.call));
                     self.transactions.0.complete(outgoing, result);
@@ -257,9 +261,13 @@ impl Coordinators {
 
     /// Sends all pending packets.
     pub(in crate::simulator) fn flush(&mut self, env: &mut Env) {
+        self.stale_resolver.run(self.id, &self.replicas, env);
         let from = Endpoint::Broker(self.id.0);
         for (to, task, packet) in self.outbox.drain(..) {
             match to {
+                Endpoint::Broker(broker) if stale_resolver::is_its_result(&packet) => {
+                    stale_resolver::deliver(self.id.0, broker, packet, env);
+                }
                 Endpoint::Broker(broker) => send_to_broker(from, broker, packet, env),
                 Endpoint::Client(_) => {
                     if let Packet::Response { number, response } = &packet

@@ -9,6 +9,7 @@ mod member;
 mod model;
 mod processor;
 mod rpc;
+mod stale_resolver;
 
 pub(super) use broker::Coordinators;
 pub(super) use history::History;

@@ -190,7 +190,12 @@ pub(in crate::simulator) fn check_partition(
     for (_, producer_id, number) in history.confirmed.extract_if(.., |(partition, ..)| *partition == view.id)
     {
         let is_committed = model.marked.get(&producer_id.get()).is_some_and(|newest| *newest >= number);
-        let has_leader = view.replicas.iter().any(|replica| replica.status.leading);
+        // The leader may have crashed right after its confirmation. A replaced leader does not know its high watermark.
+        let epoch = view.record.leader_epoch;
+        let has_leader = view
+            .replicas
+            .iter()
+            .any(|replica| replica.status.leading && replica.status.leader_epoch == epoch);
         ensure!(
             is_committed || !has_leader,
             "T2: marker {number} of producer {producer_id} is confirmed, but not committed"

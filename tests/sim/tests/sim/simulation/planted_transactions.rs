@@ -1,7 +1,5 @@
 //! One test per planted bug in transactions and groups. The transactional workload must find each of them.
-//!
-//! `AbortWithoutBarrier` needs a coordinator that stays unaware of its successor for ten seconds, which no seed has produced.
-//! A unit test of the coordinator catches it.
+//! `planted` covers the cleaning floor, which markers share with tombstones.
 
 use super::planted::assert_found_with;
 use cairn_coordinator::{CoordinatorBug, GroupOptions, Planted};
@@ -24,6 +22,14 @@ fn in_replicas(plant: fn(&mut ReplicasOptions)) {
 #[test]
 fn finds_marker_before_its_decision() {
     in_coordinators(|options| options.planted = Planted::new(Some(CoordinatorBug::MarkerBeforeDecision)));
+}
+
+#[test]
+fn finds_abort_without_a_barrier() {
+    let plant: fn(&mut GroupOptions) =
+        |options| options.planted = Planted::new(Some(CoordinatorBug::AbortWithoutBarrier));
+    let plants = Plants { coordinators: Some(plant), ..Plants::default() };
+    assert_found_with(Scenario { transactions: true, stale_resolvers: true, plants, ..Scenario::default() });
 }
 
 #[test]
