@@ -3,7 +3,10 @@
 use super::{Secured, TOPIC, USER, code};
 use anyhow::{Context as _, Result};
 use cairn_client::{Acl, AclMode, NewTopic, Operation, Pattern, PatternType, Record, ResourceType, StartAt};
-use cairn_proto::kafka::{list_groups::ListGroupsRequest, metadata::MetadataRequest};
+use cairn_proto::kafka::{
+    ExtendedResponse, consumer_group::ConsumerGroupHeartbeatRequest, list_groups::ListGroupsRequest,
+    metadata::MetadataRequest,
+};
 use cairn_tests::waiting::eventually;
 use serde_json::Value;
 
@@ -42,6 +45,33 @@ async fn lists_show_only_what_the_client_may_describe() -> Result<()> {
     );
     let groups = kafka.call(4, &ListGroupsRequest::default()).await?.groups;
     assert_eq!(groups.iter().map(|group| &group.group_id).collect::<Vec<_>>(), ["team-a"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn pattern_subscription_skips_topics_that_the_member_may_not_describe() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    for name in ["team-a", "team-secret"] {
+        secured.admin.create_topic(NewTopic::named(name)).await?;
+    }
+    secured.admin.set_group_offsets("other", [(TOPIC.to_owned(), 0, 0)]).await?;
+    secured
+        .grant(&[(Operation::Read, Pattern::topic("team-a")), (Operation::Read, Pattern::group("g"))])
+        .await?;
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 30_000,
+        subscribed_topic_regex: Some("team-.*".into()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let response = secured.user_kafka().await?.call_extended(1, join).await?;
+    let ExtendedResponse::ConsumerGroupHeartbeat(response) = response else { anyhow::bail!("{response:?}") };
+    let assigned =
+        response.assignment.with_context(|| format!("{:?}", response.error_code))?.topic_partitions;
+    let allowed: uuid::Uuid = secured.admin.describe_topic("team-a").await?.summary.topic_id.parse()?;
+    assert_eq!(assigned.iter().map(|topic| topic.topic_id).collect::<Vec<_>>(), [allowed]);
     Ok(())
 }
 
