@@ -1,12 +1,10 @@
 //! Measures the loss of one broker out of three from the client's side: the time from the fault to the first
-//! acknowledgement of a record sent after it, the time until many partitions have leaders again, and how fast a returning
-//! broker catches up. Each broker has its own host, topics have three replicas, and the load is light with acks=all.
+//! acknowledgement of a record sent after it, and the time until many partitions have leaders again.
+//! Each broker has its own host, topics have three replicas, and the load is light with acks=all.
 //!
-//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|link-down|drain|partitions|catch-up]…`
+//! `cargo bench -p cairn-benches --bench failover -- [--runs N] [kill|kill-controller|link-down|drain|partitions]…`
 #![expect(clippy::print_stdout, reason = "it prints its figures")]
 
-#[path = "failover/catch_up.rs"]
-mod catch_up;
 #[path = "failover/partitions.rs"]
 mod partitions;
 #[path = "failover/probe.rs"]
@@ -39,8 +37,6 @@ enum Measurement {
     Wait(Fault),
     /// The time until many partitions have leaders again.
     Partitions,
-    /// The rate at which a returning broker catches up.
-    CatchUp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +57,6 @@ const ROWS: &[Row] = &[
     ("link-down", Measurement::Wait(Fault::LinkDown), "p99 <= 3000 ms"),
     ("drain", Measurement::Wait(Fault::Drain), "0 errors, p99 of produce <= 3 x its normal"),
     ("partitions", Measurement::Partitions, "<= 2000 ms"),
-    ("catch-up", Measurement::CatchUp, ">= 0.7 x the disk's write rate, p99 of produce <= 2 x its normal"),
 ];
 
 fn main() -> Result<()> {
@@ -79,7 +74,6 @@ fn main() -> Result<()> {
             match measurement {
                 Measurement::Wait(fault) => measure(*fault, runs).await,
                 Measurement::Partitions => partitions::measure(runs.min(5)).await,
-                Measurement::CatchUp => catch_up::measure(runs.min(3)).await,
             }
         })?;
         println!("{name}: {line}; to reach: {target}");

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures Cairn with security enabled, with Kafka's producer-perf and consumer-perf over TLS and SCRAM-SHA-512.
 #
-#   KAFKA=PATH/TO/kafka benches/peers/security.sh [RECORDS] [ROUNDS] [ROW…]     rows: throughput quotas
+#   benches/peers/security.sh [RECORDS] [ROUNDS] [ROW…]     rows: throughput quotas
 #
 #   throughput  Cairn beside Apache Kafka. Both have the same certificate and 10,000 ACLs, and the user is not a superuser. Kafka
 #               does not sync, so Cairn runs with durability=async and also with its default, fsync. Each round gives one ratio.
@@ -11,7 +11,7 @@
 # QUOTA_MIB (10) is the quota in MiB/s, and QUOTA_SECONDS (32) is how long each client runs at it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-: "${KAFKA:?must name a launcher with the commands start, stop, stat and tool}"
+KAFKA=tests/interop/kafka/launcher.py
 records=${1:-500000}
 rounds=${2:-3}
 shift $(($# < 2 ? $# : 2))
@@ -28,11 +28,7 @@ grpc_address=127.0.0.1:19635
 kafka_internal=127.0.0.1:19640
 declare -A address=([Cairn]=127.0.0.1:19632 [Kafka]=127.0.0.1:19642) pid
 
-# This run has its own Kafka data, on the same disk as Cairn's, and shares only the launcher's jars.
-jars=${KAFKA_PEER_DIR:-${TMPDIR:-/tmp}/cairn-peers/kafka}/jars
 export KAFKA_PEER_DIR=$scratch/kafka
-mkdir -p "$jars" "$KAFKA_PEER_DIR"
-ln -s "$(realpath "$jars")" "$KAFKA_PEER_DIR/jars"
 
 finish() {
   "$KAFKA" stop || true
@@ -77,7 +73,7 @@ start_kafka() {
     --set 'listener.name.secure.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;' \
     --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set super.users=User:ANONYMOUS \
     --set log.segment.delete.delay.ms=0 >/dev/null
-  pid[Kafka]=$("$KAFKA" stat | awk 'NR == 2 { print $2 }')
+  pid[Kafka]=$("$KAFKA" pids | cut -d ' ' -f 2)
 }
 
 # Creates the user `bench`, who may use the topics and groups whose names begin with `bench-`.

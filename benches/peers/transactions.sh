@@ -2,8 +2,8 @@
 # Compares transactions and KIP-848 groups on three Cairn brokers, which sync, and three Apache Kafka brokers, which do not. Prints a
 # Markdown table with the medians of interleaved rounds. Progress goes to standard error.
 #
-#   KAFKA=PATH/TO/kafka benches/peers/transactions.sh [SECONDS] [ROUNDS] [ROW…]     rows: rate visibility join
-#   SYSTEMS=Cairn benches/peers/transactions.sh …                                   Cairn alone
+#   benches/peers/transactions.sh [SECONDS] [ROUNDS] [ROW…]     rows: rate visibility join
+#   SYSTEMS=Cairn benches/peers/transactions.sh …               Cairn alone
 #
 #   rate        One producer commits transactions of one 100-byte record back to back, with the Java client and with librdkafka.
 #   visibility  The time from calling commit, with the record already acknowledged, until a read_committed consumer has it (Java).
@@ -27,10 +27,11 @@ shift $(($# < 2 ? $# : 2))
 rows=${*:-rate visibility join}
 for row in $rows; do [[ $row =~ ^(rate|visibility|join)$ ]] || fail "unknown row \"$row\": choose from rate visibility join"; done
 case ${SYSTEMS:-both} in
-  both) systems=(Cairn Kafka); : "${KAFKA:?must name a launcher with the commands start, stop and tool, unless SYSTEMS=Cairn}" ;;
+  both) systems=(Cairn Kafka) ;;
   Cairn) systems=(Cairn) ;;
   *) fail "SYSTEMS must be Cairn or both" ;;
 esac
+KAFKA=tests/interop/kafka/launcher.py
 members=${MEMBERS:-100}
 client_warm_up=${CLIENT_WARM_UP_SECONDS:-3}
 kafka_warm_up=${KAFKA_WARM_UP_SECONDS:-90}
@@ -70,12 +71,8 @@ start_Cairn() {
   cairn cluster health --wait 1m || fail "Cairn's brokers did not start: $(tail "$scratch"/log-*)"
 }
 
-# This run has its own Kafka data, on the same disk as Cairn's, and shares only the launcher's jars.
 start_Kafka() {
-  local jars=${KAFKA_PEER_DIR:-${TMPDIR:-/tmp}/cairn-peers/kafka}/jars
   export KAFKA_PEER_DIR=$scratch/kafka
-  mkdir -p "$jars" "$KAFKA_PEER_DIR"
-  ln -s "$(realpath "$jars")" "$KAFKA_PEER_DIR/jars"
   address[Kafka]=$("$KAFKA" start --brokers 3 --port "$kafka_port" | tail -n 1)
 }
 

@@ -12,8 +12,7 @@
 //! Error messages, addresses, times and broker-generated ids are not compared, except that the same id must recur in
 //! the same places.
 //!
-//! `CAIRN_KAFKA` names a program that runs Apache Kafka: `$CAIRN_KAFKA start --port P --set KEY=VALUE` prints the address
-//! that it listens on, and keeps everything under the directory that `KAFKA_PEER_DIR` names.
+//! `tests/interop/kafka/launcher.py` downloads and runs Apache Kafka.
 
 mod allowlist;
 mod apache_kafka;

@@ -10,6 +10,7 @@ WORKLOAD is the program built from go/rolling-restart.
 import argparse
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -101,8 +102,8 @@ class Kafka:
         return self.bootstrap
 
     def stop(self, number: int) -> None:
-        self.run("kill", str(number), "TERM")
-        while any(line.split()[0] == str(number) for line in self.run("stat").splitlines()):
+        os.kill(int((self.home / "run" / str(number) / "pid").read_text()), signal.SIGTERM)
+        while any(line.split()[0] == str(number) for line in self.run("pids").splitlines()):
             time.sleep(0.2)
 
     def start(self, number: int) -> None:

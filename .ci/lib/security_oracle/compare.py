@@ -3,7 +3,7 @@
 Usage: compare.py KAFKA_PORT CAIRN_PORT PASSWORD_FILE
 
 Both ports are SASL_PLAINTEXT listeners on 127.0.0.1 of new single brokers. Both have the superuser `admin`, with the password in
-PASSWORD_FILE for SCRAM-SHA-512. KAFKA_PEER_DIR names the directory whose `jars` hold Apache Kafka.
+PASSWORD_FILE for SCRAM-SHA-512. KAFKA_JARS names the directory with Apache Kafka's jars.
 """
 
 import sys

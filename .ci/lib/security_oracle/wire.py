@@ -22,8 +22,8 @@ KIP_848_APIS = ("ConsumerGroupHeartbeat", "ConsumerGroupDescribe")
 
 @functools.cache
 def kip_848_classes() -> dict[str, type]:
-    """Builds the message classes from the schemas in the client jar under KAFKA_PEER_DIR."""
-    (jar,) = Path(os.environ["KAFKA_PEER_DIR"]).glob("jars/kafka-clients-*.jar")
+    """Builds the message classes from the schemas in the client jar in KAFKA_JARS."""
+    (jar,) = Path(os.environ["KAFKA_JARS"]).glob("kafka-clients-*.jar")
     names = [api + kind for api in KIP_848_APIS for kind in ("Request", "Response")]
     with zipfile.ZipFile(jar) as archive, tempfile.TemporaryDirectory() as directory:
         # kafka-python reads schemas only from a package.

@@ -1,10 +1,10 @@
 //! Runs a real Apache Kafka for one test, in its own directory and on free ports. It is killed by process id however
 //! the test ends.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail};
 use std::{
     net::TcpListener,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, Command, Stdio},
 };
 use tempfile::TempDir;
@@ -29,13 +29,8 @@ pub(crate) struct ApacheKafka {
 impl ApacheKafka {
     /// Starts Kafka and waits until it responds.
     pub(crate) fn start() -> Result<Self> {
-        let program = std::env::var_os("CAIRN_KAFKA").map(PathBuf::from).context(
-            "CAIRN_KAFKA is not set: it must name the script that runs Apache Kafka (this test compares Cairn with it)",
-        )?;
-        let program =
-            program.canonicalize().with_context(|| format!("CAIRN_KAFKA: {}", program.display()))?;
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/kafka/launcher.py");
         let directory = tempfile::Builder::new().prefix("cairn-kafka-").tempdir()?;
-        share_jars(&program, directory.path())?;
         for _ in 0..ATTEMPTS {
             if let Some(address) = start_at(&program, directory.path(), two_free_ports()?)? {
                 let watchdog = spawn_watchdog(directory.path())?;
@@ -58,16 +53,6 @@ impl Drop for ApacheKafka {
             println!("Apache Kafka said:\n{}", read_output(self.directory.path()));
         }
     }
-}
-
-/// Shares the downloaded jars among all tests. Each test has its own data.
-fn share_jars(program: &Path, directory: &Path) -> Result<()> {
-    let status = Command::new(program).arg("install").stdin(Stdio::null()).status()?;
-    ensure!(status.success(), "{} install: {status}", program.display());
-    let temporary = std::env::var_os("TMPDIR").map_or_else(|| "/tmp".into(), PathBuf::from);
-    let shared = std::env::var_os("KAFKA_PEER_DIR").map(PathBuf::from);
-    let shared = shared.unwrap_or_else(|| temporary.join("cairn-peers/kafka"));
-    Ok(std::os::unix::fs::symlink(shared.join("jars"), directory.join("jars"))?)
 }
 
 /// Returns Kafka's address, or `None` if it exited before it was ready.

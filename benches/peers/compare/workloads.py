@@ -1,0 +1,249 @@
+"""The workloads. Each runs once against one system and returns its figures, by their labels in the report."""
+
+import contextlib
+import itertools
+import json
+import os
+import re
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from clusters import LAUNCHER, ROOT, Cairn, Cluster, cpu_seconds, run
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+LOAD = TARGET / "interop/go/load"
+PYTHON = TARGET / "interop/venv/bin/python"
+MIB = 1 << 20
+TOPIC_NUMBERS = itertools.count()
+
+Figures = dict[str, float]
+
+
+@dataclass(frozen=True)
+class System:
+    """One column of the report: a cluster, and the settings of its topics."""
+
+    name: str
+    cluster: Cluster
+    settings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Run:
+    """The inputs of one measurement."""
+
+    system: System
+    seconds: float
+    # The number of 1 KiB records in a bulk workload.
+    records: int
+    cairn: Path
+    scratch: Path
+
+    @contextlib.contextmanager
+    def topic(self, partitions: int) -> Iterator[str]:
+        """Creates a topic with a replica on every broker. Syncs first, so that no earlier run's dirty pages slow this one."""
+        name, cluster = f"bench-{next(TOPIC_NUMBERS)}", self.system.cluster
+        load = [str(LOAD), f"-brokers={cluster.addresses}", f"-topic={name}"]
+        settings = [f"min.insync.replicas={min(cluster.size, 2)}", *self.system.settings]
+        run(*load, f"-partitions={partitions}", f"-replicas={cluster.size}", "create", *settings)
+        run("sync", "-f", self.scratch)
+        yield name
+        run(*load, "delete")
+
+    @contextlib.contextmanager
+    def load(self, topic: str, flags: dict[str, object], waits: bool = True) -> Iterator[Figures]:
+        """Runs the load generator during the block, or with `waits` until its duration ends. Then fills in the figures."""
+        cluster, figures = self.system.cluster, Figures()
+        flags = {"brokers": cluster.addresses, "topic": topic, **flags}
+        command = [str(LOAD), *(f"-{name}={value}" for name, value in flags.items()), "produce"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load:
+            if load.stdout is None or load.stdout.readline() != "started\n":
+                raise RuntimeError("the load generator did not start")
+            before = cpu_seconds(load.pid)
+            try:
+                yield figures
+            finally:
+                if not waits:
+                    load.terminate()
+            figures.update(json.loads(load.stdout.readline()), client=cpu_seconds(load.pid) - before)
+
+    def small_records(self, clients: int, partitions: int, rate: int = 0) -> Figures:
+        cluster = self.system.cluster
+        with self.topic(partitions) as topic:
+            with self.load(topic, {"clients": clients, "partitions": partitions, "rate": rate, "duration": f"{self.seconds}s"}) as result:
+                before = cluster.cpu_seconds()
+            brokers, client = cluster.cpu_seconds() - before, result.pop("client")
+        records = result.pop("records")
+        return {
+            "records/s": records / self.seconds,
+            "broker CPU, µs per record": brokers / records * 1e6,
+            "client CPU, µs per record": client / records * 1e6,
+            **{f"{percentile}, ms": value for percentile, value in result.items()},
+        }
+
+    def bulk(self, transfer: Callable[[], float]) -> Figures:
+        """Runs `transfer`, which returns its rate in MiB/s."""
+        before = self.system.cluster.cpu_seconds()
+        rate = transfer()
+        return {"MiB/s": rate, "broker CPU, s/GB": (self.system.cluster.cpu_seconds() - before) / (self.records * 1024e-9)}
+
+    def java_producer(self, topic: str, *settings: str) -> float:
+        arguments = ["--topic", topic, "--num-records", str(self.records), "--record-size", "1024", "--throughput", "-1"]
+        properties = [f"bootstrap.servers={self.system.cluster.addresses}", "acks=all", *settings]
+        output = run(LAUNCHER, "tool", "producer-perf", *arguments, "--command-property", *properties)
+        return float(re.findall(r"\(([\d.]+) MB/sec\)", output)[-1])
+
+    def rust_producer(self, topic: str) -> float:
+        assert isinstance(self.system.cluster, Cairn)
+        command = ["--broker", self.system.cluster.grpc_address, "--output", "json", "bench", "produce", topic]
+        seconds: float = json.loads(run(self.cairn, *command, "--records", str(self.records)))["seconds"]
+        return self.records * 1024 / MIB / seconds
+
+
+def select(figures: Figures, *prefixes: str) -> Figures:
+    return {label: value for label, value in figures.items() if label.startswith(prefixes)}
+
+
+def small(bench: Run) -> Figures:
+    return select(bench.small_records(clients=64, partitions=12), "records", "broker", "client")
+
+
+def lone(bench: Run) -> Figures:
+    return select(bench.small_records(clients=1, partitions=1), "p50", "p99,")
+
+
+def fixed_rate(bench: Run) -> Figures:
+    return select(bench.small_records(clients=8, partitions=12, rate=1000), "p")
+
+
+def many_partitions(bench: Run) -> Figures:
+    runs = {count: select(bench.small_records(clients=8, partitions=count), "records", "broker", "client") for count in (12, 5000)}
+    # With many partitions the client is slower, so fewer records share a sync. A fixed rate shows the broker's own part.
+    for count, figures in runs.items():
+        figures["broker CPU at 1,000 records/s, µs per record"] = bench.small_records(8, count, 1000)["broker CPU, µs per record"]
+    return {f"{count:,} partitions, {label}": value for count, figures in runs.items() for label, value in figures.items()}
+
+
+def own_producer(bench: Run, partitions: int = 16) -> Figures:
+    with bench.topic(partitions) as topic:
+        if isinstance(bench.system.cluster, Cairn):
+            return bench.bulk(lambda: bench.rust_producer(topic))
+        return bench.bulk(lambda: bench.java_producer(topic, "batch.size=262144", "linger.ms=5"))
+
+
+def bulk_partitions(bench: Run) -> Figures:
+    return {f"{count} partitions, {label}": value for count in (16, 500) for label, value in own_producer(bench, count).items()}
+
+
+def java_producer(bench: Run) -> Figures:
+    with bench.topic(12) as topic:
+        return bench.bulk(lambda: bench.java_producer(topic))
+
+
+def librdkafka(bench: Run) -> Figures:
+    lines = bench.scratch / "lines"
+    if not lines.exists():
+        with open(lines, "w") as file:
+            file.writelines(os.urandom(512).hex() + "\n" for _ in range(bench.records))
+    with bench.topic(12) as topic:
+
+        def produce() -> float:
+            started, settings = time.monotonic(), ["-X", "acks=all", "-X", "queue.buffering.max.messages=1000000"]
+            run("kcat", "-qP", "-b", bench.system.cluster.addresses, "-t", topic, *settings, "-l", lines)
+            return bench.records * 1024 / MIB / (time.monotonic() - started)
+
+        return bench.bulk(produce)
+
+
+def java_consumer(bench: Run) -> Figures:
+    with bench.topic(12) as topic:
+        own = bench.rust_producer if isinstance(bench.system.cluster, Cairn) else bench.java_producer
+        own(topic)
+
+        def consume() -> float:
+            arguments = ["--bootstrap-server", bench.system.cluster.addresses, "--topic", topic, "--timeout", "60000"]
+            *_, header, values = run(LAUNCHER, "tool", "consumer-perf", *arguments, "--num-records", str(bench.records)).splitlines()
+            return float(values.split(", ")[header.split(", ").index("fetch.MB.sec")])
+
+        return bench.bulk(consume)
+
+
+def catch_up(bench: Run) -> Figures:
+    """Broker 3 misses twice the bulk records: once beside a light producer, and once in an idle cluster."""
+    cluster, bulk = bench.system.cluster, replace(bench, records=2 * bench.records)
+    assert isinstance(cluster, Cairn)
+
+    def fall_behind(topic: str) -> None:
+        os.kill(cluster.pids[3], signal.SIGKILL)
+        bulk.rust_producer(topic)
+        run("sync", "-f", bench.scratch)
+
+    def come_back() -> float:
+        started = time.monotonic()
+        cluster.resume(3)
+        run(bench.cairn, "--broker", cluster.grpc_address, "cluster", "health", "--wait", "10m")
+        return bulk.records * 1024 / MIB / (time.monotonic() - started)
+
+    flags: dict[str, object] = {"clients": 1, "partitions": 1, "rate": 200, "duration": f"{bench.seconds}s"}
+    with bench.topic(12) as topic, bench.topic(1) as light:
+        fall_behind(topic)
+        with bench.load(light, flags) as normal:
+            pass
+        with bench.load(light, {**flags, "duration": "10m"}, waits=False) as during:
+            loaded_rate = come_back()
+        fall_behind(topic)
+        idle_rate = come_back()
+    return {
+        "other producer's p99 before, ms": normal["p99"],
+        "other producer's p99 meanwhile, ms": during["p99"],
+        "p99 meanwhile ÷ before": during["p99"] / normal["p99"],
+        "catch-up beside that producer, MiB/s": loaded_rate,
+        "catch-up in an idle cluster, MiB/s": idle_rate,
+    }
+
+
+def failover(bench: Run) -> Figures:
+    cluster = bench.system.cluster
+    with bench.topic(1) as topic:
+        pids = (str(pid) for _, pid in sorted(cluster.pids.items()))
+        leader, pause = run(PYTHON, Path(__file__).with_name("next_acknowledgement.py"), cluster.addresses, topic, *pids).split()
+        cluster.resume(int(leader))
+        time.sleep(3)
+    return {"pause, ms": float(pause) * 1000}
+
+
+@dataclass(frozen=True)
+class Workload:
+    """One table of the report."""
+
+    title: str
+    brokers: int
+    measure: Callable[[Run], Figures]
+    # Whether Kafka takes part with its defaults, and with a sync after every append.
+    has_kafka: bool = True
+    has_synced_kafka: bool = True
+
+
+SMALL = "64 franz-go clients, one 200-byte record at a time"
+LONE = "one franz-go client, one record at a time"
+# Failover comes last, because a restarted JVM is cold.
+WORKLOADS = {
+    "small-1": Workload(f"One broker: {SMALL}", 1, small),
+    "lone-1": Workload(f"One broker: {LONE}", 1, lone),
+    "java-1": Workload("One broker: `producer-perf`", 1, java_producer),
+    "librdkafka-1": Workload("One broker: librdkafka's producer", 1, librdkafka),
+    "own-1": Workload("One broker: each system's own producer, 256 KiB batches", 1, own_producer),
+    "consume-1": Workload("One broker: `consumer-perf`", 1, java_consumer, has_synced_kafka=False),
+    "partitions-1": Workload("One broker: eight franz-go clients, many partitions", 1, many_partitions, False, False),
+    "bulk-partitions-1": Workload("One broker: the Rust producer, many partitions", 1, bulk_partitions, False, False),
+    "small-3": Workload(f"Three replicas: {SMALL}", 3, small),
+    "lone-3": Workload(f"Three replicas: {LONE}", 3, lone),
+    "fixed-rate-3": Workload("Three replicas: 1,000 records/s from eight clients", 3, fixed_rate),
+    "java-3": Workload("Three replicas: `producer-perf`", 3, java_producer),
+    "catch-up-3": Workload("Three replicas: a broker catches up", 3, catch_up, False, False),
+    "failover-3": Workload("Three replicas: the leader is killed under librdkafka", 3, failover, has_synced_kafka=False),
+}
