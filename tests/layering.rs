@@ -48,6 +48,7 @@ const CRATES: &[Layers] = &[
         source_directory: "broker/storage/src/",
         layers: &[
             &["verify", "fuzz"],
+            &["store_set"],
             &["store"],
             &["recovery"],
             &["maintenance"],

@@ -25,6 +25,7 @@ mod profiles;
 mod real_data;
 mod security;
 mod several_brokers;
+mod several_directories;
 mod shutdown;
 mod topic_settings;
 mod traces;

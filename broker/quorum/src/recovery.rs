@@ -89,6 +89,14 @@ impl Recovery {
         }
         let stored = raft::read_stored(&setup)?;
         let voters = stored.voters.iter().map(|voter| voter.broker).collect();
+        let mut logs = Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?;
+        for path in &options.extra_directories {
+            let extra = lock_directory(&disk, path)?.meta();
+            if (extra.broker, extra.cluster) != (meta.broker, meta.cluster) {
+                return Err(RecoveryError::Invalid(format!("{} belongs to another broker", path.display())));
+            }
+            logs.extend(Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?);
+        }
         let survivor = Survivor {
             broker: meta.broker,
             directory: meta.directory,
@@ -96,7 +104,7 @@ impl Recovery {
             boot_id: disk.boot_id(),
             fenced_by: stored.fenced_by,
             voters,
-            logs: Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?,
+            logs,
         };
         if stored.state.cluster != meta.cluster {
             return Err(RecoveryError::NotAVoter(meta.broker));

@@ -73,6 +73,6 @@ pub use transactions::{
 
 // Storage types that higher layers need, re-exported so that they do not import `storage`.
 pub use cairn_storage::{
-    AbortedTransaction, CommitDriver, OpenTransaction, ProducerInfo, RecoveryReport, Residency, StoreOptions,
-    SyncStats, WriteBufferOptions,
+    AbortedTransaction, CommitDriver, DirectoryStatus, ExtraStore, OpenTransaction, ProducerInfo,
+    RecoveryReport, Residency, StoreOptions, SyncStats, WriteBufferOptions,
 };

@@ -2,7 +2,7 @@
 
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::BrokerSet;
-use cairn_storage::StoreStatus;
+use cairn_storage::{DirectoryStatus, StoreStatus};
 use std::time::Duration;
 
 /// The status of one partition.
@@ -50,10 +50,12 @@ pub struct ReplicasStatus {
     pub worker_requests: usize,
     /// Batches that are appended and not yet acknowledged.
     pub parked_acks: usize,
-    /// Why the directory is fenced, naming the file. Reads continue, and writes are rejected until a restart.
+    /// Set once all directories are fenced, and names a file. Reads continue, and writes are rejected until a restart.
     pub failure: Option<String>,
     /// Problems of individual logs, each with advice.
     pub problems: Vec<String>,
-    /// The store's statistics.
+    /// The statistics of all stores together.
     pub store: StoreStatus,
+    /// Each data directory, in the configured order.
+    pub directories: Vec<DirectoryStatus>,
 }

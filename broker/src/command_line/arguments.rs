@@ -95,6 +95,7 @@ fn argument(key: &'static Key) -> Arg {
                 Unit::Milliseconds => "DURATION",
             },
             Kind::Voters => "VOTERS",
+            Kind::Text if key.name.ends_with("-dirs") => "DIRS",
             Kind::Text | Kind::Name | Kind::OneOf(_) => "TEXT",
         })
         .allow_hyphen_values(matches!(key.kind, Kind::Number(..)));

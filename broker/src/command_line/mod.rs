@@ -80,6 +80,9 @@ fn resolve(
     for path in resolved.config.paths_mut() {
         *path = paths::expand_home(path);
     }
+    let extra = resolved.config.extra_directories().into_iter();
+    let extra: Vec<_> = extra.map(|path| paths::expand_home(&path).display().to_string()).collect();
+    resolved.config.extra_data_dirs = extra.join(",");
     Ok(resolved)
 }
 

@@ -33,7 +33,7 @@ pub struct Key {
     pub name: &'static str,
     /// The type of its value.
     pub kind: Kind,
-    /// The default, as it would be typed.
+    /// The default on two cores with at least 1 GiB of memory, as it would be typed.
     pub default: &'static str,
     /// The description in `--help`.
     pub help: &'static str,
@@ -50,7 +50,8 @@ const GIB: u64 = 1 << 30;
 /// All keys, in the order of `--help`.
 #[rustfmt::skip]
 pub const KEYS: &[Key] = &[
-    key("data-dir", Kind::Path, "./cairn-data", "Directory for all durable data; only one broker can use it at a time"),
+    key("data-dir", Kind::Path, "./cairn-data", "Directory for the metadata and the partitions; only one broker can use it at a time"),
+    key("extra-data-dirs", Kind::Text, "", "More directories for partitions, one for each further disk, with commas between them"),
     key("broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's id in its cluster; it is recorded in the data directory"),
     key("listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for gRPC clients, or off"),
     key("listen-kafka", Kind::Listen, "127.0.0.1:9092", "Address for Kafka clients, or off"),
@@ -105,7 +106,7 @@ pub const KEYS: &[Key] = &[
     key("request-bytes-max", Kind::Number(64 * KIB, GIB), "67108864", "Largest gRPC request; larger ones are rejected"),
     key("kafka-request-bytes-max", Kind::Number(64 * KIB, GIB), "104857600", "Largest Kafka request; larger ones are rejected"),
     key("decompressed-bytes-max", Kind::Number(MIB, 256 * MIB), "134217728", "Largest size of a produced batch's records after decompression; larger batches are rejected"),
-    key("request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Memory for batches from all clients that are not yet appended; the broker stops reading above it. Requests larger than half of it share a separate budget: this value or kafka-request-bytes-max, whichever is larger"),
+    key("request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Memory for batches from all clients that are not yet appended; the broker stops reading above it. Requests larger than half of it share a separate budget: this value or kafka-request-bytes-max, whichever is larger. The default follows the cores and the memory"),
     key("produce-stream-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "16777216", "Unacknowledged bytes of one gRPC produce stream; the broker stops reading above it. A larger batch is in flight alone"),
     key("produce-stream-requests-max", Kind::Number(1, 1_000_000), "10000", "Unacknowledged requests of one gRPC produce stream; the broker stops reading above it"),
     key("subscriptions-per-stream-max", Kind::Number(1, 1_000_000), "100000", "Maximum subscriptions of one fetch stream, and partitions in one offset request of a Kafka consumer"),
@@ -113,7 +114,7 @@ pub const KEYS: &[Key] = &[
     key("fetch-response-bytes-max", Kind::Number(KIB, 256 * MIB), "8388608", "Maximum bytes of batches in one fetch response; a single larger batch is still returned"),
     key("offset-queries-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of topics, partitions or queries in one request"),
     key("watch-topics-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of topics in one metadata watch"),
-    key("cold-reads-max", Kind::Number(1, 512), "4", "Maximum concurrent reads from disk, for all clients together"),
+    key("cold-reads-max", Kind::Number(1, 512), "4", "Maximum concurrent reads from disk, for all clients together. The default follows the number of cores"),
     key("request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "Timeout for a request that has no deadline of its own"),
     key("keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "Interval between keepalive probes on an idle connection"),
     key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that makes no progress for this long after a keepalive probe is closed"),
@@ -129,21 +130,21 @@ pub const KEYS: &[Key] = &[
     key("replica-window-bytes", Kind::Number(8 * MIB, GIB), "33554432", "Maximum bytes of records in flight to each other broker"),
     key("catch-up-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Rate limit on disk reads for each broker that is catching up; 0: no limit"),
 
-    key("async-threads", Kind::Number(1, 256), "2", "Threads that serve connections"),
-    key("blocking-threads-max", Kind::Number(2, 512), "16", "Maximum threads for requests that may block on disk I/O"),
-    key("append-lanes", Kind::Number(1, 64), "2", "Threads that validate and append batches; a partition always uses the same one"),
+    key("async-threads", Kind::Number(1, 256), "2", "Threads that serve connections. The default follows the number of cores"),
+    key("blocking-threads-max", Kind::Number(2, 512), "16", "Maximum threads for requests that may block on disk I/O. The default follows the number of cores"),
+    key("append-lanes", Kind::Number(1, 64), "2", "Threads that validate and append batches; a partition always uses the same one. The default follows the number of cores"),
 
-    key("segment-open-max", Kind::Number(16, 60_000), "400", "Maximum segment files kept open and mapped; fewer under a low limit of open files"),
+    key("segment-open-max", Kind::Number(16, 60_000), "400", "Maximum segment files kept open and mapped; fewer under a low limit of open files. The default is that limit minus 14,000, from 400 to 20,000"),
     key("journal-ring-bytes-max", Kind::Number(8 * MIB, 64 * GIB), "1073741824", "Maximum size of all journal files together"),
     key("journal-file-bytes-max", Kind::Number(2 * MIB, GIB), "67108864", "Maximum size of one journal file, and so of one batch"),
     key("journal-group-bytes-max", Kind::Number(64 * KIB, 256 * MIB), "8388608", "Maximum bytes in one commit group, which is one write and sync of the journal"),
     key("journal-in-place-bytes-min", Kind::Number(64 * KIB, GIB), "1048576", "A commit group of at least this size is synced in the segments instead of being written twice"),
-    key("journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Maximum bytes queued for the journal; appends wait above it"),
-    key("cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas bypass the page cache while no consumer reads them; unread includes leaders"),
+    key("journal-queue-bytes-max", Kind::Number(64 * KIB, GIB), "33554432", "Maximum bytes queued for the journal; appends wait above it. The default follows the cores and the memory"),
+    key("cache-bypass", Kind::OneOf(&["followers", "unread", "off"]), "followers", "Which busy replicas bypass the page cache while no consumer reads them; unread includes leaders. The default is off with less than 512 MiB of memory"),
     key("checkpoint-after-bytes", Kind::Number(MIB, 16 * GIB), "67108864", "Bytes written to the journal before a checkpoint starts"),
     key("index-interval-bytes", Kind::Number(4 * KIB, 16 * MIB), "16384", "Bytes of a segment between two index entries"),
     key("reserve-bytes", Kind::Number(0, GIB), "4194304", "Disk space reserved so that the broker can start and delete data on a full disk"),
-    key("compaction-memory-bytes", Kind::Number(64 * KIB, 16 * GIB), "16777216", "Memory for the keys of the one partition that is being compacted; each key takes 30 bytes"),
+    key("compaction-memory-bytes", Kind::Number(64 * KIB, 16 * GIB), "16777216", "Memory for the keys of the one partition that is being compacted; each key takes 30 bytes. The default follows the cores and the memory"),
     key("compaction-bytes-per-second", Kind::Number(64 * KIB, i64::MAX as u64), "67108864", "Rate limit on the reads and writes of compaction"),
     key("compaction-interval-ms", Kind::Number(10, 86_400_000), "15000", "How often the broker checks whether partitions need compaction"),
     key("scrub-bytes-per-second", Kind::Number(0, i64::MAX as u64), "16777216", "Rate limit of the scrubber, which rereads records to find corruption early; 0: no scrubbing"),

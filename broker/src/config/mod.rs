@@ -6,6 +6,7 @@ mod error;
 mod kafka_properties;
 mod keys;
 mod listeners;
+mod machine;
 mod sources;
 mod topic_defaults;
 mod values;
@@ -15,6 +16,7 @@ pub use keys::{KEYS, Key, Kind};
 pub(crate) use {
     keys::sections,
     listeners::{ClientListener, KEY as LISTENERS_KEY},
+    machine::Machine,
     sources::environment_warnings,
     values::Unit,
 };
@@ -76,6 +78,7 @@ pub enum CacheBypass {
 #[expect(missing_docs, reason = "the key table documents each field")]
 pub struct Config {
     pub data_dir: PathBuf,
+    pub extra_data_dirs: String,
     pub broker_id: u32,
     pub listen_grpc: Listen,
     pub listen_kafka: Listen,
@@ -195,7 +198,11 @@ impl Resolved {
     /// # Errors
     /// Returns the first error in any source, or a conflict between values.
     pub fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
-        let mut layers = vec![defaults()];
+        Self::on_machine(&sources, Machine::detect())
+    }
+
+    fn on_machine(sources: &Sources, machine: &Machine) -> Result<Self, ConfigError> {
+        let mut layers = vec![defaults(machine)];
         if let Some((path, text)) = &sources.file {
             let with_advice =
                 |error| kafka_properties::advice(path, text).map_or(error, ConfigError::Conflict);
@@ -218,6 +225,10 @@ impl Resolved {
         addresses::complete_advertised(&mut config.advertise_grpc, &config.listen_grpc);
         addresses::complete_advertised(&mut config.advertise_kafka, &config.listen_kafka);
         addresses::complete_advertised(&mut config.advertise_internal, &config.listen_internal);
+        if origins.get("cold-reads-max") == Some(&Origin::Default) {
+            config.cold_reads_max =
+                machine::cold_reads_within(config.cold_reads_max, config.blocking_threads_max);
+        }
         config.check()?;
         Ok(Self { config, origins })
     }
@@ -260,6 +271,16 @@ impl Config {
         self.segment_open_max + OTHER_FILES
     }
 
+    /// The data directories after the first.
+    pub fn extra_directories(&self) -> Vec<PathBuf> {
+        self.extra_data_dirs
+            .split(',')
+            .map(str::trim)
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+            .collect()
+    }
+
     /// The initial voters as (broker id, internal address). Empty for a single broker.
     pub fn voters(&self) -> Vec<(u32, String)> {
         addresses::voters(&self.quorum).unwrap_or_default()
@@ -287,6 +308,18 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
+        let mut directories = std::collections::BTreeSet::from([self.data_dir.clone()]);
+        for path in self.extra_directories() {
+            if let Some(other) =
+                directories.iter().find(|other| path.starts_with(other) || other.starts_with(&path))
+            {
+                let (path, other) = (path.display(), other.display());
+                return Err(ConfigError::Conflict(format!(
+                    "extra-data-dirs: {path} overlaps the data directory {other}; list each directory once, and none inside another"
+                )));
+            }
+            directories.insert(path);
+        }
         if self.fetch_response_bytes > self.fetch_response_bytes_max {
             return Err(ConfigError::Conflict(format!(
                 "fetch-response-bytes must not exceed fetch-response-bytes-max: {} > {}; raise fetch-response-bytes-max or lower fetch-response-bytes",
@@ -310,8 +343,10 @@ impl Config {
     }
 }
 
-fn defaults() -> Vec<sources::Setting> {
-    KEYS.iter().filter_map(|key| sources::setting(key, key.default, Origin::Default).ok()).collect()
+fn defaults(machine: &Machine) -> Vec<sources::Setting> {
+    KEYS.iter()
+        .filter_map(|key| sources::setting(key, &machine.default_of(key), Origin::Default).ok())
+        .collect()
 }
 
 fn from_flags(flags: &[(String, String)]) -> Result<Vec<sources::Setting>, ConfigError> {

@@ -92,9 +92,11 @@ fn as_text(key: &Key, value: &DeValue<'_>) -> Option<String> {
         DeValue::String(text) => Some(text.to_string()),
         DeValue::Integer(number) => Some(decimal(number.as_str(), number.radix())),
         DeValue::Boolean(switch) => Some(switch.to_string()),
-        DeValue::Array(items) if key.kind == Kind::Voters || key.name == listeners::KEY => {
+        DeValue::Array(items)
+            if key.kind == Kind::Voters || [listeners::KEY, "extra-data-dirs"].contains(&key.name) =>
+        {
             let items: Option<Vec<&str>> = items.iter().map(|item| item.get_ref().as_str()).collect();
-            Some(items?.join(if key.kind == Kind::Voters { "," } else { " " }))
+            Some(items?.join(if key.name == listeners::KEY { " " } else { "," }))
         }
         DeValue::Table(table) if key.name == topic_defaults::KEY => topic_defaults::from_table("", table),
         _ => None,

@@ -1,25 +1,28 @@
 //! The configuration as reported to clients: every key with its effective value.
 
 use crate::{
-    config::{Config, KEYS, Key, Kind},
+    config::{Config, KEYS, Key, Kind, Machine},
     service::{BrokerSetting, ConfigType},
 };
+use std::sync::LazyLock;
 
 /// Returns all keys, in the order of the key table.
 pub(super) fn from_config(config: &Config) -> Vec<BrokerSetting> {
     // Reuse the serialization of the configuration file, so that values are formatted the same way.
     let values = serde_json::to_value(config).unwrap_or_default();
-    let setting = |key: &'static Key| {
+    static DEFAULTS: LazyLock<Vec<String>> =
+        LazyLock::new(|| KEYS.iter().map(|key| Machine::detect().default_of(key)).collect());
+    let setting = |(key, default): (&'static Key, &'static String)| {
         let value = values.get(key.name)?;
         Some(BrokerSetting {
             name: key.name,
             value: value.as_str().map_or_else(|| value.to_string(), str::to_owned),
-            default: key.default,
+            default,
             config_type: config_type(key.kind),
             documentation: key.help,
         })
     };
-    KEYS.iter().filter_map(setting).collect()
+    KEYS.iter().zip(&*DEFAULTS).filter_map(setting).collect()
 }
 
 fn config_type(kind: Kind) -> ConfigType {

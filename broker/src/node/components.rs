@@ -1,17 +1,22 @@
 //! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
-use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
+use super::{
+    StartError, broker_settings, descriptors::FileBudget, extra_directories::ExtraDirectory, stores::Stores,
+};
 use crate::{
     config::Config,
     listener::{ConnectionLimits, grpc::GrpcOptions, kafka::KafkaOptions},
     peers::GrpcTransport,
     service::{
-        Admission, AppliedImages, Broker, BrokerParts, DirectoryInfo, Limits, Maintenance, MaintenanceThread,
-        Readiness, Security, WaitingBroker,
+        Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
+        MaintenanceThread, Readiness, Security, WaitingBroker,
     },
     telemetry::{metrics::Metrics, spans::Tracer},
 };
-use cairn_base::{clock::SharedClock, ids::MetadataIndex};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{DirectoryId, MetadataIndex},
+};
 use cairn_coordinator::{
     Coordinator, CoordinatorParts, GroupOptions, Worker,
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
@@ -30,8 +35,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct BrokerSetup<'a> {
     pub(super) config: &'a Config,
     pub(super) clock: SharedClock,
-    pub(super) disk: SharedDisk,
     pub(super) directory: &'a DataDirectory,
+    pub(super) directories: Directories,
     pub(super) metadata: Handle,
     pub(super) replicas: Replicas,
     pub(super) images: AppliedImages,
@@ -100,7 +105,7 @@ pub(super) fn broker(
         tracer,
         // A transport of its own, so that a large lag query shares no connection with the quorum.
         lag_source: Box::new(GrpcTransport::new(setup.security.certificates().clone())),
-        directory: directory_info(setup.directory, setup.disk),
+        directories: setup.directories,
         settings: broker_settings::from_config(setup.config),
     });
     Ok((broker, thread, CoordinatorTasks { groups, transactions: transaction_worker, calls }))
@@ -109,8 +114,8 @@ pub(super) fn broker(
 /// Builds the part of the broker that is available before registration.
 pub(super) fn waiting_broker(
     opened: &Stores,
-    directory: &DataDirectory,
-    (disk, clock): (&SharedDisk, &SharedClock),
+    (directory, directories): (&DataDirectory, Directories),
+    clock: &SharedClock,
     security: Security,
 ) -> WaitingBroker {
     WaitingBroker {
@@ -119,13 +124,22 @@ pub(super) fn waiting_broker(
         since: clock.now(),
         metadata: opened.metadata.clone(),
         replicas: opened.replicas.clone(),
-        directory: directory_info(directory, Arc::clone(disk)),
+        directories,
         security,
     }
 }
 
-fn directory_info(directory: &DataDirectory, disk: SharedDisk) -> DirectoryInfo {
-    DirectoryInfo { id: directory.meta().directory, path: directory.path().to_path_buf(), disk }
+/// Describes all data directories. One that could not be opened has the nil id.
+pub(super) fn directories(first: &DataDirectory, extra: &[ExtraDirectory], disk: &SharedDisk) -> Directories {
+    let info = |path: &std::path::Path, opened: Option<&DataDirectory>| DirectoryInfo {
+        id: opened.map_or(DirectoryId(uuid::Uuid::nil()), |directory| directory.meta().directory),
+        path: path.to_path_buf(),
+        disk: Arc::clone(disk),
+    };
+    let extra = extra
+        .iter()
+        .map(|extra| info(&extra.path, extra.opened.as_ref().ok().map(|(directory, _)| directory)));
+    Directories { first: info(first.path(), Some(first)), extra: extra.collect() }
 }
 
 fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> CoordinatorParts {
@@ -217,7 +231,11 @@ mod tests {
             watch::channel(Arc::new(cairn_metadata::ClusterState::new())).1,
         );
         let security = Security::new(Default::default(), images, Arc::clone(&clock), Metrics::new());
-        let admission = Admission::new(limits(&Config::default()), clock, security);
+        let admission = Admission::new(
+            limits(&Config { request_memory_bytes_max: 32 << 20, ..Config::default() }),
+            clock,
+            security,
+        );
         let batches = |bytes| admission.reserve_memory(MemoryPool::Batches, bytes);
         let (small, large) = (batches(16 << 20).await, batches(100 << 20).await);
         assert!(small.is_ok() && large.is_ok(), "what Kafka's clients send at most");

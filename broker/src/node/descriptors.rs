@@ -22,8 +22,10 @@ const SMALL_JOURNAL_FILES: usize = 5;
 
 /// Incoming connections of other brokers. As many are reserved for outgoing ones.
 const PEER_CONNECTIONS: std::ops::RangeInclusive<usize> = 16..=1000;
-/// A checkpoint keeps the segments that it syncs open while the cache replaces them, and so does a commit group.
+/// Reads and syncs keep their segments open while the cache replaces them. Each of the cache's first `SEGMENTS_WITH_SPARES`
+/// entries therefore counts this many times.
 const FILES_PER_SEGMENT: usize = 3;
+const SEGMENTS_WITH_SPARES: usize = 400;
 /// A segment with a direct I/O write buffer stays open outside the cache and has a second descriptor.
 const FILES_PER_WRITE_BUFFER: usize = 2;
 /// Eight segments, and as many descriptors for clients.
@@ -97,10 +99,12 @@ impl FileBudget {
         let listeners = count_listeners(config, |kind| kind != ListenerKind::Http);
         let storage = (available / 2).max(available.saturating_sub(listeners * config.connections_max));
         let write_buffers = WriteBufferOptions::default().files_max.min(storage / 32);
+        let for_segments = storage - write_buffers * FILES_PER_WRITE_BUFFER;
+        let spares = segment_files(SEGMENTS_WITH_SPARES) - SEGMENTS_WITH_SPARES;
         let segments = config
             .segment_open_max
-            .min((storage - write_buffers * FILES_PER_WRITE_BUFFER) / FILES_PER_SEGMENT);
-        let clients = available - write_buffers * FILES_PER_WRITE_BUFFER - segments * FILES_PER_SEGMENT;
+            .min((for_segments / FILES_PER_SEGMENT).max(for_segments.saturating_sub(spares)));
+        let clients = available - write_buffers * FILES_PER_WRITE_BUFFER - segment_files(segments);
         let client_connections = clients.min(listeners * config.connections_max);
         let kept_for_other_listener = if listeners > 1 { (client_connections / 8).min(256) } else { 0 };
         Ok(Self {
@@ -114,6 +118,11 @@ impl FileBudget {
             open_files_max: limit - transient_files(config),
         })
     }
+}
+
+/// The files that a cache of this many segments needs.
+fn segment_files(segments: usize) -> usize {
+    segments + (FILES_PER_SEGMENT - 1) * segments.min(SEGMENTS_WITH_SPARES)
 }
 
 fn count_listeners(config: &Config, is_counted: impl Fn(ListenerKind) -> bool) -> usize {
@@ -130,19 +139,26 @@ fn fixed_files(config: &Config) -> usize {
     let journal = config.journal_ring_bytes_max.div_ceil(config.journal_file_bytes_max.max(1));
     let journal = usize::try_from(journal).unwrap_or(usize::MAX / 2) + SMALL_JOURNAL_FILES;
     let http = count_listeners(config, |kind| kind == ListenerKind::Http) * HTTP_FILES;
-    PROCESS_FILES + METADATA_FILES + http + journal + transient_files(config)
+    // A further directory also has a lock and a reserve file.
+    let extra = config.extra_directories().len() * (journal + 2);
+    PROCESS_FILES + METADATA_FILES + http + journal + extra + transient_files(config)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn two_cores() -> Config {
+        Config { blocking_threads_max: 16, append_lanes: 2, segment_open_max: 400, ..Config::default() }
+    }
+
     #[test]
     fn budgets_never_exceed_the_limit() {
-        let config = Config::default();
+        let mut config = two_cores();
         for limit in (203..30_000).chain([usize::MAX]) {
+            config.segment_open_max = if limit % 2 == 0 { 400 } else { 20_000 };
             let budget = FileBudget::divide(limit, &config).unwrap();
-            let storage = budget.segments * FILES_PER_SEGMENT + budget.write_buffers * FILES_PER_WRITE_BUFFER;
+            let storage = segment_files(budget.segments) + budget.write_buffers * FILES_PER_WRITE_BUFFER;
             let connections = 2 * budget.peer_connections + budget.client_connections;
             assert!(fixed_files(&config) + storage + connections <= limit, "{limit}: {budget:?}");
             assert!(budget.segments >= 8 && budget.connections_per_listener >= 16, "{limit}: {budget:?}");
@@ -154,7 +170,7 @@ mod tests {
     #[test]
     fn default_configuration_under_common_limits() {
         let row = |limit| {
-            let budget = FileBudget::divide(limit, &Config::default()).unwrap();
+            let budget = FileBudget::divide(limit, &two_cores()).unwrap();
             (budget.segments, budget.client_connections, budget.connections_per_listener)
         };
         assert_eq!(
@@ -166,11 +182,11 @@ mod tests {
     #[test]
     fn configured_maximums_are_upper_bounds_and_free_the_rest() {
         let divide = |config| FileBudget::divide(1024, &config).unwrap();
-        let default = divide(Config::default());
-        let few_segments = divide(Config { segment_open_max: 16, ..Config::default() });
+        let default = divide(two_cores());
+        let few_segments = divide(Config { segment_open_max: 16, ..two_cores() });
         assert_eq!(few_segments.segments, 16);
         assert!(few_segments.client_connections > default.client_connections);
-        let few_clients = divide(Config { connections_max: 2, ..Config::default() });
+        let few_clients = divide(Config { connections_max: 2, ..two_cores() });
         assert_eq!((few_clients.connections_per_listener, few_clients.client_connections), (2, 4));
         assert!(few_clients.segments > default.segments);
     }
@@ -178,10 +194,7 @@ mod tests {
     #[test]
     fn limit_below_the_minimum_is_rejected() {
         for limit in [0, 64, 202] {
-            assert_eq!(
-                FileBudget::divide(limit, &Config::default()),
-                Err(LimitTooLow { limit, needed: 203 })
-            );
+            assert_eq!(FileBudget::divide(limit, &two_cores()), Err(LimitTooLow { limit, needed: 203 }));
         }
     }
 }

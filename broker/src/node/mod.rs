@@ -13,6 +13,7 @@ mod data_directory;
 mod descriptors;
 mod error;
 mod events;
+mod extra_directories;
 mod linger;
 mod registration;
 mod security;
@@ -56,6 +57,8 @@ pub struct Node {
     metadata: Handle,
     replicas: Replicas,
     directory: DataDirectory,
+    /// Held for their locks.
+    extra_directories: Vec<extra_directories::ExtraDirectory>,
     disk: SharedDisk,
     epoch: BrokerEpoch,
     addresses: Addresses,
@@ -97,7 +100,7 @@ impl Node {
         let (mut security_options, bootstrap) = security::load(&config, sockets.policies(), &clock).await?;
         security_options.open_listeners = std::mem::take(&mut sockets.open_listeners);
         let certificates = security_options.certificates.clone();
-        let (directory, last_shutdown) =
+        let (directory, extra, last_shutdown) =
             stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
         let mut bound = sockets.bind().await?;
         let named_listeners = std::mem::take(&mut bound.endpoints.named);
@@ -125,6 +128,7 @@ impl Node {
             budget,
             clock: Arc::clone(&clock),
             directory: &directory,
+            extra: &extra,
             internal_address: bound.endpoints.internal.clone().unwrap_or_default(),
             transport: cluster_tasks.transport(),
         };
@@ -143,10 +147,13 @@ impl Node {
         tasks.spawn(security.clone().run(stop_tasks.clone()));
         cluster_tasks.spawn_controller(&mut tasks, &opened.metadata, &clock, &stop_tasks);
         let rack = Some(config.rack.clone()).filter(|rack| !rack.is_empty());
-        let waiting = components::waiting_broker(&opened, &directory, (&disk, &clock), security.clone());
+        let directories = components::directories(&directory, &extra, &disk);
+        let waiting =
+            components::waiting_broker(&opened, (&directory, directories.clone()), &clock, security.clone());
         let session_timeout = Duration::from_millis(config.session_timeout_ms);
         let setup = RegistrationSetup {
             directory,
+            extra,
             last_shutdown,
             endpoints: bound.endpoints.clone(),
             rack,
@@ -158,7 +165,7 @@ impl Node {
         };
         state.readiness.set(Phase::Starting("waiting for the controller to unfence the broker".into()));
         let Stores { metadata, replicas, .. } = opened;
-        let Registered { directory, epoch, image } = registered;
+        let Registered { directory, extra, epoch, image } = registered;
         let level = LevelRecorder::new(directory.meta().broker, epoch, directory.level_file());
         let defaults = DefaultsReporter::new(directory.meta().broker, epoch, topic_defaults);
         let (applier, images) =
@@ -185,8 +192,8 @@ impl Node {
         let (broker, maintenance, coordinators) = components::broker(components::BrokerSetup {
             config: &config,
             clock,
-            disk: Arc::clone(&disk),
             directory: &directory,
+            directories,
             metadata: metadata.clone(),
             replicas: replicas.clone(),
             images,
@@ -198,6 +205,7 @@ impl Node {
         tasks.spawn(events::open(&disk, &directory).await?.run(stop_tasks.clone()));
         coordinators.spawn(&mut tasks, &broker, [&stop, &stop_tasks]);
         tasks.spawn(broker.clone().watch_catch_up(stop_tasks.clone()));
+        tasks.spawn(broker.clone().adapt_catch_up(stop_tasks.clone()));
         tasks.spawn(broker.clone().count_partition_changes(stop_tasks.clone()));
         tasks.spawn(broker.clone().report_disk_load(heartbeats.clone(), stop_tasks.clone()));
         cluster_tasks.set_broker(&broker, &config);
@@ -210,6 +218,7 @@ impl Node {
             metadata,
             replicas,
             directory,
+            extra_directories: extra,
             disk,
             epoch,
             addresses: bound.addresses,
@@ -309,8 +318,9 @@ impl Node {
         self.stop_tasks.cancel();
         while tasks.join_next().await.is_some() {}
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
-        let maintenance = self.maintenance;
+        let (maintenance, extra_directories) = (self.maintenance, self.extra_directories);
         let closing = tokio::task::spawn_blocking(move || {
+            let _locks = extra_directories;
             // The close below reports a failure here.
             let _ = replicas.finish_appends();
             maintenance.stop();

@@ -2,7 +2,7 @@
 //! epoch at every startup. The epoch is durable before the broker uses it. With several voters, startup waits for the
 //! quorum and logs why.
 
-use super::{StartError, stores::Stores};
+use super::{StartError, extra_directories::ExtraDirectory, stores::Stores};
 use crate::service::{Phase, Readiness};
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId};
 use cairn_disk::{DataDirectory, DirectoryError, LastShutdown};
@@ -18,6 +18,7 @@ pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The broker is registered and may lead.
 pub(super) struct Registered {
     pub(super) directory: DataDirectory,
+    pub(super) extra: Vec<ExtraDirectory>,
     pub(super) epoch: BrokerEpoch,
     /// A metadata image that contains the registration.
     pub(super) image: Arc<ClusterState>,
@@ -26,6 +27,7 @@ pub(super) struct Registered {
 /// The inputs of a registration, from the configuration and the data directory.
 pub(super) struct RegistrationSetup {
     pub(super) directory: DataDirectory,
+    pub(super) extra: Vec<ExtraDirectory>,
     pub(super) last_shutdown: LastShutdown,
     pub(super) endpoints: Endpoints,
     pub(super) rack: Option<String>,
@@ -39,7 +41,8 @@ pub(super) async fn register(
     setup: RegistrationSetup,
     readiness: &Readiness,
 ) -> Result<Registered, StartError> {
-    let RegistrationSetup { mut directory, last_shutdown, endpoints, rack, session_timeout } = setup;
+    let RegistrationSetup { mut directory, mut extra, last_shutdown, endpoints, rack, session_timeout } =
+        setup;
     let broker = directory.meta().broker;
     let registration = Registration {
         broker,
@@ -47,6 +50,7 @@ pub(super) async fn register(
         incarnation: IncarnationId(Uuid::new_v4()),
         endpoints,
         rack,
+        // Only the first. The loss of another one affects only its own logs, which the reconciler finds missing.
         directories: vec![directory.meta().directory],
         clean_epoch: match last_shutdown {
             LastShutdown::Clean(clean) => Some(clean.broker_epoch),
@@ -61,14 +65,23 @@ pub(super) async fn register(
         join(&opened.metadata, &registration, &directory, readiness, session_timeout).await?;
     let replicas = opened.replicas.clone();
     let durable = tokio::task::spawn_blocking(move || {
-        let written = replicas.with_reserve(|| match directory.write_registration(cluster, epoch) {
-            Err(DirectoryError::Disk(error)) => Err(error),
-            other => Ok(other),
-        });
-        written.map_err(DirectoryError::Disk)??;
-        Ok(directory)
+        let write = |directory: &mut DataDirectory| {
+            let written = replicas.with_reserve(|| match directory.write_registration(cluster, epoch) {
+                Err(DirectoryError::Disk(error)) => Err(error),
+                other => Ok(other),
+            });
+            written.map_err(DirectoryError::Disk)?
+        };
+        // The first directory comes last, so that a directory with an older epoch than its own has missed a startup.
+        for (extra, status) in extra.iter_mut().zip(replicas.status().directories.iter().skip(1)) {
+            if let (Ok((directory, _)), None) = (&mut extra.opened, &status.failure) {
+                write(directory)?;
+            }
+        }
+        write(&mut directory)?;
+        Ok((directory, extra))
     });
-    let directory = durable
+    let (directory, extra) = durable
         .await
         .map_err(|error| StartError::Process(error.to_string()))?
         .map_err(StartError::Directory)?;
@@ -82,7 +95,7 @@ pub(super) async fn register(
             entered => break entered?,
         }
     }
-    Ok(Registered { directory, epoch, image: opened.metadata.image() })
+    Ok(Registered { directory, extra, epoch, image: opened.metadata.image() })
 }
 
 /// Waits until another process registers as this broker or the broker is removed, and returns the message for the

@@ -1,17 +1,21 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
-use super::{StartError, data_directory, descriptors::FileBudget};
+use super::{
+    StartError, data_directory,
+    descriptors::FileBudget,
+    extra_directories::{self, ExtraDirectory, PARTITIONS_DIRECTORY},
+};
 use crate::config::{CacheBypass, Config};
 use cairn_base::{
     clock::SharedClock,
-    ids::{BrokerId, DirectoryId, LogId},
+    ids::{BrokerEpoch, BrokerId, DirectoryId, LogId},
     levels::FeatureLevel,
 };
 use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
 use cairn_quorum::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter};
 use cairn_replication::{
-    AppendWorkers, CommitDriver, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup, StoreOptions,
-    WriteBufferOptions,
+    AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup,
+    StoreOptions, WriteBufferOptions,
 };
 use cairn_storage::{CompactorOptions, JournalOptions, ScrubOptions};
 use std::{sync::Arc, time::Duration};
@@ -32,22 +36,23 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| StartError::Process(error.to_string()))?
 }
 
-/// Locks the directory and reads whether the last shutdown was clean.
+/// Locks the directories and reads whether the last shutdown was clean.
 pub(super) async fn open_directory(
     disk: SharedDisk,
     config: Arc<Config>,
-) -> Result<(DataDirectory, LastShutdown), StartError> {
+) -> Result<(DataDirectory, Vec<ExtraDirectory>, LastShutdown), StartError> {
     blocking(move || {
         let path = &config.data_dir;
         let identity = DirectoryId(Uuid::new_v4());
         let start_error = |error| StartError::directory(path.clone(), error);
-        let directory =
-            data_directory::open(disk, path, BrokerId(config.broker_id), identity).map_err(start_error)?;
+        let directory = data_directory::open(Arc::clone(&disk), path, BrokerId(config.broker_id), identity)
+            .map_err(start_error)?;
         let last = directory.last_shutdown().map_err(start_error)?;
         if let LastShutdown::Damaged(error) = &last {
             tracing::warn!("treated as an unclean shutdown: {error}");
         }
-        Ok((directory, last))
+        let extra = extra_directories::open(&disk, &directory, config.extra_directories())?;
+        Ok((directory, extra, last))
     })
     .await
 }
@@ -59,6 +64,7 @@ pub(super) struct StoresSetup<'a> {
     pub(super) budget: FileBudget,
     pub(super) clock: SharedClock,
     pub(super) directory: &'a DataDirectory,
+    pub(super) extra: &'a [ExtraDirectory],
     /// Where other brokers reach this one; empty where they cannot.
     pub(super) internal_address: String,
     /// The transport to other brokers.
@@ -73,10 +79,12 @@ pub(super) async fn open_stores(
 ) -> Result<Stores, StartError> {
     let boot_id = setup.disk.boot_id();
     let metadata = metadata_setup(&setup);
-    let StoresSetup { disk, config, budget, clock, directory, .. } = setup;
+    let StoresSetup { disk, config, budget, clock, directory, extra, .. } = setup;
+    let last_epoch = directory.broker_epoch().map_err(StartError::Directory)?;
+    let extra = extra.iter().map(ExtraDirectory::store).collect();
     let replicas = ReplicasSetup {
         disk,
-        path: directory.path().join("data"),
+        path: directory.path().join(PARTITIONS_DIRECTORY),
         broker: directory.meta().broker,
         options: replicas_options(config, budget, directory.meta().level),
         clock,
@@ -89,7 +97,7 @@ pub(super) async fn open_stores(
         Ok::<_, StartError>(metadata)
     };
     // Wait for both even if one fails, so that nothing is still opening when the directory lock is released.
-    let (metadata, replicas) = tokio::join!(metadata, open_replicas(replicas));
+    let (metadata, replicas) = tokio::join!(metadata, open_replicas(replicas, last_epoch, extra));
     let (metadata, (replicas, report)) = (metadata?, replicas?);
     Ok(Stores { metadata, replicas, suspect_logs: report.suspect_logs, boot_id })
 }
@@ -119,9 +127,19 @@ fn metadata_setup(setup: &StoresSetup<'_>) -> MetadataSetup {
     }
 }
 
-async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport), StartError> {
+async fn open_replicas(
+    setup: ReplicasSetup,
+    last_epoch: Option<BrokerEpoch>,
+    extra: Vec<ExtraStore>,
+) -> Result<(Replicas, RecoveryReport), StartError> {
     blocking(move || {
-        let (replicas, report) = Replicas::open(setup)?;
+        let (replicas, report) = Replicas::open_with(setup, last_epoch, &extra)?;
+        if !extra.is_empty() {
+            for error in replicas.status().directories.into_iter().filter_map(|directory| directory.failure) {
+                tracing::error!(event = "disk_failed", %error,
+                    "starting without a data directory: check the disk, then restart the broker");
+            }
+        }
         if let Some(torn) = &report.torn_tail {
             tracing::info!(
                 "truncated the journal after its last complete frame; no acknowledged record is missing: {torn}"
@@ -143,8 +161,10 @@ async fn open_replicas(setup: ReplicasSetup) -> Result<(Replicas, RecoveryReport
 }
 
 fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureLevel) -> ReplicasOptions {
+    // The stores share the budget of open files.
+    let stores = 1 + config.extra_directories().len();
     let write_buffers =
-        WriteBufferOptions { files_max: budget.write_buffers, ..WriteBufferOptions::default() };
+        WriteBufferOptions { files_max: budget.write_buffers / stores, ..WriteBufferOptions::default() };
     ReplicasOptions {
         store: StoreOptions {
             journal: JournalOptions {
@@ -162,7 +182,7 @@ fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureL
                 CacheBypass::Unread => WriteBufferOptions { for_leaders: true, ..write_buffers },
                 CacheBypass::Off => WriteBufferOptions::none(),
             },
-            open_segments_max: budget.segments,
+            open_segments_max: budget.segments / stores,
             reserve_bytes: config.reserve_bytes,
             compaction: CompactorOptions {
                 memory_bytes: config.compaction_memory_bytes,

@@ -72,20 +72,28 @@ impl Appenders {
         Ok(appenders)
     }
 
-    /// Queues a push, waiting for room if necessary.
-    pub(super) async fn enqueue(&self, push: Push) {
+    /// Queues at most [`PUSHES_MAX`] pushes, waiting for room if necessary. Wakes each thread once.
+    pub(super) async fn enqueue(&self, pushes: Vec<Push>) {
+        let count = u32::try_from(pushes.len()).unwrap_or(PUSHES_MAX);
         // The semaphore is never closed.
-        let Ok(permit) = self.0.capacity.acquire().await else { return };
-        permit.forget();
-        let (partition, kind) = (push.stream_id().partition, Kind::of(&push));
+        let Ok(permits) = self.0.capacity.acquire_many(count).await else { return };
+        permits.forget();
         let mut queues = self.0.queues.lock();
-        match queues.pushes.entry(partition) {
-            Entry::Occupied(mut waiting) => waiting.get_mut().push_back(push),
-            Entry::Vacant(entry) => {
-                entry.insert([push].into());
-                queues.queue_for(kind).push(partition);
-                self.0.work(kind).notify_one();
+        for push in pushes {
+            let (partition, kind) = (push.stream_id().partition, Kind::of(&push));
+            match queues.pushes.entry(partition) {
+                Entry::Occupied(mut waiting) => waiting.get_mut().push_back(push),
+                Entry::Vacant(entry) => {
+                    entry.insert([push].into());
+                    queues.queue_for(kind).push(partition);
+                }
             }
+        }
+        let waiting =
+            [Kind::Tail, Kind::Backlog].map(|kind| (!queues.queue_for(kind).is_empty()).then_some(kind));
+        drop(queues);
+        for kind in waiting.into_iter().flatten() {
+            self.0.work(kind).notify_one();
         }
     }
 

@@ -29,13 +29,21 @@ impl<M: Message + Default> Messages<M> {
     /// afterwards.
     pub(crate) async fn message(&mut self) -> Result<Option<M>, Status> {
         loop {
-            if let Some(message) = self.chunks.next_message(self.bytes_max).map_err(framing_status)? {
+            if let Some(message) = self.buffered()? {
                 return Ok(Some(message));
             }
             if !self.receive().await? {
                 return Ok(None);
             }
         }
+    }
+
+    /// Returns the next message if all its bytes have been received.
+    ///
+    /// # Errors
+    /// As [`Self::message`].
+    pub(crate) fn buffered(&mut self) -> Result<Option<M>, Status> {
+        self.chunks.next_message(self.bytes_max).map_err(framing_status)
     }
 
     /// Like [`Self::message`], but leaves a message that is longer than `bytes_max` unread, and returns its length as

@@ -48,6 +48,8 @@ const RETRY_AFTER_MIN: Duration = Duration::from_millis(20);
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
 /// Size limit of a push: several batches, the first of which may have the maximum batch size.
 const PUSH_BYTES_MAX: usize = 64 << 20;
+/// Pushes that arrive together go to the append threads together, up to this many.
+const ROUND_PUSHES_MAX: usize = 256;
 
 /// Opens and maintains this broker's links to leaders.
 #[derive(Clone, Debug)]
@@ -202,9 +204,15 @@ fn to_status(error: impl Into<tonic::codegen::StdError>) -> Status {
 }
 
 async fn receive(pushes: &mut Messages<wire::Push>, appenders: &Appenders) -> Result<(), Status> {
-    while let Some(push) = pushes.message().await? {
-        let push = convert::decode_push(push).map_err(|error| Status::internal(error.to_string()))?;
-        appenders.enqueue(push).await;
+    let decode = |push| convert::decode_push(push).map_err(|error| Status::internal(error.to_string()));
+    while let Some(first) = pushes.message().await? {
+        let mut round = vec![decode(first)?];
+        while round.len() < ROUND_PUSHES_MAX
+            && let Some(push) = pushes.buffered()?
+        {
+            round.push(decode(push)?);
+        }
+        appenders.enqueue(round).await;
     }
     Err(Status::unavailable("the leader closed the link"))
 }

@@ -38,13 +38,14 @@ pub use produce::once::PendingBatches;
 pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
 pub use produce::{ProduceSession, ReplySlot};
 pub use security::{Access, AuthMethods, Certificates, Denial, ListenerPolicy, Security, Session};
+pub use status::directories::{Directories, DirectoryInfo, DirectoryUsage};
 pub use status::group_lag::{GroupStats, LagSource, PartitionLag, UnreadResults};
 pub use status::leadership::{CurrentLeader, NotLeader};
 pub use status::readiness::{Phase, Readiness};
 pub use status::scrape::Totals;
 pub use status::waiting::WaitingBroker;
 pub use status::watch::{MetadataUpdate, WatchSession};
-pub use status::{ClusterStatus, Degraded, DirectoryInfo};
+pub use status::{ClusterStatus, Degraded};
 pub use tasks::applier::{AppliedImages, Applier};
 pub use tasks::disk_reports::DiskReporter;
 pub use tasks::feature_level::LevelRecorder;
@@ -101,8 +102,8 @@ pub struct BrokerParts {
     pub tracer: Option<Tracer>,
     /// Queries other brokers for the lag of this broker's groups.
     pub lag_source: Box<dyn LagSource>,
-    /// The data directory, for status reports.
-    pub directory: DirectoryInfo,
+    /// The data directories, for status reports.
+    pub directories: Directories,
     /// The effective configuration, for describing it to clients.
     pub settings: Vec<BrokerSetting>,
 }
@@ -212,8 +213,8 @@ impl Broker {
         &self.inner.parts.maintenance
     }
 
-    fn directory(&self) -> &DirectoryInfo {
-        &self.inner.parts.directory
+    fn directories(&self) -> &Directories {
+        &self.inner.parts.directories
     }
 
     fn settings(&self) -> &[BrokerSetting] {

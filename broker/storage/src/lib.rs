@@ -28,6 +28,7 @@ mod segment;
 mod state;
 mod status;
 mod store;
+mod store_set;
 mod verify;
 
 #[cfg(test)]
@@ -46,10 +47,11 @@ pub use state::cleaning::Cleaning;
 pub use state::producers::ProducerInfo;
 pub use state::transactions::{AbortedTransaction, OpenTransaction};
 pub use status::{
-    CompactionStatus, DamagedRange, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage, VerifyProgress,
-    VerifyReport,
+    CompactionStatus, DamagedRange, DirectoryStatus, RecoveryReport, ScrubStatus, StoreStatus, VerifyDamage,
+    VerifyProgress, VerifyReport,
 };
 pub use store::Store;
+pub use store_set::{ExtraStore, StoreSet};
 pub use verify::verify;
 
 use bytes::Bytes;

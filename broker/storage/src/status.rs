@@ -20,6 +20,18 @@ pub struct RecoveryReport {
     pub problems: Vec<String>,
 }
 
+impl RecoveryReport {
+    /// Adds the report of another store.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.logs += other.logs;
+        self.frames_replayed += other.frames_replayed;
+        self.journal_bytes_read += other.journal_bytes_read;
+        self.torn_tail = self.torn_tail.take().or(other.torn_tail);
+        self.suspect_logs.extend(other.suspect_logs);
+        self.problems.extend(other.problems);
+    }
+}
+
 /// Offsets of a log that cannot be read from this replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
@@ -58,6 +70,38 @@ pub struct StoreStatus {
     pub compaction: CompactionStatus,
     /// Scrubber statistics.
     pub scrub: ScrubStatus,
+}
+
+impl StoreStatus {
+    /// Adds the status of another store.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.logs += other.logs;
+        self.log_bytes += other.log_bytes;
+        self.journal_bytes_uncheckpointed += other.journal_bytes_uncheckpointed;
+        self.open_segments += other.open_segments;
+        self.checkpoints += other.checkpoints;
+        self.reserve_present &= other.reserve_present;
+        self.damaged.extend(other.damaged);
+        self.suspect_logs.extend(other.suspect_logs);
+        self.compaction.rounds += other.compaction.rounds;
+        self.compaction.bytes_read += other.compaction.bytes_read;
+        self.compaction.bytes_written += other.compaction.bytes_written;
+        self.compaction.bytes_freed += other.compaction.bytes_freed;
+        self.compaction.segments_left_alone += other.compaction.segments_left_alone;
+        self.compaction.logs_waiting += other.compaction.logs_waiting;
+        self.scrub.passes += other.scrub.passes;
+        self.scrub.bytes_read += other.scrub.bytes_read;
+        self.scrub.damage_found += other.scrub.damage_found;
+    }
+}
+
+/// The status of one data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirectoryStatus {
+    /// Why the directory accepts no writes, if it does not.
+    pub failure: Option<String>,
+    /// Total size of the batches in its logs.
+    pub log_bytes: u64,
 }
 
 /// Scrubber statistics since the store was opened.

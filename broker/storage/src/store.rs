@@ -41,7 +41,6 @@ impl Store {
         Ok((Store { engine, maintenance }, report))
     }
 
-    #[cfg(test)]
     pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.engine
     }
@@ -139,9 +138,7 @@ impl Store {
     /// # Errors
     /// The directory is fenced.
     pub fn sync(&self) -> Result<(), StoreFailure> {
-        self.engine.wait_synced(self.engine.journal.next_sequence())?;
-        // Check even if nothing was queued: after a failure, no operation may report success (I33).
-        self.failure().map_or(Ok(()), Err)
+        self.engine.sync()
     }
 
     /// Commits one group. Returns `false` if there was nothing to do. Only for [`CommitDriver::Stepped`].
@@ -167,10 +164,14 @@ impl Store {
     /// Clears a log's suspect flag. Call it when any records that the log lost are restored, or exist on no replica.
     /// Until then every recovery report lists the log as suspect, however the previous process ended.
     pub fn clear_suspect(&self, log: LogId) {
+        self.set_suspect(log, false);
+    }
+
+    pub(crate) fn set_suspect(&self, log: LogId, is_suspect: bool) {
         let engine = &self.engine;
         let Some(core) = engine.logs.read().get(&log).cloned() else { return };
         let mut state = core.state.lock();
-        if std::mem::take(&mut state.suspect) {
+        if std::mem::replace(&mut state.suspect, is_suspect) != is_suspect {
             engine.mark_dirty(log, &mut state);
             engine.work.request_checkpoint();
         }

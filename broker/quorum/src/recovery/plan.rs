@@ -25,6 +25,8 @@ pub struct RecoveryOptions {
     pub lost: Vec<BrokerId>,
     /// The generation to start, if the cluster has reached a later one than the survivor knows.
     pub generation: Option<Generation>,
+    /// The survivor's data directories after the first.
+    pub extra_directories: Vec<std::path::PathBuf>,
 }
 
 /// What a recovery does.

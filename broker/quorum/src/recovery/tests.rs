@@ -145,8 +145,11 @@ fn generation_exceeds_every_one_that_the_directory_has_seen() {
 fn contradictory_options_and_non_voters_are_rejected() {
     let cluster = Cluster::with_brokers(4);
     for (intact, lost) in [(9, 4), (1, 4), (2, 2)] {
-        let options =
-            RecoveryOptions { intact: vec![BrokerId(intact)], lost: vec![BrokerId(lost)], generation: None };
+        let options = RecoveryOptions {
+            intact: vec![BrokerId(intact)],
+            lost: vec![BrokerId(lost)],
+            ..Default::default()
+        };
         let rejected = recover(&cluster.state, &survivor(&cluster, &[]), &options);
         assert!(matches!(rejected, Err(RecoveryError::Invalid(_))), "{options:?}");
     }

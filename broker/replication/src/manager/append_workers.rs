@@ -1,5 +1,5 @@
 //! Append workers: plain threads that validate and append. A partition always uses the same worker, so its
-//! requests stay in order. An idle worker starts a request immediately.
+//! requests stay in order. An idle worker starts a request immediately, and a busy one takes the queued ones in rounds.
 
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -8,6 +8,9 @@ use std::{
     sync::Arc,
     thread::{self, JoinHandle},
 };
+
+/// Maximum jobs in one round.
+const ROUND_JOBS_MAX: usize = 64;
 
 struct Worker<J> {
     queue: Mutex<Queue<J>>,
@@ -33,11 +36,11 @@ pub(crate) enum SubmitError<J> {
 }
 
 impl<J: Send + 'static> WorkerPool<J> {
-    /// Starts the threads; each runs `work` on its jobs, in order.
+    /// Starts the threads; each runs `work` on rounds of its jobs, in order. `work` must leave the vector empty.
     pub(crate) fn start(
         count: usize,
         jobs_max: usize,
-        work: impl Fn(J) + Send + Sync + 'static,
+        work: impl Fn(&mut Vec<J>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let work = Arc::new(work);
         let mut pool = Self { workers: Vec::new(), threads: Mutex::default(), jobs_max };
@@ -46,8 +49,9 @@ impl<J: Send + 'static> WorkerPool<J> {
             let worker = Arc::new(Worker { queue, ready: Condvar::new() });
             let (thread_worker, work) = (Arc::clone(&worker), Arc::clone(&work));
             let run = move || {
-                while let Some(job) = thread_worker.next() {
-                    work(job);
+                let mut round = Vec::new();
+                while thread_worker.next_round(&mut round) {
+                    work(&mut round);
                 }
             };
             let thread = thread::Builder::new().name(format!("lane-{number}")).spawn(run)?;
@@ -110,17 +114,13 @@ impl<J> Drop for WorkerPool<J> {
 }
 
 impl<J> Worker<J> {
-    fn next(&self) -> Option<J> {
+    /// Waits for jobs and moves the first ones to `round`. Returns `false` once the queue is closed and empty.
+    fn next_round(&self, round: &mut Vec<J>) -> bool {
         let mut queue = self.queue.lock();
-        loop {
-            if let Some(job) = queue.jobs.pop_front() {
-                return Some(job);
-            }
-            if queue.closed {
-                return None;
-            }
-            self.ready.wait(&mut queue);
-        }
+        self.ready.wait_while(&mut queue, |queue| queue.jobs.is_empty() && !queue.closed);
+        let count = queue.jobs.len().min(ROUND_JOBS_MAX);
+        round.extend(queue.jobs.drain(..count));
+        count > 0
     }
 }
 
@@ -132,8 +132,8 @@ mod tests {
     fn lane_keeps_job_order_and_drains_before_closing() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&seen);
-        let workers =
-            WorkerPool::start(3, 1000, move |job: (u64, u32)| sink.lock().push(job)).expect("threads");
+        let workers = WorkerPool::start(3, 1000, move |jobs: &mut Vec<(u64, u32)>| sink.lock().append(jobs))
+            .expect("threads");
         for number in 0..300 {
             assert!(workers.submit(u64::from(number % 5), (u64::from(number % 5), number), true).is_ok());
         }
@@ -152,11 +152,14 @@ mod tests {
     fn full_lane_rejects_jobs() {
         let gate = Arc::new(Mutex::new(()));
         let (inner, held) = (Arc::clone(&gate), gate.lock());
-        let workers = WorkerPool::start(1, 2, move |(): ()| drop(inner.lock())).expect("a thread");
-        let accepted = (0..4).filter(|_| workers.submit(0, (), true).is_ok()).count();
-        // Two jobs are queued, and the worker may already have taken one.
-        assert!((2..=3).contains(&accepted), "{accepted}");
-        assert!(matches!(workers.submit(0, (), true), Err(SubmitError::Full(()))) || accepted == 2);
+        let work = move |jobs: &mut Vec<()>| {
+            drop(inner.lock());
+            jobs.clear();
+        };
+        let workers = WorkerPool::start(1, 2, work).expect("a thread");
+        let accepted = (0..9).filter(|_| workers.submit(0, (), true).is_ok()).count();
+        // Two jobs are queued, and the worker may already have taken a round of two.
+        assert!((2..=4).contains(&accepted), "{accepted}");
         drop(held);
         workers.close();
     }

@@ -1,6 +1,7 @@
 //! [`Replicas`], the handle to all partitions of this broker.
 
 pub(crate) mod append_workers;
+pub(crate) mod directories;
 pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
 pub(crate) mod produce;
@@ -22,13 +23,11 @@ use append_workers::{SubmitError, WorkerPool};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition},
-    levels::FeatureLevel,
 };
-use cairn_disk::DiskResult;
 use cairn_metadata::{ClusterState, Command};
 use cairn_record::{BatchHeader, DecompressLimit};
 use cairn_storage::{
-    ClockErrors, Log, ProducerInfo, RecoveryReport, Residency, Store, StoreListener, StoreSetup,
+    ExtraStore, Log, ProducerInfo, RecoveryReport, Residency, Store, StoreListener, StoreSet, StoreSetup,
 };
 use parking_lot::Mutex;
 use produce::{Job, JobRunner};
@@ -50,7 +49,7 @@ pub struct Replicas {
 }
 
 pub(crate) struct Inner {
-    pub(crate) store: Store,
+    pub(crate) stores: StoreSet,
     pub(crate) table: Arc<ReplicaTable>,
     pub(crate) shared: Arc<SharedState>,
     runner: Arc<JobRunner>,
@@ -79,38 +78,43 @@ impl Replicas {
     /// # Errors
     /// The store cannot be opened.
     pub fn open(setup: ReplicasSetup) -> Result<(Self, RecoveryReport), ReplicationError> {
+        Self::open_with(setup, None, &[])
+    }
+
+    /// Like [`Replicas::open`], with a store in each further data directory. See [`StoreSet::open`].
+    ///
+    /// # Errors
+    /// The stores cannot be opened.
+    pub fn open_with(
+        setup: ReplicasSetup,
+        last_epoch: Option<BrokerEpoch>,
+        extra: &[ExtraStore],
+    ) -> Result<(Self, RecoveryReport), ReplicationError> {
         let ReplicasSetup { disk, path, broker, options, clock, driver, workers } = setup;
         let shared = Arc::new(SharedState::new(broker, Arc::clone(&clock), &options));
-        let table = Arc::new(ReplicaTable::new(Arc::clone(&shared)));
+        let table = Arc::new(ReplicaTable::new(Arc::clone(&shared), !extra.is_empty()));
         let listener: Arc<dyn StoreListener> = Arc::clone(&table) as _;
-        let store_clock = Arc::clone(&clock);
-        let (store, report) = Store::open(StoreSetup {
-            disk,
-            path,
-            options: options.store,
-            clock: store_clock,
-            driver,
-            listener,
-        })?;
+        let first =
+            StoreSetup { disk, path, options: options.store, clock: Arc::clone(&clock), driver, listener };
+        let (stores, report) = StoreSet::open(&first, last_epoch, extra)?;
         let limit = DecompressLimit { bytes_max: options.decompressed_bytes_max };
-        let runner = Arc::new(JobRunner {
-            table: Arc::clone(&table),
-            store: store.clone(),
-            clock: Arc::clone(&clock),
-            limit,
-        });
+        let runner = Arc::new(JobRunner { table: Arc::clone(&table), clock: Arc::clone(&clock), limit });
         let workers = match workers {
             AppendWorkers::Inline => None,
             AppendWorkers::Threads(count) => {
-                let runner = Arc::clone(&runner);
-                let started =
-                    WorkerPool::start(count.max(1), options.worker_requests_max, move |job| runner.run(job));
+                let (runner, stores) = (Arc::clone(&runner), stores.clone());
+                let run_round = move |jobs: &mut Vec<Job>| {
+                    let is_single = jobs.len() == 1;
+                    let mut run = || jobs.drain(..).for_each(|job| runner.run(job));
+                    if is_single { run() } else { stores.in_one_round(run) }
+                };
+                let started = WorkerPool::start(count.max(1), options.worker_requests_max, run_round);
                 Some(started.map_err(|error| ReplicationError::Thread(Arc::new(error)))?)
             }
         };
         let inner = Inner {
             reconciler: Mutex::new(Reconciler::new(
-                store.clone(),
+                stores.clone(),
                 Arc::clone(&table),
                 Arc::clone(&shared),
                 &report.suspect_logs,
@@ -119,7 +123,7 @@ impl Replicas {
             retention_due: Mutex::new(clock.now()),
             retention_interval: options.retention_interval,
             stopping: AtomicBool::new(false),
-            store,
+            stores,
             table,
             shared,
             runner,
@@ -133,16 +137,6 @@ impl Replicas {
     /// leads nothing any more.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
         self.inner.reconciler.lock().epoch = Some(epoch);
-    }
-
-    /// The level whose formats this broker may store. It lags the cluster's level until `cairn.meta` records that one.
-    pub fn level(&self) -> FeatureLevel {
-        self.inner.store.level()
-    }
-
-    /// Allows the stored formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
-    pub fn raise_level(&self, level: FeatureLevel) {
-        self.inner.store.raise_level(level);
     }
 
     /// Applies an image: creates logs that were never created here, deletes those of topics recorded as deleted, takes
@@ -341,77 +335,10 @@ impl Replicas {
         Ok(log.producers())
     }
 
-    /// Runs a write that startup or shutdown needs even on a full disk, using the store's reserved space.
-    ///
-    /// # Errors
-    /// Those of `run`.
-    pub fn with_reserve<T>(&self, run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
-        self.inner.store.with_reserve(run)
-    }
-
-    /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
-    /// the next call, or `None` if none is needed until something is appended.
-    pub fn maintain(&self) -> Option<Duration> {
-        let retention = self.apply_retention();
-        self.inner.table.store_high_watermarks();
-        let store = self.inner.store.maintain();
-        match (retention, store) {
-            (Some(first), Some(other)) => Some(first.min(other)),
-            (first, other) => first.or(other),
-        }
-    }
-
-    /// Applies retention to every log with records, once per interval.
-    fn apply_retention(&self) -> Option<Duration> {
-        let inner = &*self.inner;
-        let logs = inner.table.logs_with_records();
-        if logs.is_empty() {
-            return None;
-        }
-        let mut retention_due = inner.retention_due.lock();
-        let now = inner.clock.now();
-        if now < *retention_due {
-            return Some(retention_due.since(now));
-        }
-        // Compare the clocks even if no topic has time-based retention, so that the time of a jump is known.
-        self.trusts_age();
-        for partition in logs.into_iter().filter_map(|log| inner.table.by_log(log)) {
-            partition.apply_retention();
-        }
-        *retention_due = Monotonic(now.0.saturating_add(inner.retention_interval));
-        Some(inner.retention_interval)
-    }
-
-    /// Whether time-based deletion is allowed now. It is suspended for a while after the wall clock jumps.
-    pub fn trusts_age(&self) -> bool {
-        self.inner.store.trusts_age()
-    }
-
-    /// Returns the wall clock's errors before its jumps, for callers that compute an age from a timestamp.
-    pub fn clock_errors(&self) -> ClockErrors {
-        self.inner.store.clock_errors()
-    }
-
     /// Returns the leaders whose connections broke within this duration and are still down. They are dead or about to
     /// return.
     pub fn lost_leaders(&self, within: Duration) -> Vec<BrokerId> {
         self.inner.shared.lost_leaders(within)
-    }
-
-    /// Whether the directory has failed and accepts no more writes.
-    pub fn has_failed(&self) -> bool {
-        self.inner.shared.failure.get().is_some()
-    }
-
-    /// Whether an append was rejected for lack of disk space within this duration.
-    pub fn rejected_appends(&self, within: Duration) -> bool {
-        let rejected_at = self.inner.store.last_rejected_at();
-        rejected_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
-    }
-
-    /// Whether there is space for more than the next append. Queries the file system.
-    pub fn has_space(&self) -> bool {
-        self.inner.store.has_space()
     }
 
     /// Returns a summary of all partitions and the store.
@@ -419,21 +346,23 @@ impl Replicas {
         let inner = &*self.inner;
         let partitions = inner.table.all();
         let mut problems = inner.reconciler.lock().problems.clone();
-        problems.extend(inner.store.clock_problem());
+        problems.extend(inner.stores.first().clock_problem());
+        let (store, directories) = inner.stores.directories();
         ReplicasStatus {
             partitions: partitions.len(),
             leading: partitions.iter().filter(|partition| partition.is_leading()).count(),
             worker_requests: inner.workers.as_ref().map_or(0, WorkerPool::waiting),
             parked_acks: partitions.iter().map(|partition| partition.waiting()).sum(),
-            failure: inner.shared.failure.get().map(ToString::to_string),
+            failure: inner.stores.failure().map(|failure| failure.to_string()),
             problems,
-            store: inner.store.status(),
+            store,
+            directories,
         }
     }
 
     /// Commits one group; `false` when there was nothing to do. Only with [`CommitDriver::Stepped`](cairn_storage::CommitDriver::Stepped).
     pub fn step(&self) -> bool {
-        self.inner.store.step()
+        self.inner.stores.all().filter(|store| store.step()).count() > 0
     }
 
     /// Rejects new batches from now on. Queued and parked batches still complete.
@@ -451,7 +380,7 @@ impl Replicas {
         if let Some(workers) = &self.inner.workers {
             workers.close();
         }
-        Ok(self.inner.store.sync()?)
+        Ok(self.inner.stores.on_each(Store::sync)?)
     }
 
     /// Completes a shutdown after [`Replicas::begin_shutdown`]: drains the append workers, syncs and responds to
@@ -464,7 +393,7 @@ impl Replicas {
         // This sync completes the parked requests, so the high watermarks stored next are final.
         let synced = self.finish_appends();
         self.inner.table.store_high_watermarks();
-        let closed = self.inner.store.close();
+        let closed = self.inner.stores.on_each(Store::close);
         self.inner.table.clear();
         synced?;
         Ok(closed?)

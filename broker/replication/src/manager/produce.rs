@@ -13,7 +13,7 @@ use cairn_base::{
     ids::{Offset, ProducerId},
 };
 use cairn_record::{Batch, BatchError, BatchHeader, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem};
-use cairn_storage::Store;
+use cairn_storage::Log;
 use std::sync::Arc;
 
 /// Maximum number of records listed in a rejection.
@@ -62,7 +62,6 @@ impl Job {
 /// The state that append workers share.
 pub(crate) struct JobRunner {
     pub(crate) table: Arc<ReplicaTable>,
-    pub(crate) store: Store,
     pub(crate) clock: SharedClock,
     pub(crate) limit: DecompressLimit,
 }
@@ -203,7 +202,8 @@ impl JobRunner {
             let _appends = partition.lock_appends();
             partition.delete_before(before)?
         };
-        self.store.sync().map_err(|failure| DeleteRecordsError::StorageFailed(failure.to_string()))?;
+        let synced = partition.log.as_ref().map_or(Ok(()), Log::sync);
+        synced.map_err(|failure| DeleteRecordsError::StorageFailed(failure.to_string()))?;
         Ok(start)
     }
 }

@@ -29,6 +29,13 @@ impl ReplicaReceiver {
     /// Applies the leader's pushes in order, by appending or truncating. Blocking. Calls for different partitions may
     /// run concurrently.
     pub fn receive(&self, pushes: Vec<Push>) {
+        match pushes.len() {
+            0 | 1 => self.apply(pushes),
+            _ => self.replicas.inner.stores.in_one_round(|| self.apply(pushes)),
+        }
+    }
+
+    fn apply(&self, pushes: Vec<Push>) {
         let table = &self.replicas.inner.table;
         let mut deletes = Vec::new();
         for push in pushes {
@@ -50,11 +57,13 @@ impl ReplicaReceiver {
             wake();
         }
         // A client is waiting for this deletion, and the follower may report it only once it is durable.
-        if !deletes.is_empty() && self.replicas.inner.store.sync().is_ok() {
-            let mut effects = Effects::default();
-            deletes.iter().for_each(|partition| partition.on_start_durable(&mut effects));
-            effects.run();
+        let mut effects = Effects::default();
+        for partition in deletes {
+            if partition.log.as_ref().is_some_and(|log| log.sync().is_ok()) {
+                partition.on_start_durable(&mut effects);
+            }
         }
+        effects.run();
     }
 }
 

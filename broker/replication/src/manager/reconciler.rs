@@ -21,7 +21,7 @@ use cairn_base::ids::{
     BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
 };
 use cairn_metadata::{BrokerRecord, ClusterState, Command, PartitionRecord, Topic};
-use cairn_storage::{AppendError, DeletionCause, Log, LogOptions, Store};
+use cairn_storage::{AppendError, DeletionCause, Log, LogOptions, Store, StoreSet};
 use imbl::ordmap::DiffItem;
 use std::{
     collections::BTreeSet,
@@ -33,7 +33,7 @@ pub(crate) struct Reconciler {
     broker: BrokerId,
     /// The registration that this process acts under.
     pub(crate) epoch: Option<BrokerEpoch>,
-    store: Store,
+    stores: StoreSet,
     table: Arc<ReplicaTable>,
     shared: Arc<SharedState>,
     last: Option<ClusterState>,
@@ -47,7 +47,7 @@ pub(crate) struct Reconciler {
     fitness_unreported: BTreeSet<TopicPartition>,
     /// Logs that recovery could not prove complete.
     suspect: BTreeSet<LogId>,
-    /// Creating a log failed. The directory has failed, and this process confirms no more logs.
+    /// Creating a log failed. All directories have failed, and this process confirms no more logs.
     creation_failed: bool,
     /// New logs have replaced lost ones and are not synced yet.
     has_unsynced_logs: bool,
@@ -65,7 +65,7 @@ pub(crate) struct Applied {
 
 impl Reconciler {
     pub(crate) fn new(
-        store: Store,
+        stores: StoreSet,
         table: Arc<ReplicaTable>,
         shared: Arc<SharedState>,
         suspect: &[LogId],
@@ -73,7 +73,7 @@ impl Reconciler {
         Self {
             broker: shared.broker,
             epoch: None,
-            store,
+            stores,
             table,
             shared,
             last: None,
@@ -137,7 +137,7 @@ impl Reconciler {
         known_logs.extend(
             image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.log)),
         );
-        for log in self.store.log_ids().into_iter().filter(|log| !known_logs.contains(log)) {
+        for log in self.stores.all().flat_map(Store::log_ids).filter(|log| !known_logs.contains(log)) {
             self.problems
                 .push(format!("log {log} belongs to no topic that the metadata knows: it is left as it is"));
         }
@@ -155,6 +155,7 @@ impl Reconciler {
         if local.is_empty() {
             return None;
         }
+        let mut has_failed = false;
         for topic in local.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
             for waiting in [
                 &mut self.unconfirmed,
@@ -167,12 +168,12 @@ impl Reconciler {
             for log in &topic.logs {
                 if let Err(error) = self.delete(*log, DeletionCause::TopicDelete) {
                     tracing::warn!(topic = topic.name, %log, %error, "cannot delete a log of a deleted topic yet");
-                    return None;
+                    has_failed = true;
                 }
             }
         }
         // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
-        self.store.sync().ok()?;
+        self.stores.on_each(Store::sync).ok().filter(|()| !has_failed)?;
         let topics = local.iter().map(|topic| topic.id).collect();
         Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
     }
@@ -181,7 +182,7 @@ impl Reconciler {
         if let Some(partition) = self.table.remove_log(log) {
             partition.stop(true);
         }
-        self.store.delete_log(log, cause)
+        self.stores.delete_log(log, cause)
     }
 
     /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
@@ -229,7 +230,7 @@ impl Reconciler {
         {
             waiting.remove(&id);
         }
-        if self.store.log(log).is_none() && self.table.by_log(log).is_none() {
+        if self.stores.log(log).is_none() && self.table.by_log(log).is_none() {
             return;
         }
         tracing::info!(topic_id = %id.topic, partition = id.partition.get(),
@@ -252,7 +253,7 @@ impl Reconciler {
         }
         if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
             // The replica was compared with the leader's log or is the leader, and the loss is recorded.
-            self.store.clear_suspect(partition.log);
+            self.stores.all().for_each(|store| store.clear_suspect(partition.log));
         }
         let usable = |replica: &Arc<Partition>| replica.log.is_some() || !self.may_start_empty(partition);
         let replica = self.table.by_log(partition.log).filter(usable);
@@ -266,7 +267,8 @@ impl Reconciler {
             self.unconfirmed.remove(&id);
             self.take_role(&replica, partition);
         }
-        let is_unreported = partition.unfit.contains(self.broker) != replica.is_damaged();
+        let is_unreported = partition.unfit.contains(self.broker)
+            != reports::is_unfit(&self.table, (&replica, partition), self.broker);
         for (waiting, is_waiting) in [
             (&mut self.switched, reports::is_switched(partition, self.broker)),
             (&mut self.leaderless, partition.leader.is_none()),
@@ -318,7 +320,7 @@ impl Reconciler {
     ) -> Option<Arc<Partition>> {
         let shared = Arc::clone(&self.shared);
         let is_lost = partition.log < record.logs_created_below && !self.may_start_empty(partition);
-        let opened = match self.store.log(partition.log) {
+        let opened = match self.stores.log(partition.log) {
             Some(log) => Partition::new(id, log, Arc::clone(settings), shared),
             None if is_lost && !self.is_recorded_lost(partition) => {
                 tracing::error!(event = "replica_offline", topic_id = %id.topic,
@@ -327,7 +329,17 @@ impl Reconciler {
             }
             None => {
                 self.has_unsynced_logs |= is_lost;
-                Partition::new(id, self.create(partition.log, &settings.log)?, Arc::clone(settings), shared)
+                match self.create(partition.log, &settings.log) {
+                    Ok(log) => Partition::new(id, log, Arc::clone(settings), shared),
+                    Err(problem) if self.table.has_several_stores && self.stores.failure().is_none() => {
+                        Partition::offline(id, partition.log, problem, shared)
+                    }
+                    Err(problem) => {
+                        self.creation_failed = true;
+                        self.problems.push(problem);
+                        return None;
+                    }
+                }
             }
         };
         let opened = Arc::new(opened);
@@ -335,22 +347,18 @@ impl Reconciler {
         Some(opened)
     }
 
-    fn create(&mut self, log: LogId, options: &LogOptions) -> Option<Log> {
-        let mut created = self.store.create_log(log, Offset::ZERO, options.clone());
-        if matches!(created, Err(AppendError::Closed(_))) {
-            // The partition was just reassigned away and back. The old log must be removed first.
-            let _ = self.store.sync();
-            self.store.maintain();
-            created = self.store.create_log(log, Offset::ZERO, options.clone());
-        }
-        match created {
-            Ok(log) => Some(log),
-            Err(error) => {
-                self.creation_failed = true;
-                self.problems.push(format!("log {log} cannot be created: {error}"));
-                None
+    fn create(&self, log: LogId, options: &LogOptions) -> Result<Log, String> {
+        let create = || self.stores.create_log(log, Offset::ZERO, options);
+        let created = create().or_else(|error| {
+            if matches!(error, AppendError::Closed(_)) {
+                // The partition was just reassigned away and back. The old log must be removed first.
+                let _ = self.stores.sync_working();
+                self.stores.maintain();
             }
-        }
+            // After a failure, another directory may take the log.
+            create()
+        });
+        created.map_err(|error| format!("log {log} cannot be created: {error}"))
     }
 
     /// Assumes the roles for partitions whose logs the metadata has now confirmed.

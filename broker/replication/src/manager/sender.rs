@@ -12,13 +12,10 @@ use crate::{
 };
 use cairn_base::ids::{BrokerEpoch, BrokerId};
 use cairn_storage::Residency;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 /// Bytes that one partition may send before the next partition gets a slot.
 const SLOT_BYTES: usize = 1 << 20;
-/// The same limit for a partition that is catching up. It is half the in-flight limit, so that the follower receives
-/// the next push while it syncs the previous one.
-const CATCH_UP_SLOT_BYTES: usize = 512 << 10;
 
 /// The leader's end of a connection. Dropping it ends the connection.
 pub struct ReplicaSender {
@@ -37,6 +34,11 @@ impl ReplicaSender {
     /// caller must call [`ReplicaSender::next`] again soon.
     pub fn is_blocked(&self) -> bool {
         self.queue.is_blocked()
+    }
+
+    /// The bytes of records that the follower has yet to report.
+    pub fn bytes_in_flight(&self) -> u64 {
+        self.queue.bytes_in_flight()
     }
 
     /// Applies the follower's report, which may advance high watermarks and acknowledge producers.
@@ -61,13 +63,28 @@ impl ReplicaSender {
                 partition.on_position(&self.queue, position, now, &mut effects);
             }
         }
-        let wakeups = self.queue.record_consumed(report.bytes_consumed);
+        let wakeups =
+            self.queue.record_consumed(report.bytes_consumed, shared.catch_up_window.load(Ordering::Relaxed));
         effects.run();
         if wakeups.sender {
             self.queue.wake();
         }
         if wakeups.disk_reader {
             self.queue.wake_cold();
+        }
+    }
+
+    /// The size of a slot for a partition that is catching up. It is half the in-flight limit, so that the follower receives
+    /// the next push while it syncs the previous one.
+    fn catch_up_slot_bytes(&self) -> usize {
+        let window = self.replicas.inner.shared.catch_up_window.load(Ordering::Relaxed);
+        usize::try_from(window / 2).unwrap_or(usize::MAX).min(SLOT_BYTES)
+    }
+
+    fn record_sent(&self, bytes: usize, priority: Priority) {
+        self.queue.record_sent(bytes, priority);
+        if priority == Priority::CatchUp {
+            self.replicas.inner.shared.catch_up_bytes_sent.fetch_add(bytes as u64, Ordering::Relaxed);
         }
     }
 
@@ -91,12 +108,13 @@ impl ReplicaSender {
         let (mut pushes, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max {
             let Some((entry, priority)) = self.queue.next_slot(&mut pushes) else { break };
-            let slot_bytes = if priority == Priority::CatchUp { CATCH_UP_SLOT_BYTES } else { SLOT_BYTES };
+            let slot_bytes =
+                if priority == Priority::CatchUp { self.catch_up_slot_bytes() } else { SLOT_BYTES };
             let slot_bytes = slot_bytes.min(bytes_max - bytes);
             match entry.partition.next_push((&self.queue, entry.number), slot_bytes, Residency::Required) {
                 SendOutcome::Push { push, bytes: sent, more } => {
                     bytes += sent;
-                    self.queue.record_sent(sent, priority);
+                    self.record_sent(sent, priority);
                     pushes.push(push);
                     if let Some(priority) = more {
                         self.queue.push(entry, priority);
@@ -120,11 +138,11 @@ impl ReplicaSender {
     pub fn next_cold(&self, bytes_max: usize) -> Vec<Push> {
         self.queue.requeue_cold_sent();
         let shared = &self.replicas.inner.shared;
-        let bytes_max = bytes_max.min(CATCH_UP_SLOT_BYTES);
+        let bytes_max = bytes_max.min(self.catch_up_slot_bytes());
         while let Some(entry) = self.queue.next_cold(shared.clock.now()) {
             match entry.partition.next_push((&self.queue, entry.number), bytes_max, Residency::MayBlock) {
                 SendOutcome::Push { push, bytes, more } => {
-                    self.queue.record_sent(bytes, Priority::CatchUp);
+                    self.record_sent(bytes, Priority::CatchUp);
                     if let Some(rate) = shared.catch_up_bytes_per_second {
                         self.queue.throttle(bytes, rate, shared.clock.now());
                     }
@@ -147,6 +165,16 @@ impl Drop for ReplicaSender {
 }
 
 impl Replicas {
+    /// Sets the limit on bytes in flight to each follower that is catching up. One batch is sent whatever its size.
+    pub fn set_catch_up_window(&self, bytes: u64) {
+        self.inner.shared.catch_up_window.store(bytes.max(2), Ordering::Relaxed);
+    }
+
+    /// Returns the bytes sent to followers that were catching up, since startup.
+    pub fn catch_up_bytes_sent(&self) -> u64 {
+        self.inner.shared.catch_up_bytes_sent.load(Ordering::Relaxed)
+    }
+
     /// Opens the leader's end of a connection to the follower with this broker epoch, and ends any earlier connection
     /// to it. Returns `None` if another process has since registered with that broker id.
     pub fn open_sender(

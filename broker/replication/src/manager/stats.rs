@@ -104,9 +104,9 @@ impl Replicas {
         meter.0.insert(self.partition(request.partition)?).read(request, Residency::Required)
     }
 
-    /// Returns the journal's sync statistics. Takes no lock.
+    /// Returns the journals' sync statistics. Takes no lock.
     pub fn sync_stats(&self) -> SyncStats {
-        self.inner.store.sync_stats()
+        self.inner.stores.sync_stats()
     }
 
     /// Returns each replica's client traffic since this process opened it.

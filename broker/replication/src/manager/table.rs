@@ -15,6 +15,8 @@ use tokio::sync::watch;
 pub(crate) struct ReplicaTable {
     maps: RwLock<Maps>,
     shared: Arc<SharedState>,
+    /// Whether the broker has several data directories.
+    pub(crate) has_several_stores: bool,
     /// Logs that have records. Retention checks only these.
     with_records: Mutex<BTreeSet<LogId>>,
     /// A counter that increases when corruption is found.
@@ -30,11 +32,12 @@ struct Maps {
 }
 
 impl ReplicaTable {
-    pub(crate) fn new(shared: Arc<SharedState>) -> Self {
+    pub(crate) fn new(shared: Arc<SharedState>, has_several_stores: bool) -> Self {
         let damage_events = watch::Sender::new(0);
         Self {
             maps: RwLock::default(),
             shared,
+            has_several_stores,
             with_records: Mutex::default(),
             damage_events,
             on_pushes: OnceLock::new(),
@@ -84,6 +87,10 @@ impl ReplicaTable {
         if partition.register_for_retention() {
             self.with_records.lock().insert(partition.log_id);
         }
+    }
+
+    pub(crate) fn has_records(&self) -> bool {
+        !self.with_records.lock().is_empty()
     }
 
     pub(crate) fn logs_with_records(&self) -> Vec<LogId> {
@@ -143,11 +150,15 @@ impl StoreListener for ReplicaTable {
         }
     }
 
-    fn store_failed(&self, failure: &StoreFailure) {
-        // Set the failure before failing any waiter, so that a request that parks later sees it.
-        let _ = self.shared.failure.set(failure.clone());
+    fn store_failed(&self, _failure: &StoreFailure) {
         let mut effects = Effects::default();
-        self.all().iter().for_each(|partition| partition.on_failure(&mut effects));
+        for partition in self.all() {
+            let Some(failure) = partition.failure() else { continue };
+            partition.on_failure(&failure, &mut effects);
+            if self.has_several_stores {
+                self.shared.mark_damage_changed(partition.log_id);
+            }
+        }
         effects.run();
     }
 }

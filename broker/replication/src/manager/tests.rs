@@ -234,13 +234,13 @@ fn topic_is_deleted_by_a_deletion_record_but_not_by_absence() {
     assert!(node.state.deleted.is_empty(), "confirmed once it was durable");
     assert!(matches!(error(&node.produce(one, Acks::All, batch(&["x"]))), ProduceError::UnknownPartition));
     assert!(node.replicas.describe(one).is_none());
-    assert_eq!(node.replicas.inner.store.log_ids().len(), 1);
+    assert_eq!(node.replicas.inner.stores.first().log_ids().len(), 1);
     // An image that merely lacks the topic deletes nothing.
     let mut without = node.state.clone();
     without.topics.remove(&two.topic);
     without.index = without.index.next();
     node.replicas.apply_image(&without);
-    assert_eq!(node.replicas.inner.store.log_ids().len(), 1);
+    assert_eq!(node.replicas.inner.stores.first().log_ids().len(), 1);
     node.produce(two, Acks::All, batch(&["x"]));
     node.sync();
     assert_eq!(node.read(two, 0).expect("still served").high_watermark, Offset(1));

@@ -1,7 +1,7 @@
 //! The leader's append path. Each batch is admitted, appended, and then acknowledged or parked, in call order.
 
 use super::{
-    Effects, Partition, Role, unsynced_error,
+    Effects, Partition, Role,
     waiters::{Completion, Parked},
 };
 use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
@@ -77,7 +77,7 @@ impl Partition {
     }
 
     pub(super) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
-        if let Some(failure) = self.shared.failure.get() {
+        if let Some(failure) = self.failure() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
         match &self.state.lock().role {
@@ -123,8 +123,9 @@ impl Partition {
                     true if acks == Acks::All => Some(leader.recheck_min_isr().map(|()| produced)),
                     true => Some(Ok(produced)),
                     // Checked under the state lock, so that a failure after this check finds the parked batch.
-                    false if self.shared.failure.get().is_some() => Some(Err(unsynced_error(&self.shared))),
-                    false => None,
+                    false => {
+                        log.failure().map(|failure| Err(ProduceError::OutcomeUnknown(failure.to_string())))
+                    }
                 }
             }
             _ => Some(Err(ProduceError::OutcomeUnknown("the partition's leadership changed".into()))),

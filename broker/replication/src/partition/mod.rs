@@ -24,7 +24,7 @@ use crate::{
     traffic::PartitionTraffic,
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
-use cairn_storage::{Log, LogOptions};
+use cairn_storage::{Log, LogOptions, StoreFailure};
 use follower_role::FollowerRole;
 use leader_role::LeaderRole;
 use parking_lot::{Mutex, MutexGuard};
@@ -256,11 +256,14 @@ impl Partition {
         }
     }
 
-    /// Fails all waiters because the directory failed. The caller has already set `shared.failure`.
-    pub(crate) fn on_failure(&self, effects: &mut Effects) {
-        let mut state = self.state.lock();
-        let error = unsynced_error(&self.shared);
-        complete_all(&mut state, effects, &error);
+    /// Returns the failure that fenced the log's directory, if any.
+    pub(crate) fn failure(&self) -> Option<StoreFailure> {
+        self.log.as_ref()?.failure()
+    }
+
+    /// Fails all waiters because the directory failed. A request that parks later sees [`Self::failure`].
+    pub(crate) fn on_failure(&self, failure: &StoreFailure, effects: &mut Effects) {
+        fail_all(&mut self.state.lock(), effects, &failure.to_string());
     }
 
     /// Fails all waiters at shutdown, because this process will commit nothing more.
@@ -402,20 +405,10 @@ fn complete_waiters(state: &mut State, log: &Log, effects: &mut Effects) {
 }
 
 fn fail_all(state: &mut State, effects: &mut Effects, reason: &str) {
-    complete_all(state, effects, &ProduceError::OutcomeUnknown(reason.to_string()));
-}
-
-fn complete_all(state: &mut State, effects: &mut Effects, error: &ProduceError) {
+    let error = ProduceError::OutcomeUnknown(reason.to_string());
     for parked in state.acks.drain() {
         state.outbox.push(Completion { done: parked.done, result: Err(error.clone()) });
     }
     effects.outboxes.push(Arc::clone(&state.outbox));
     state.fetches.take_all(&mut effects.wakes);
-}
-
-/// The error for batches that were appended but not yet synced when the directory failed.
-fn unsynced_error(shared: &SharedState) -> ProduceError {
-    let failure =
-        shared.failure.get().map_or_else(|| "the directory failed".to_string(), ToString::to_string);
-    ProduceError::OutcomeUnknown(failure)
 }

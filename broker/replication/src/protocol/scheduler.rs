@@ -4,10 +4,8 @@
 
 use std::collections::VecDeque;
 
-/// Catch-up traffic pauses while this many of its bytes are in flight, because everything else that the follower syncs
-/// waits for them. With three brokers on one disk, 4 MiB tripled the latency of other records and shortened the
-/// catch-up by a tenth.
-const CATCH_UP_BYTES_MAX: u64 = 1 << 20;
+/// The initial limit on catch-up bytes in flight. Everything else that the follower syncs waits for them.
+pub(crate) const CATCH_UP_BYTES_MAX: u64 = 1 << 20;
 /// A waiting catch-up partition gets a slot after this many bytes of other traffic.
 const AWAITED_BYTES_MAX: u64 = 4 << 20;
 
@@ -32,6 +30,8 @@ pub(crate) struct SendScheduler<P> {
     /// For each catch-up push in flight, `bytes_sent` after it and its size. `catch_up_bytes` is the sum of the sizes.
     catch_up_in_flight: VecDeque<(u64, u64)>,
     catch_up_bytes: u64,
+    /// Catch-up traffic pauses while this many of its bytes are in flight.
+    pub(crate) catch_up_bytes_max: u64,
     /// Bytes of awaited traffic sent while a partition waited in `catch_up`.
     awaited_bytes: u64,
 }
@@ -52,6 +52,7 @@ impl<P> SendScheduler<P> {
             bytes_consumed: 0,
             catch_up_in_flight: VecDeque::new(),
             catch_up_bytes: 0,
+            catch_up_bytes_max: CATCH_UP_BYTES_MAX,
             awaited_bytes: 0,
         }
     }
@@ -63,13 +64,18 @@ impl<P> SendScheduler<P> {
         }
     }
 
+    /// The bytes that were sent but not yet reported as consumed.
+    pub(crate) fn bytes_in_flight(&self) -> u64 {
+        self.bytes_sent.saturating_sub(self.bytes_consumed)
+    }
+
     fn has_room(&self) -> bool {
-        self.bytes_sent.saturating_sub(self.bytes_consumed) < self.window_bytes
+        self.bytes_in_flight() < self.window_bytes
     }
 
     /// Whether a catch-up partition may send.
     pub(crate) fn may_catch_up(&self) -> bool {
-        self.has_room() && self.catch_up_bytes < CATCH_UP_BYTES_MAX
+        self.has_room() && self.catch_up_bytes < self.catch_up_bytes_max
     }
 
     /// Whether any queued partition may send.

@@ -5,7 +5,7 @@
 use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
 use crate::{
     ReplicasOptions, RequestGrant,
-    protocol::{leader::IsrContext, rejections::Rejections},
+    protocol::{leader::IsrContext, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX},
     traffic::BrokerTraffic,
 };
 use cairn_base::{
@@ -14,7 +14,6 @@ use cairn_base::{
 };
 use cairn_metadata::{BrokerRecord, DiskCondition};
 use cairn_record::BatchHeader;
-use cairn_storage::StoreFailure;
 use imbl::OrdMap;
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -31,14 +30,16 @@ use tokio::sync::watch;
 pub(crate) struct SharedState<P> {
     pub(crate) broker: BrokerId,
     pub(crate) clock: SharedClock,
-    /// The directory's failure, set once.
-    pub(crate) failure: OnceLock<StoreFailure>,
     /// A follower that has not been caught up for this long is out of sync.
     pub(crate) lag_time: Duration,
     /// Record bytes that may be in flight to each follower.
     pub(crate) window_bytes: u64,
     /// Rate limit, per follower, for records that must be read from disk.
     pub(crate) catch_up_bytes_per_second: Option<u64>,
+    /// The current limit on catch-up bytes in flight to each follower.
+    pub(crate) catch_up_window: AtomicU64,
+    /// Catch-up bytes sent to all followers since startup.
+    pub(crate) catch_up_bytes_sent: AtomicU64,
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
@@ -73,10 +74,11 @@ impl<P: PartitionHandle> SharedState<P> {
         Self {
             broker,
             clock,
-            failure: OnceLock::new(),
             lag_time: options.lag_time,
             window_bytes: options.window_bytes,
             catch_up_bytes_per_second: options.catch_up_bytes_per_second,
+            catch_up_window: AtomicU64::new(CATCH_UP_BYTES_MAX),
+            catch_up_bytes_sent: AtomicU64::new(0),
             #[cfg(feature = "planted-bugs")]
             plant: options.plant,
             traffic: BrokerTraffic::default(),

@@ -114,6 +114,10 @@ impl<P: PartitionHandle> SenderQueue<P> {
         self.queues.lock().ended
     }
 
+    pub(crate) fn bytes_in_flight(&self) -> u64 {
+        self.queues.lock().scheduler.bytes_in_flight()
+    }
+
     /// Whether a send slot or a position is waiting for a log that is blocked on disk I/O.
     pub(crate) fn is_blocked(&self) -> bool {
         let queues = self.queues.lock();
@@ -257,9 +261,11 @@ impl<P: PartitionHandle> SenderQueue<P> {
         self.queues.lock().scheduler.record_sent(bytes as u64, priority);
     }
 
-    /// Records the follower's count of consumed bytes, which makes room in the in-flight window.
-    pub(crate) fn record_consumed(&self, bytes_consumed: u64) -> Wakeups {
+    /// Records the follower's count of consumed bytes, which makes room in the in-flight window, and applies the current
+    /// limit on catch-up bytes in flight.
+    pub(crate) fn record_consumed(&self, bytes_consumed: u64, catch_up_bytes_max: u64) -> Wakeups {
         let mut queues = self.queues.lock();
+        queues.scheduler.catch_up_bytes_max = catch_up_bytes_max;
         queues.scheduler.record_consumed(bytes_consumed);
         let has_next = queues.scheduler.has_next();
         let may_read = queues.scheduler.may_catch_up() && !queues.cold.is_empty();

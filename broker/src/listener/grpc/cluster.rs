@@ -6,7 +6,9 @@ use super::{
     convert::saturating_u32,
     error_code::ToErrorCode,
 };
-use crate::service::{Access, ClusterStatus, MetadataUpdate, Principal, Security, WatchSession};
+use crate::service::{
+    Access, ClusterStatus, DirectoryUsage, MetadataUpdate, Principal, Security, WatchSession,
+};
 use cairn_access::Operation;
 use cairn_base::{
     ids::{BrokerId, MetadataIndex, PartitionIndex},
@@ -208,7 +210,7 @@ fn full_status(
             broker.uptime_ms = status.uptime_ms;
             broker.feature_level_supported = FeatureLevel::LATEST.get();
             broker.feature_level_max = image.level_to_report(level_limit).get();
-            broker.directories = vec![directory(&status)];
+            broker.directories = status.directories.iter().map(directory).collect();
         }
         broker
     });
@@ -280,12 +282,12 @@ fn replica_counts(image: &ClusterState) -> BTreeMap<BrokerId, (u64, u64)> {
     counts
 }
 
-fn directory(status: &ClusterStatus) -> v1::DirectoryStatus {
+fn directory(status: &DirectoryUsage) -> v1::DirectoryStatus {
     v1::DirectoryStatus {
         directory_id: status.directory.id.to_string(),
         path: status.directory.path.display().to_string(),
-        healthy: status.directory_problem.is_none(),
-        problem: status.directory_problem.clone().unwrap_or_default(),
+        healthy: status.failure.is_none(),
+        problem: status.failure.clone().unwrap_or_default(),
         free_bytes: status.free_bytes,
         log_bytes: status.log_bytes,
     }

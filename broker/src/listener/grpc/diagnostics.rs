@@ -163,7 +163,12 @@ fn disk(state: &DiskState, now: Monotonic) -> v1::DiskReport {
         free_bytes: state.free_bytes,
         log_bytes: store.log_bytes,
         is_full: state.is_full,
-        failure: state.status.failure.clone().unwrap_or_default(),
+        failure: state
+            .status
+            .directories
+            .iter()
+            .find_map(|directory| directory.failure.clone())
+            .unwrap_or_default(),
         corrupt_ranges: saturating_u32(store.damaged.len()).into(),
         corrupt_examples: examples.collect(),
         corruptions_found: state.corruptions_found,

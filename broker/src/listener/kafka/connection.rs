@@ -129,7 +129,8 @@ impl Connection {
             frame_timeout: options.request_timeout,
         };
         let frames = FrameReader::new(limits, options.connections.handshake_timeout);
-        let draining = shared.broker.admission().draining().clone();
+        // A token of its own, because every wait takes its token's lock.
+        let draining = shared.broker.admission().draining().child_token();
         Self {
             number: shared.connections.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
             shared,

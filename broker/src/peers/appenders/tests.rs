@@ -38,9 +38,9 @@ async fn push_overtakes_the_other_kind_but_never_its_own_partition() {
             }
         };
         let appenders = Appenders::start(BrokerId(1), apply).expect("threads");
-        for push in [push(1, 0, is_backlog), push(2, 0, !is_backlog), push(3, 1, !is_backlog)] {
-            appenders.enqueue(push).await;
-        }
+        appenders
+            .enqueue(vec![push(1, 0, is_backlog), push(2, 0, !is_backlog), push(3, 1, !is_backlog)])
+            .await;
         assert_eq!(timeout(Duration::from_secs(30), applied.recv()).await, Ok(Some((3, !is_backlog))));
         drop(stall);
         appenders.finish().await;

@@ -6,6 +6,7 @@ use super::{
     configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig},
 };
 use crate::service::Broker;
+use crate::service::DirectoryInfo;
 use crate::service::{ListenerKind, ListenerPolicy};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{ClusterState, topic_config::LARGER_UNITS};
@@ -166,9 +167,11 @@ impl Broker {
         let roles = if voters.contains(&self.id()) { "broker,controller" } else { "broker" };
         let voter = |id| Some(format!("{id}@{}", image.broker(id)?.endpoints.internal.as_ref()?));
         let voters: Vec<String> = voters.into_iter().filter_map(voter).collect();
-        // The same path as in `DescribeLogDirs`.
-        let path = &self.directory().path;
-        let path = std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string();
+        // The same paths as in `DescribeLogDirs`.
+        let absolute = |DirectoryInfo { path, .. }: &DirectoryInfo| {
+            std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string()
+        };
+        let paths: Vec<String> = self.directories().all().map(absolute).collect();
         let (text, list) = (|name| (name, ConfigType::Text), |name| (name, ConfigType::List));
         [
             self.computed_from(
@@ -201,8 +204,13 @@ impl Broker {
                 Some(voters.join(",")),
                 "The current voters, with their internal addresses.",
             ),
-            self.computed_from("data-dir", text("log.dir"), Some(path.clone()), "The data directory."),
-            self.computed_from("data-dir", text("log.dirs"), Some(path), "The data directory."),
+            self.computed_from(
+                "data-dir",
+                text("log.dir"),
+                paths.first().cloned(),
+                "The first data directory.",
+            ),
+            self.computed_from("data-dir", text("log.dirs"), Some(paths.join(",")), "The data directories."),
         ]
     }
 }

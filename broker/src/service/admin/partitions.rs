@@ -2,7 +2,9 @@
 
 use super::audit::Audit;
 use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, TopicChange, TopicError, with_timeout};
+use crate::service::{
+    AdmissionError, Broker, Context, DirectoryUsage, TopicChange, TopicError, with_timeout,
+};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -179,7 +181,23 @@ impl Broker {
         task.await.map_err(|_cancelled| AdmissionError::ShuttingDown)
     }
 
-    /// Describes this broker's data directory, with the sizes of the partitions that `filter` selects.
+    /// Describes this broker's data directories, with the sizes of the partitions that `filter` selects.
+    ///
+    /// # Errors
+    /// The broker is shutting down.
+    pub async fn directory_sizes(
+        &self,
+        context: &Context,
+        filter: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
+    ) -> Result<Vec<DirectorySize>, AdmissionError> {
+        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        let broker = self.clone();
+        tokio::task::spawn_blocking(move || broker.directory_sizes_blocking(filter))
+            .await
+            .map_err(|_cancelled| AdmissionError::ShuttingDown)
+    }
+
+    /// Like [`Self::directory_sizes`], for the first directory.
     ///
     /// # Errors
     /// The broker is shutting down.
@@ -188,31 +206,29 @@ impl Broker {
         context: &Context,
         filter: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
     ) -> Result<DirectorySize, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
-        let broker = self.clone();
-        tokio::task::spawn_blocking(move || broker.directory_size_blocking(filter))
-            .await
-            .map_err(|_cancelled| AdmissionError::ShuttingDown)
+        self.directory_sizes(context, filter).await?.into_iter().next().ok_or(AdmissionError::ShuttingDown)
     }
 
-    fn directory_size_blocking(&self, filter: impl Fn(&str, PartitionIndex) -> bool) -> DirectorySize {
-        let directory = self.directory();
-        let image: &ClusterState = &self.image();
-        let mut partitions = BTreeMap::new();
+    fn directory_sizes_blocking(&self, filter: impl Fn(&str, PartitionIndex) -> bool) -> Vec<DirectorySize> {
+        let (replicas, image): (_, &ClusterState) = (self.replicas(), &self.image());
+        let size = |DirectoryUsage { directory, failure, .. }| DirectorySize {
+            // This only looks up the working directory's path.
+            path: std::path::absolute(&directory.path).unwrap_or_else(|_| directory.path.clone()),
+            problem: failure,
+            total_bytes: directory.total_bytes(),
+            free_bytes: directory.free_bytes(),
+            partitions: BTreeMap::new(),
+        };
+        let mut sizes: Vec<_> = self.directories().usage(&replicas.status()).into_iter().map(size).collect();
         for (id, topic) in &image.topics {
             for (partition, _) in topic.numbered().filter(|(partition, _)| filter(&topic.name, *partition)) {
-                if let Some(status) = self.replicas().describe(TopicPartition { topic: *id, partition }) {
-                    partitions.insert((topic.name.clone(), partition), status.size_bytes);
+                let id = TopicPartition { topic: *id, partition };
+                let directory = replicas.directory_of(id).and_then(|position| sizes.get_mut(position));
+                if let Some((directory, status)) = directory.zip(replicas.describe(id)) {
+                    directory.partitions.insert((topic.name.clone(), partition), status.size_bytes);
                 }
             }
         }
-        DirectorySize {
-            // This only looks up the working directory's path.
-            path: std::path::absolute(&directory.path).unwrap_or_else(|_| directory.path.clone()),
-            problem: self.replicas().status().failure,
-            total_bytes: directory.disk.total_bytes(&directory.path).ok(),
-            free_bytes: directory.disk.free_bytes(&directory.path).ok(),
-            partitions,
-        }
+        sizes
     }
 }

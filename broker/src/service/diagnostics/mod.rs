@@ -144,7 +144,8 @@ impl Monitor {
     fn sample(&self) {
         let broker = &self.broker;
         let totals = broker.totals();
-        let (free_bytes, groups, now) = (self.free_bytes(), self.observe_groups(), broker.clock().now());
+        let (free_bytes, groups, now) =
+            (broker.directories().fullest().1, self.observe_groups(), broker.clock().now());
         self.record_corruption();
         let is_mark_due = self.state.lock().traffic.is_mark_due(now);
         let produced = is_mark_due.then(|| self.produced());
@@ -181,11 +182,6 @@ impl Monitor {
         active.map(|(partition, total)| (partition, produced(total))).collect()
     }
 
-    fn free_bytes(&self) -> u64 {
-        let directory = self.broker.directory();
-        directory.disk.free_bytes(&directory.path).unwrap_or(0)
-    }
-
     /// Returns the number of corrupt ranges found since startup, and when that number last changed. A repair is often
     /// complete before the next report, so the ranges themselves are gone by then.
     fn record_corruption(&self) -> (u64, Monotonic) {
@@ -201,9 +197,10 @@ impl Monitor {
     fn disk_state(&self) -> DiskState {
         let replicas = self.broker.replicas();
         let (corruptions_found, last_corruption) = self.record_corruption();
+        let (fullest, free_bytes) = self.broker.directories().fullest();
         DiskState {
-            path: self.broker.directory().path.clone(),
-            free_bytes: self.free_bytes(),
+            path: fullest.path.clone(),
+            free_bytes,
             is_full: replicas.rejected_appends(REJECTION_WINDOW) || !replicas.has_space(),
             status: replicas.status(),
             corruptions_found,

@@ -9,8 +9,8 @@ use cairn_metadata::{BrokerRecord, ClusterState, Endpoints};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
 use std::time::Duration;
 
-/// The time within which a lost leader is fenced and replaced.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time within which a lost leader is fenced and replaced, even if it was the controller and the first election fails.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much earlier than this broker a client may notice the loss of a leader.
 const LOSS_DETECTION_DELAY: Duration = Duration::from_millis(10);
 /// How long a lost broker stays in metadata responses. If a response names the new leader but omits the old one,

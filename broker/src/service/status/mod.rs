@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod cluster_metrics;
+pub(super) mod directories;
 pub(super) mod group_lag;
 pub(super) mod leadership;
 pub(super) mod readiness;
@@ -16,53 +17,28 @@ use super::{
     admin::quorum::{absent_voters, roll_call_problems},
 };
 use crate::service::Access;
-use cairn_base::ids::{BrokerId, DirectoryId, PartitionIndex, TopicPartition};
-use cairn_disk::SharedDisk;
+use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Reason, explain};
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use cairn_replication::Replicas;
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
-
-/// Below this much free space the broker warns.
-const FREE_BYTES_LOW: u64 = 1 << 30;
-
-/// Describes a data directory for status reports.
-#[derive(Clone)]
-pub struct DirectoryInfo {
-    /// The directory id.
-    pub id: DirectoryId,
-    /// The directory's path.
-    pub path: PathBuf,
-    /// The file system that holds the directory.
-    pub disk: SharedDisk,
-}
-
-impl DirectoryInfo {
-    /// Space left on its file system.
-    fn free_bytes(&self) -> u64 {
-        self.disk.free_bytes(&self.path).unwrap_or(0)
-    }
-}
-
-impl fmt::Debug for DirectoryInfo {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DirectoryFacts").field("path", &self.path).finish_non_exhaustive()
-    }
-}
+use directories::{Directories, DirectoryInfo, DirectoryUsage};
+use std::{sync::Arc, time::Duration};
 
 /// The cluster's status as this broker sees it.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
     /// The image that the status is based on.
     pub image: Arc<ClusterState>,
-    /// This broker's directory.
+    /// This broker's first directory. The next three fields describe it.
     pub directory: DirectoryInfo,
     /// Why the directory rejects appends, if it does.
     pub directory_problem: Option<String>,
     /// Space left on its file system.
     pub free_bytes: u64,
-    /// Bytes of all logs.
+    /// Bytes of its logs.
     pub log_bytes: u64,
+    /// All of this broker's directories.
+    pub directories: Vec<DirectoryUsage>,
     /// Milliseconds since startup.
     pub uptime_ms: u64,
     /// The number of partitions without a leader.
@@ -150,7 +126,7 @@ impl Broker {
         let input = StatusInput {
             broker: self.id(),
             image: self.image(),
-            directory: self.directory(),
+            directories: self.directories(),
             uptime: self.clock().now().since(self.inner.started),
             quorum: self.quorum_view(),
         };
@@ -162,24 +138,17 @@ impl Broker {
 pub(super) struct StatusInput<'a> {
     pub(super) broker: BrokerId,
     pub(super) image: Arc<ClusterState>,
-    pub(super) directory: &'a DirectoryInfo,
+    pub(super) directories: &'a Directories,
     pub(super) uptime: Duration,
     pub(super) quorum: QuorumView,
 }
 
 /// Builds the cluster's status, without checking for quorum loss. Queries the file system.
 pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterStatus {
-    let StatusInput { broker, image, directory, uptime, quorum } = input;
+    let StatusInput { broker, image, directories, uptime, quorum } = input;
     let status = replicas.status();
-    let free_bytes = directory.free_bytes();
-    let directory_problem = status.failure.clone();
-    let mut problems: Vec<String> = directory_problem.iter().cloned().collect();
-    if free_bytes < FREE_BYTES_LOW {
-        let path = directory.path.display();
-        problems.push(format!(
-            "only {free_bytes} bytes are free in {path}: free space there, or lower retention.bytes of the largest topics"
-        ));
-    }
+    let usage = directories.usage(&status);
+    let mut problems: Vec<String> = usage.iter().flat_map(DirectoryUsage::problems).collect();
     problems.extend(status.problems);
     // Name the broker, because the problems of all brokers are shown together and their paths may be identical.
     let problems = problems.into_iter().map(|problem| format!("broker {broker}: {problem}")).collect();
@@ -187,10 +156,11 @@ pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterSt
     let degraded = degraded(&image);
     ClusterStatus {
         image,
-        directory: directory.clone(),
-        directory_problem,
-        free_bytes,
-        log_bytes: status.store.log_bytes,
+        directory: directories.first.clone(),
+        directory_problem: usage.first().and_then(|first| first.failure.clone()),
+        free_bytes: usage.first().map_or(0, |first| first.free_bytes),
+        log_bytes: usage.first().map_or(0, |first| first.log_bytes),
+        directories: usage,
         uptime_ms: milliseconds(uptime),
         partitions_without_leader,
         partitions_under_min_isr,

@@ -79,7 +79,7 @@ impl Broker {
         let scrape = Scrape { partitions, ..self.broker_values(&image, &status) };
         // Without contact, the last known leader may no longer be the controller.
         let controller = quorum.leader.filter(|_| scrape.has_quorum_contact);
-        let (directory, now_ms) = (self.directory(), self.clock().wall_ms());
+        let (directory, now_ms) = (self.directories().fullest().0, self.clock().wall_ms());
         let lags = groups.iter().flat_map(|group| lag_by_topic(group, &image, now_ms)).collect();
         let group_values =
             |GroupStats { group, members, rebalances, .. }| GroupValues { group, members, rebalances };
@@ -101,7 +101,7 @@ impl Broker {
             followers: self.replicas().follower_lag(),
             produced_records: self.replicas().produced_records(),
             syncs: self.replicas().sync_stats(),
-            directory_size_bytes: directory.disk.total_bytes(&directory.path).unwrap_or(0),
+            directory_size_bytes: directory.total_bytes().unwrap_or(0),
             requests: self.requests().totals(),
             topics: Limited::new(topics, |topic| {
                 (topic.traffic.produced_bytes + topic.traffic.fetched_bytes, topic.size_bytes)
@@ -148,11 +148,11 @@ impl Broker {
             ready: self.readiness().not_ready_reason().is_none()
                 && status.failure.is_none()
                 && self.catch_up_reason().is_none(),
-            directory_healthy: status.failure.is_none(),
+            directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none()),
             has_quorum_contact: self.metadata().has_quorum_contact(),
             uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
             metadata_index: image.index.get(),
-            free_bytes: self.directory().free_bytes(),
+            free_bytes: self.directories().fullest().1,
             log_bytes: status.store.log_bytes,
             journal_uncheckpointed_bytes: status.store.journal_bytes_uncheckpointed,
             request_memory_bytes: count(self.admission().request_memory_used()),

@@ -2,7 +2,7 @@
 //! waiting for.
 
 use super::{StatusInput, describe};
-use crate::service::{ClusterStatus, DirectoryInfo, admin::quorum::quorum_view};
+use crate::service::{ClusterStatus, Directories, admin::quorum::quorum_view};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
@@ -28,8 +28,8 @@ pub struct WaitingBroker {
     pub metadata: Handle,
     /// This broker's replicas, none of which is served yet.
     pub replicas: Replicas,
-    /// The data directory, for status reports.
-    pub directory: DirectoryInfo,
+    /// The data directories, for status reports.
+    pub directories: Directories,
     /// Authenticates clients against the last known metadata.
     pub security: crate::service::Security,
 }
@@ -55,7 +55,7 @@ impl WaitingBroker {
             let input = StatusInput {
                 broker: this.id,
                 image: this.metadata.image(),
-                directory: &this.directory,
+                directories: &this.directories,
                 uptime: this.clock.now().since(this.since),
                 quorum: quorum_view(&this.metadata),
             };

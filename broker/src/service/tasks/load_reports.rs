@@ -53,9 +53,13 @@ impl Broker {
     }
 
     fn disk_usage(&self) -> DiskLoad {
-        let directory = self.directory();
-        let free_bytes = directory.disk.free_bytes(&directory.path).unwrap_or(0);
-        DiskLoad { sync_us: None, free_bytes, log_bytes: self.replicas().status().store.log_bytes }
+        let status = self.replicas().status();
+        let working = self.directories().usage(&status).into_iter().filter(|usage| usage.failure.is_none());
+        DiskLoad {
+            sync_us: None,
+            free_bytes: working.map(|usage| usage.free_bytes).sum(),
+            log_bytes: status.store.log_bytes,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The broker's background loops.
 
 pub(super) mod applier;
+mod catch_up_window;
 pub(super) mod disk_reports;
 pub(super) mod feature_level;
 pub(super) mod isr_changes;

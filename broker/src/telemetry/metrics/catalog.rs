@@ -120,8 +120,8 @@ fn traffic(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot) -> fmt:
 #[rustfmt::skip]
 fn storage(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
     let scrape: &Scrape = &snapshot.scrape;
-    out.section("Storage", "The scraped broker's data directory.")?;
-    out.single("cairn_directory_healthy", "1 when the data directory accepts appends", flag(scrape.directory_healthy))?;
+    out.section("Storage", "The scraped broker's data directories. The size and the free space are those of the one with the least free space.")?;
+    out.single("cairn_directory_healthy", "1 when every data directory accepts appends", flag(scrape.directory_healthy))?;
     out.single("cairn_directory_size_bytes", "Size of the file system", Gauge(snapshot.directory_size_bytes))?;
     out.single("cairn_directory_free_bytes", "Space left on the file system", Gauge(scrape.free_bytes))?;
     out.single("cairn_log_bytes", "Bytes of all logs", Gauge(scrape.log_bytes))?;

@@ -26,7 +26,7 @@ use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{Caching, DiskErrorKind, DiskResult, OpenMode, replace_file};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
+    sync::{Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -64,7 +64,8 @@ struct DirtySegment {
     id: SegmentId,
     generation: u32,
     bytes: u64,
-    open: Option<Arc<OpenSegment>>,
+    /// Weak, so that a checkpoint keeps no file open that the cache has evicted.
+    open: Weak<OpenSegment>,
     /// The segment receives no more appends, so the space allocated after its end is released.
     sealed: bool,
 }
@@ -279,8 +280,8 @@ impl Engine {
     /// Syncs the file that currently holds a segment. If the file is gone, it was truncated or deleted concurrently, or
     /// is known to be missing; a frame or a corrupt range records that.
     fn sync_segment(&self, log: LogId, dirty: &DirtySegment) -> DiskResult<()> {
-        let open = match &dirty.open {
-            Some(open) => Arc::clone(open),
+        let open = match dirty.open.upgrade() {
+            Some(open) => open,
             None => match self.files.open_segment(log, dirty.id) {
                 Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(()),
                 other => other?,
@@ -377,7 +378,7 @@ fn dirty_segments(state: &LogState) -> Vec<DirtySegment> {
             id: segment.id(),
             generation: segment.generation,
             bytes: segment.bytes,
-            open: segment.open.upgrade(),
+            open: Weak::clone(&segment.open),
             sealed: Some(segment.base) != active,
         })
         .collect()

@@ -296,6 +296,13 @@ impl Engine {
         Ok(())
     }
 
+    /// Waits until everything queued so far is durable.
+    pub(crate) fn sync(&self) -> Result<(), StoreFailure> {
+        self.wait_synced(self.journal.next_sequence())?;
+        // Check even if nothing was queued: after a failure, no operation may report success (I33).
+        self.journal.failure().map_or(Ok(()), Err)
+    }
+
     /// Publishes a log's locked state to lock-free readers. Notifies the listener if corruption went away because it
     /// was repaired, deleted or truncated, or has become readable again.
     pub(crate) fn publish(&self, core: &LogCore, state: &LogState) {

@@ -19,6 +19,16 @@ pub struct SyncStats {
     pub in_flight: Option<Duration>,
 }
 
+impl SyncStats {
+    /// Combines the statistics of two journals.
+    pub(crate) fn merged(self, other: Self) -> Self {
+        Self {
+            durations: self.durations.merged(other.durations),
+            in_flight: self.in_flight.max(other.in_flight),
+        }
+    }
+}
+
 /// Only the holder of the committer's lock runs operations through this timer.
 #[derive(Default)]
 pub(super) struct IoTimer {

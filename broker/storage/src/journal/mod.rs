@@ -148,6 +148,16 @@ impl Journal {
         self.0.shared.queue.push(queued, bytes, ring_bytes).ok_or_else(|| self.0.shared.closed_error())
     }
 
+    /// Announces several frames, so that the first does not start a commit group alone. [`Journal::end_round`] must follow.
+    pub(crate) fn begin_round(&self) {
+        self.0.shared.queue.begin_round();
+    }
+
+    /// Wakes the committer for the frames since [`Journal::begin_round`].
+    pub(crate) fn end_round(&self) {
+        self.0.shared.queue.end_round();
+    }
+
     /// Blocks (or steps) while the queue is full, and briefly while the ring is full. Call it before an append, outside
     /// the log's lock.
     ///

@@ -82,6 +82,8 @@ pub(super) struct State {
     is_lingering: bool,
     /// Bytes of the frames in the queue.
     pub(super) queued_bytes: usize,
+    /// Threads that are queuing several frames, and will wake the committer after the last one.
+    writers_in_round: usize,
     pub(super) stage: Stage,
 }
 
@@ -98,6 +100,18 @@ impl State {
     fn should_linger(&self, now: Monotonic) -> bool {
         let is_busy = self.last_group_at.is_some_and(|at| now.since(at) < LINGER_TIMEOUT);
         is_busy && self.last_group_frames >= LINGER_FRAMES && !self.is_group_ready()
+    }
+
+    /// Whether the committer would start a group with the queued frames.
+    fn is_awaited(&self) -> bool {
+        !self.frames.is_empty() && (!self.is_lingering || self.is_group_ready())
+    }
+
+    /// Whether waking the committer can wait for the end of a writer's round. The writer may block on the disk first, so this
+    /// needs a committer that will soon wake by itself, for the last group's sync marker.
+    fn may_delay_wake(&self) -> bool {
+        let wakes_soon = self.last_group_at.is_some() && self.unsynced_since.is_none();
+        self.writers_in_round > 0 && wakes_soon && self.queued_bytes < LINGER_BYTES
     }
 
     /// Whether the next group is as large as the last one, or large enough.
@@ -157,6 +171,7 @@ impl Queue {
             last_group_frames: 0,
             is_lingering: false,
             queued_bytes: 0,
+            writers_in_round: 0,
             stage: Stage::Open,
         };
         Self { state: Mutex::new(state), work: Condvar::new(), progress: Condvar::new() }
@@ -178,12 +193,26 @@ impl Queue {
         state.ring_bytes += ring_bytes;
         state.frames.push_back(frame);
         state.queued_bytes += bytes;
-        let is_awaited = !state.is_lingering || state.is_group_ready();
+        let is_awaited = state.is_awaited() && !state.may_delay_wake();
         drop(state);
         if is_awaited {
             self.work.notify_one();
         }
         Some(sequence)
+    }
+
+    pub(super) fn begin_round(&self) {
+        self.state.lock().writers_in_round += 1;
+    }
+
+    pub(super) fn end_round(&self) {
+        let mut state = self.state.lock();
+        state.writers_in_round -= 1;
+        let is_awaited = state.is_awaited();
+        drop(state);
+        if is_awaited {
+            self.work.notify_one();
+        }
     }
 
     /// Wakes the committer and all other waiters.

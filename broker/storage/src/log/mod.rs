@@ -15,7 +15,7 @@ mod transactions;
 mod truncate;
 
 use crate::{
-    DamagedRange, LogOptions, ProducerInfo,
+    DamagedRange, LogOptions, ProducerInfo, StoreFailure,
     engine::{Engine, LogCore},
     state::load,
 };
@@ -65,6 +65,19 @@ impl Log {
     /// Returns the log's id.
     pub fn id(&self) -> LogId {
         self.core.id
+    }
+
+    /// Returns the failure that fenced the log's directory, if any. Takes no lock.
+    pub fn failure(&self) -> Option<StoreFailure> {
+        self.engine.journal.failure()
+    }
+
+    /// Waits until everything queued in the log's store is synced.
+    ///
+    /// # Errors
+    /// The directory is fenced.
+    pub fn sync(&self) -> Result<(), StoreFailure> {
+        self.engine.sync()
     }
 
     /// Replaces the log's options, effective from the next append.

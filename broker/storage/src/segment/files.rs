@@ -174,11 +174,13 @@ impl SegmentFiles {
             sync_failed: Mutex::new(false),
             planted: self.planted,
         });
+        // Declared before the guard, so that the evicted file is unmapped and closed after the lock is released.
+        let mut _evicted = None;
         let mut open = self.open.lock();
         while open.len() >= self.open_max {
             match open.pop_front() {
                 Some(oldest) if oldest.used.swap(false, Ordering::Relaxed) => open.push_back(oldest),
-                _ => {}
+                oldest => _evicted = oldest,
             }
         }
         open.push_back(Arc::clone(&opened));

@@ -6,6 +6,7 @@ pub(crate) mod files;
 pub(crate) mod hole;
 pub(crate) mod index;
 pub(crate) mod layout;
+mod recent;
 pub(crate) mod resync;
 pub(crate) mod scan;
 pub(crate) mod write_buffer;
@@ -20,6 +21,7 @@ use cairn_record::BatchHeader;
 use files::{OpenSegment, SegmentFiles};
 use index::Index;
 use layout::{LogFile, SegmentId};
+use recent::RecentBatches;
 use std::sync::{Arc, Weak};
 
 /// Upper bound on the size of an index file: positions have 32 bits, and there is one 16-byte entry every few KiB.
@@ -66,6 +68,7 @@ pub(crate) struct Segment {
     pub(crate) generation: u32,
     /// The file handle, while the file is open.
     pub(crate) open: Weak<OpenSegment>,
+    pub(crate) recent: RecentBatches,
 }
 
 impl Segment {
@@ -89,6 +92,7 @@ impl Segment {
             fresh_from: 0,
             generation: 0,
             open: Weak::new(),
+            recent: RecentBatches::default(),
         }
     }
 
@@ -191,6 +195,7 @@ impl Segment {
         assert!(base >= self.end && end > base, "a batch at {base} cannot follow {}", self.end);
         self.gapless &= base == self.end;
         self.index.record(base, self.bytes, header.max_timestamp_ms, now_ms);
+        self.recent.record(self.generation, base, self.bytes);
         self.bytes += bytes;
         self.end = end;
     }

@@ -15,6 +15,7 @@ mod removing;
 mod repair;
 mod reset;
 mod scrubbing;
+mod several_stores;
 mod stalling;
 mod truncating;
 mod verifying;

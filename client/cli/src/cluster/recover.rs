@@ -17,6 +17,9 @@ pub(crate) struct RecoverArgs {
     /// The data directory of a stopped voter that kept its data, or a restored backup of one
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// That voter's other data directories, if it has any
+    #[arg(long, value_name = "DIRS", value_delimiter = ',')]
+    extra_data_dirs: Vec<PathBuf>,
     /// Other voters that still have their data [default: none]
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     intact: Vec<u32>,

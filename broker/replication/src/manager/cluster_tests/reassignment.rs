@@ -15,7 +15,7 @@ fn reassign(cluster: &mut Cluster, partition: TopicPartition, replicas: &[u32]) 
 }
 
 fn logs(cluster: &Cluster, broker: u32) -> Vec<LogId> {
-    cluster.member(broker).replicas.inner.store.log_ids()
+    cluster.member(broker).replicas.inner.stores.first().log_ids()
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl Reconciler {
         !partition.loss_events.is_empty()
             && self.may_start_empty(partition)
             && !replica.is_some_and(|replica| replica.follows_in(partition.leader_epoch))
-            && self.store.log(partition.log).is_some_and(is_emptied)
+            && self.stores.log(partition.log).is_some_and(is_emptied)
     }
 
     pub(super) fn remove_diverged(&self, id: TopicPartition, log: LogId) {

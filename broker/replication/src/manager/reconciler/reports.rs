@@ -2,6 +2,7 @@
 //! corruption, and the log ends of leaderless partitions. Each command is repeated until an image reflects it.
 
 use super::Reconciler;
+use crate::{manager::table::ReplicaTable, partition::Partition};
 use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
@@ -16,6 +17,19 @@ const LOG_ENDS_MAX: usize = 5_000;
 /// are synced.
 pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> bool {
     partition.durability_of(replica) != partition.durability
+}
+
+/// Whether other replicas must take over from this one: it is corrupt or missing, or it is in a failed directory. A broker with
+/// one directory reports that failure for all its replicas at once, in its heartbeats. A replica that no other one can replace
+/// keeps serving reads.
+pub(super) fn is_unfit(
+    table: &ReplicaTable,
+    (replica, record): (&Partition, &PartitionRecord),
+    broker: BrokerId,
+) -> bool {
+    let is_replaceable =
+        || record.unfit.contains(broker) || record.isr.union(&record.elr).iter().any(|other| other != broker);
+    replica.is_damaged() || (table.has_several_stores && replica.failure().is_some() && is_replaceable())
 }
 
 impl Reconciler {
@@ -33,7 +47,7 @@ impl Reconciler {
         if self.unconfirmed.is_empty() && self.switched.is_empty() && !self.has_unsynced_logs {
             return commands;
         }
-        if self.creation_failed || self.store.sync().is_err() {
+        if self.creation_failed || self.stores.sync_working().is_err() {
             return commands;
         }
         self.has_unsynced_logs = false;
@@ -42,7 +56,9 @@ impl Reconciler {
             commands.push(Command::ConfirmLogs { broker, epoch, below });
         }
         // The rest go in the next round, because no newer image is applied until these commands have been proposed.
-        for id in self.switched.iter().take(CONFIRMATIONS_MAX) {
+        let is_synced =
+            |id: &&TopicPartition| self.table.get(**id).is_none_or(|replica| replica.failure().is_none());
+        for id in self.switched.iter().filter(is_synced).take(CONFIRMATIONS_MAX) {
             if let Some(partition) = image.partition(*id).filter(|one| is_switched(one, self.broker)) {
                 commands.push(Command::ConfirmDurability {
                     partition: *id,
@@ -70,7 +86,7 @@ impl Reconciler {
             let Some((replica, partition)) = self.table.get(*id).zip(image.partition(*id)) else {
                 return false;
             };
-            let is_damaged = replica.is_damaged();
+            let is_damaged = is_unfit(&self.table, (&replica, partition), broker);
             if is_damaged == partition.unfit.contains(broker) {
                 return false;
             }
@@ -114,7 +130,8 @@ impl Reconciler {
             leader_epoch: partition.leader_epoch,
             last_epoch: log.trim_epochs().unwrap_or(LeaderEpoch(-1)),
             end,
-            suspect: replica.is_damaged() || self.suspect.contains(&partition.log),
+            suspect: is_unfit(&self.table, (&replica, partition), self.broker)
+                || self.suspect.contains(&partition.log),
         })
     }
 }

@@ -17,7 +17,7 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -33,6 +33,11 @@ const REPORT_BYTES_MAX: usize = 64 << 20;
 const ROUND_BYTES: usize = 1 << 20;
 /// Maximum pushes queued between a stream's task and its socket.
 const QUEUED_MAX: usize = 64;
+/// While at most this many bytes are in flight, the next round waits for the follower's report, as in Nagle's algorithm. The
+/// follower is syncing and could not commit them sooner, and one large round costs both sides less than many small ones.
+const SMALL_ROUND_BYTES: u64 = 32 << 10;
+/// The longest wait for that report, so that a distant follower still gets several rounds in each round trip.
+const REPORT_WAIT: Duration = Duration::from_millis(2);
 /// How often a log that is blocked on disk I/O is polled.
 const BLOCKED_RETRY: Duration = Duration::from_millis(5);
 
@@ -118,9 +123,10 @@ impl FollowerStream {
         let sender = Arc::new(sender);
         handle_report(&sender, first)?;
         let Self { to_follower, reports } = self;
+        let drained = Notify::new();
         tokio::select! {
-            ended = receive(&sender, reports) => ended,
-            ended = send_from_memory(&sender, &waker, &to_follower) => ended,
+            ended = receive(&sender, reports, &drained) => ended,
+            ended = send_from_memory(&sender, (&waker, &drained), &to_follower) => ended,
             ended = send_from_disk(&sender, &waker, &to_follower) => ended,
         }
     }
@@ -149,16 +155,24 @@ fn handle_report(sender: &ReplicaSender, report: wire::Report) -> Result<(), Sta
     Ok(())
 }
 
-async fn receive(sender: &ReplicaSender, mut reports: Messages<wire::Report>) -> Result<(), Status> {
+/// Notifies `drained` whenever a report leaves nothing in flight.
+async fn receive(
+    sender: &ReplicaSender,
+    mut reports: Messages<wire::Report>,
+    drained: &Notify,
+) -> Result<(), Status> {
     while let Some(report) = reports.message().await? {
         handle_report(sender, report)?;
+        if sender.bytes_in_flight() == 0 {
+            drained.notify_waiters();
+        }
     }
     Ok(())
 }
 
 async fn send_from_memory(
     sender: &ReplicaSender,
-    waker: &NotifyWaker,
+    (waker, drained): (&NotifyWaker, &Notify),
     to_follower: &ToFollower,
 ) -> Result<(), Status> {
     loop {
@@ -174,7 +188,11 @@ async fn send_from_memory(
                 waker.notified().await;
             }
         }
+        let has_sent = !pushes.is_empty();
         send(to_follower, pushes).await?;
+        if has_sent && (1..=SMALL_ROUND_BYTES).contains(&sender.bytes_in_flight()) {
+            let _ = tokio::time::timeout(REPORT_WAIT, drained.notified()).await;
+        }
     }
 }
 

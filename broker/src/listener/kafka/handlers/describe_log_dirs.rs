@@ -1,7 +1,7 @@
-//! `DescribeLogDirs`: returns the data directory's capacity and the size of each partition in it.
+//! `DescribeLogDirs`: returns each data directory's capacity and the size of each partition in it.
 
 use super::Call;
-use crate::{ids::PartitionIndex, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::{ids::PartitionIndex, listener::kafka::error_code::ToErrorCode as _, service::{AdmissionError, DirectorySize}};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_log_dirs::{
@@ -27,10 +27,14 @@ pub(super) async fn handle(
         None => true,
         Some(requested) => requested.get(topic).is_some_and(|partitions| partitions.contains(&partition.get())),
     };
-    let directory = match call.shared.broker.directory_size(&call.context, is_requested).await {
+    let directories = match call.shared.broker.directory_sizes(&call.context, is_requested).await {
         Err(AdmissionError::Denied(denial)) => return Ok(DescribeLogDirsResponse { error_code: denial.code(), ..Default::default() }),
-        directory => directory?,
+        directories => directories?,
     };
+    Ok(DescribeLogDirsResponse { results: directories.into_iter().map(result).collect(), ..Default::default() })
+}
+
+fn result(directory: DirectorySize) -> DescribeLogDirsResult {
     let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
     for ((name, partition), bytes) in directory.partitions {
         let entry = DescribeLogDirsPartition {
@@ -46,14 +50,13 @@ pub(super) async fn handle(
         }
     }
     let unknown_or = |bytes: Option<u64>| bytes.map_or(-1, signed);
-    let result = DescribeLogDirsResult {
+    DescribeLogDirsResult {
         error_code: directory.problem.map_or(ErrorCode::NONE, |_| ErrorCode::KAFKA_STORAGE_ERROR),
         log_dir: directory.path.display().to_string(),
         topics,
         total_bytes: unknown_or(directory.total_bytes),
         usable_bytes: unknown_or(directory.free_bytes),
-    };
-    Ok(DescribeLogDirsResponse { results: vec![result], ..Default::default() })
+    }
 }
 
 fn signed(bytes: u64) -> i64 {

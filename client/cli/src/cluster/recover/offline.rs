@@ -32,6 +32,7 @@ pub(crate) fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         intact: brokers(&args.intact),
         lost: brokers(&args.lost),
         generation: args.generation.map(Generation),
+        extra_directories: args.extra_data_dirs.clone(),
     };
     let recovery =
         Recovery::prepare(disk, SystemClock::shared(), &args.data_dir, &options).map_err(failure)?;

@@ -63,7 +63,7 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
             findings.push(
                 about(FindingId::DiskFailed, "has failed")
                     .evidence([disk.failure.clone(), usage(&disk)])
-                    .impact(format!("it writes nothing until it restarts; {}", impact_of(snapshot, &[id])))
+                    .impact(failure_impact(snapshot, id))
                     .remedy(
                         "Check the disk on that host, then restart the broker with the same directory. Use an empty one only if the disk is lost.",
                         "dmesg --level=err,warn",
@@ -92,6 +92,17 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
         findings.extend(corruption(id, &disk));
     }
     findings
+}
+
+fn failure_impact(snapshot: &Snapshot, id: u32) -> String {
+    let status = snapshot.brokers.get(&id).and_then(|broker| broker.status.as_ref());
+    if status.is_some_and(|status| {
+        status.directories.iter().any(|directory| directory.healthy) && status.directories.len() > 1
+    }) {
+        return "the replicas in that directory are offline; the broker's other directories keep working"
+            .into();
+    }
+    format!("it writes nothing until it restarts; {}", impact_of(snapshot, &[id]))
 }
 
 fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {

@@ -1,0 +1,90 @@
+//! What the broker does with its data directories as a whole: the feature level, maintenance, and their condition.
+
+use super::Replicas;
+use cairn_base::{clock::Monotonic, ids::TopicPartition, levels::FeatureLevel};
+use cairn_disk::DiskResult;
+use cairn_storage::{ClockErrors, Store};
+use std::time::Duration;
+
+impl Replicas {
+    /// The level whose formats this broker may store. It lags the cluster's level until `cairn.meta` records that one.
+    pub fn level(&self) -> FeatureLevel {
+        self.inner.stores.first().level()
+    }
+
+    /// Allows the stored formats of `level`. The caller must first have recorded that level durably in `cairn.meta`.
+    pub fn raise_level(&self, level: FeatureLevel) {
+        let stores: Vec<_> = self.inner.stores.all().collect();
+        // The first store comes last, because `Self::level` reads it.
+        stores.iter().rev().for_each(|store| store.raise_level(level));
+    }
+
+    /// Runs a write that startup or shutdown needs even on a full disk, using the stores' reserved space.
+    ///
+    /// # Errors
+    /// Those of `run`.
+    pub fn with_reserve<T>(&self, run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+        self.inner.stores.with_reserve(run)
+    }
+
+    /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before
+    /// the next call, or `None` if none is needed until something is appended.
+    pub fn maintain(&self) -> Option<Duration> {
+        let retention = self.apply_retention();
+        self.inner.table.store_high_watermarks();
+        retention.into_iter().chain(self.inner.stores.maintain()).min()
+    }
+
+    /// Applies retention to every log with records, once per interval.
+    fn apply_retention(&self) -> Option<Duration> {
+        let inner = &*self.inner;
+        if !inner.table.has_records() {
+            return None;
+        }
+        let mut retention_due = inner.retention_due.lock();
+        let now = inner.clock.now();
+        if now < *retention_due {
+            return Some(retention_due.since(now));
+        }
+        // Compare the clocks even if no topic has time-based retention, so that the time of a jump is known.
+        self.trusts_age();
+        for partition in inner.table.logs_with_records().into_iter().filter_map(|log| inner.table.by_log(log))
+        {
+            partition.apply_retention();
+        }
+        *retention_due = Monotonic(now.0.saturating_add(inner.retention_interval));
+        Some(inner.retention_interval)
+    }
+
+    /// Whether time-based deletion is allowed now. It is suspended for a while after the wall clock jumps.
+    pub fn trusts_age(&self) -> bool {
+        // Every store compares the clocks.
+        self.inner.stores.all().filter(|store| !store.trusts_age()).count() == 0
+    }
+
+    /// Returns the wall clock's errors before its jumps, for callers that compute an age from a timestamp.
+    pub fn clock_errors(&self) -> ClockErrors {
+        self.inner.stores.first().clock_errors()
+    }
+
+    /// Whether all data directories have failed.
+    pub fn has_failed(&self) -> bool {
+        self.inner.stores.failure().is_some()
+    }
+
+    /// Whether an append was rejected for lack of disk space within this duration, in any directory.
+    pub fn rejected_appends(&self, within: Duration) -> bool {
+        let rejected_at = self.inner.stores.all().filter_map(Store::last_rejected_at).max();
+        rejected_at.is_some_and(|at| self.inner.clock.now().since(at) < within)
+    }
+
+    /// Whether every working directory has space for more than the next append. Queries the file systems.
+    pub fn has_space(&self) -> bool {
+        self.inner.stores.working().all(Store::has_space)
+    }
+
+    /// Returns the position of a replica's directory in [`ReplicasStatus::directories`](crate::ReplicasStatus::directories).
+    pub fn directory_of(&self, partition: TopicPartition) -> Option<usize> {
+        self.inner.stores.directory_of(self.inner.table.get(partition)?.log_id)
+    }
+}

@@ -1,0 +1,95 @@
+//! The usage and the condition of the broker's data directories.
+
+use cairn_base::ids::DirectoryId;
+use cairn_disk::SharedDisk;
+use cairn_replication::ReplicasStatus;
+use std::{fmt, path::PathBuf};
+
+/// Below this much free space the broker warns.
+const FREE_BYTES_LOW: u64 = 1 << 30;
+
+/// Describes a data directory for status reports.
+#[derive(Clone)]
+pub struct DirectoryInfo {
+    /// The directory id.
+    pub id: DirectoryId,
+    /// The directory's path.
+    pub path: PathBuf,
+    /// The file system that holds the directory.
+    pub disk: SharedDisk,
+}
+
+impl fmt::Debug for DirectoryInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DirectoryInfo").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl DirectoryInfo {
+    /// Space left on its file system, if that responds.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes(&self.path).ok()
+    }
+
+    pub(crate) fn total_bytes(&self) -> Option<u64> {
+        self.disk.total_bytes(&self.path).ok()
+    }
+}
+
+/// All data directories of a broker.
+#[derive(Clone, Debug)]
+pub struct Directories {
+    /// The directory that also holds the metadata.
+    pub first: DirectoryInfo,
+    /// The others, in the configured order.
+    pub extra: Vec<DirectoryInfo>,
+}
+
+/// The current state of a data directory.
+#[derive(Clone, Debug)]
+pub struct DirectoryUsage {
+    /// The directory.
+    pub directory: DirectoryInfo,
+    /// Why the directory rejects appends, if it does.
+    pub failure: Option<String>,
+    /// Space left on its file system.
+    pub free_bytes: u64,
+    /// Bytes of its logs.
+    pub log_bytes: u64,
+}
+
+impl Directories {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &DirectoryInfo> {
+        std::iter::once(&self.first).chain(&self.extra)
+    }
+
+    /// Queries the file systems.
+    pub(crate) fn usage(&self, status: &ReplicasStatus) -> Vec<DirectoryUsage> {
+        let directories = self.all().zip(status.directories.iter().cloned());
+        directories
+            .map(|(directory, status)| DirectoryUsage {
+                directory: directory.clone(),
+                failure: status.failure,
+                free_bytes: directory.free_bytes().unwrap_or(0),
+                log_bytes: status.log_bytes,
+            })
+            .collect()
+    }
+
+    /// Returns the directory with the least free space, and that space. It stands for the broker in alerts and forecasts.
+    pub(crate) fn fullest(&self) -> (&DirectoryInfo, u64) {
+        let measured = self.all().filter_map(|directory| Some((directory, directory.free_bytes()?)));
+        measured.min_by_key(|(_, free_bytes)| *free_bytes).unwrap_or((&self.first, 0))
+    }
+}
+
+impl DirectoryUsage {
+    /// What is wrong with the directory, and what to do.
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        let (free_bytes, path) = (self.free_bytes, self.directory.path.display());
+        let low = (free_bytes < FREE_BYTES_LOW && (self.failure.is_none() || free_bytes > 0)).then(|| {
+            format!("only {free_bytes} bytes are free in {path}: free space there, or lower retention.bytes of the largest topics")
+        });
+        self.failure.clone().into_iter().chain(low)
+    }
+}

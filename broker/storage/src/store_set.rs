@@ -1,0 +1,152 @@
+//! The stores of a broker, one in each data directory. Each has its own journal and fails on its own.
+//!
+//! Invariant: a log is in at most one store. See `docs/decisions/038-data-directories-are-local.md`.
+
+mod open;
+
+pub use open::ExtraStore;
+
+use crate::{
+    AppendError, DeletionCause, DirectoryStatus, Log, LogOptions, Store, StoreFailure, StoreStatus,
+    SyncStats, TruncateError,
+};
+use cairn_base::ids::{LogId, Offset};
+use cairn_disk::{DiskErrorKind, DiskResult};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
+
+/// The stores of all data directories. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct StoreSet {
+    first: Store,
+    /// The stores of the other directories, or why they could not be opened.
+    extra: Arc<[Result<Store, String>]>,
+}
+
+impl StoreSet {
+    /// The store of the first directory. It also answers for the feature level and the wall clock, which all stores share.
+    pub fn first(&self) -> &Store {
+        &self.first
+    }
+
+    /// Every store that was opened, including those that have failed since.
+    pub fn all(&self) -> impl Iterator<Item = &Store> {
+        std::iter::once(&self.first).chain(self.extra.iter().flatten())
+    }
+
+    /// The stores that accept writes.
+    pub fn working(&self) -> impl Iterator<Item = &Store> {
+        self.all().filter(|store| store.failure().is_none())
+    }
+
+    /// Returns a failure once no store accepts writes.
+    pub fn failure(&self) -> Option<StoreFailure> {
+        self.first.failure().filter(|_| self.working().next().is_none())
+    }
+
+    /// Returns the log, if it exists.
+    pub fn log(&self, id: LogId) -> Option<Log> {
+        self.all().find_map(|store| store.log(id))
+    }
+
+    /// Returns the position of a log's directory in [`Self::directories`].
+    pub fn directory_of(&self, id: LogId) -> Option<usize> {
+        self.by_directory().position(|store| store.is_ok_and(|store| store.log(id).is_some()))
+    }
+
+    /// Creates a log in the working store with the most free space for each log, or returns the log if it exists.
+    ///
+    /// # Errors
+    /// As [`Store::create_log`].
+    pub fn create_log(&self, id: LogId, start: Offset, options: &LogOptions) -> Result<Log, AppendError> {
+        // Until a deletion is complete, a crash may bring the old log back. The new one must then be in the same store.
+        let holder = self.all().find(|store| store.log(id).is_some() || store.engine().is_being_deleted(id));
+        let roomiest = || self.working().min_by_key(|store| Reverse(free_bytes_per_log(store)));
+        let store = if self.extra.is_empty() { None } else { holder.or_else(roomiest) };
+        store.unwrap_or(&self.first).create_log(id, start, options.clone())
+    }
+
+    /// See [`Store::delete_log`].
+    ///
+    /// # Errors
+    /// The log's directory is fenced, or its store is closed.
+    pub fn delete_log(&self, id: LogId, cause: DeletionCause) -> Result<(), TruncateError> {
+        self.all().try_for_each(|store| store.delete_log(id, cause))
+    }
+
+    /// Runs `operation` on every store, even after an error.
+    ///
+    /// # Errors
+    /// The first one.
+    pub fn on_each(
+        &self,
+        operation: impl Fn(&Store) -> Result<(), StoreFailure>,
+    ) -> Result<(), StoreFailure> {
+        self.all().map(operation).collect::<Vec<_>>().into_iter().collect()
+    }
+
+    /// Waits until everything queued in the working stores is synced.
+    ///
+    /// # Errors
+    /// All directories are fenced.
+    pub fn sync_working(&self) -> Result<(), StoreFailure> {
+        self.on_each(Store::sync).or_else(|_| self.failure().map_or(Ok(()), Err))
+    }
+
+    /// Runs several appends, and wakes each journal's thread once after them instead of for the first. If `appends` blocks, a
+    /// journal still commits within a few milliseconds.
+    pub fn in_one_round<T>(&self, appends: impl FnOnce() -> T) -> T {
+        self.all().for_each(|store| store.engine().journal.begin_round());
+        let result = appends();
+        self.all().for_each(|store| store.engine().journal.end_round());
+        result
+    }
+
+    /// Runs a maintenance round in each store. See [`Store::maintain`].
+    pub fn maintain(&self) -> Option<Duration> {
+        self.all().filter_map(Store::maintain).min()
+    }
+
+    /// Like [`Store::with_reserve`], for a write in any of the directories.
+    ///
+    /// # Errors
+    /// Those of `run`.
+    pub fn with_reserve<T>(&self, mut run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
+        let first = self.first.with_reserve(&mut run);
+        self.extra.iter().flatten().fold(first, |outcome, store| match outcome {
+            Err(error) if error.kind == DiskErrorKind::NoSpace => store.with_reserve(&mut run),
+            outcome => outcome,
+        })
+    }
+
+    /// Returns the sync statistics of all journals together. Takes no lock.
+    pub fn sync_stats(&self) -> SyncStats {
+        self.all().map(Store::sync_stats).fold(SyncStats::default(), SyncStats::merged)
+    }
+
+    /// Returns the totals of all stores, and the status of each directory in the configured order.
+    pub fn directories(&self) -> (StoreStatus, Vec<DirectoryStatus>) {
+        let mut totals = StoreStatus { reserve_present: true, ..StoreStatus::default() };
+        let describe = |store: Result<&Store, &String>| match store {
+            Ok(store) => {
+                let (status, failure) = (store.status(), store.failure().map(|failure| failure.to_string()));
+                let log_bytes = status.log_bytes;
+                totals.add(status);
+                DirectoryStatus { failure, log_bytes }
+            }
+            Err(problem) => DirectoryStatus { failure: Some(problem.clone()), log_bytes: 0 },
+        };
+        let directories = self.by_directory().map(describe).collect();
+        (totals, directories)
+    }
+
+    fn by_directory(&self) -> impl Iterator<Item = Result<&Store, &String>> {
+        std::iter::once(Ok(&self.first)).chain(self.extra.iter().map(Result::as_ref))
+    }
+}
+
+/// A new log takes no space yet, so free space alone would put all partitions of a topic on one disk.
+fn free_bytes_per_log(store: &Store) -> u64 {
+    let engine = store.engine();
+    let free_bytes = engine.files.disk.free_bytes(&engine.files.path).unwrap_or(0);
+    free_bytes / (engine.logs.read().len() as u64 + 1)
+}

@@ -1,0 +1,92 @@
+//! A set of stores: placement, the failure of one, and directories that missed a startup.
+
+use super::*;
+use cairn_base::ids::BrokerEpoch;
+use cairn_disk::{DiskError, DiskErrorKind};
+
+/// Opens the stores `0`, `1` and so on below `root`, each with its last broker epoch. `None` leaves a store out.
+fn open_set(root: &Path, epochs: &[Option<u64>]) -> Result<(StoreSet, RecoveryReport), OpenError> {
+    let extra = |(number, epoch): (usize, &Option<u64>)| ExtraStore {
+        path: root.join(number.to_string()),
+        last_epoch: epoch.map(|epoch| Some(BrokerEpoch(epoch))).ok_or("absent".to_owned()),
+    };
+    let extra: Vec<_> = epochs.iter().enumerate().skip(1).map(extra).collect();
+    let setup = setup_on(OsDisk::shared(), &root.join("0"), small_options());
+    StoreSet::open(&setup, epochs[0].map(BrokerEpoch), &extra)
+}
+
+fn create(stores: &StoreSet, id: u64) -> Log {
+    stores.create_log(LogId(id), Offset::ZERO, &small_log()).expect("created")
+}
+
+/// Writes a log with this many records into one store.
+fn write_log(path: &Path, records: i64) {
+    let (store, _) = open(path);
+    fill(&store.create_log(LOG, Offset::ZERO, small_log()).expect("created"), records);
+    store.close().expect("closed");
+}
+
+#[test]
+fn logs_are_spread_over_the_working_stores() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (stores, _) = open_set(root.path(), &[Some(1), None, Some(1), Some(1)]).expect("opens");
+    let logs: Vec<_> = (1..=30).map(|id| create(&stores, id)).collect();
+    let counts = || stores.all().map(|store| store.log_ids().len()).collect::<Vec<_>>();
+    assert!(counts().iter().all(|count| (9..=11).contains(count)), "{:?}", counts());
+
+    let (failing, before) = (stores.all().nth(1).expect("a store"), counts());
+    let detail = "injected".into();
+    failing.engine().fail(DiskError {
+        kind: DiskErrorKind::Failed,
+        operation: "sync",
+        path: "x".into(),
+        detail,
+    });
+    for log in &logs {
+        assert_eq!(log.append(&batch(0, 10), EPOCH).is_err(), stores.directory_of(log.id()) == Some(2));
+    }
+    (31..=40).for_each(|id| fill(&create(&stores, id), 1));
+    assert_eq!(counts()[1], before[1]);
+    assert!(
+        stores.sync_working().is_ok() && stores.on_each(Store::sync).is_err() && stores.failure().is_none()
+    );
+    let has_failed: Vec<_> =
+        stores.directories().1.iter().map(|directory| directory.failure.is_some()).collect();
+    assert_eq!(has_failed, [false, true, true, false]);
+}
+
+#[test]
+fn log_is_not_created_elsewhere_before_its_deletion_is_complete() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (stores, _) = open_set(root.path(), &[Some(1), Some(1)]).expect("opens");
+    fill(&create(&stores, 1), 1);
+    stores.delete_log(LogId(1), DeletionCause::Moved).expect("queued");
+    let holder = stores.all().find(|store| store.engine().is_being_deleted(LogId(1))).expect("a store");
+    (2..9).for_each(|id| drop(holder.create_log(LogId(id), Offset::ZERO, small_log())));
+    assert!(matches!(stores.create_log(LogId(1), Offset::ZERO, &small_log()), Err(AppendError::Closed(_))));
+}
+
+#[test]
+fn newer_directory_keeps_a_log_that_two_hold() {
+    let root = tempfile::tempdir().expect("a directory");
+    write_log(&root.path().join("1"), 9);
+    write_log(&root.path().join("2"), 3);
+    let error = open_set(root.path(), &[Some(5), Some(5), Some(5)]).expect_err("neither is newer");
+    assert!(error.to_string().contains("one directory is a copy"), "{error}");
+    for epochs in [[Some(5), Some(4), Some(5)], [Some(6); 3]] {
+        let (stores, report) = open_set(root.path(), &epochs).expect("opens");
+        assert_eq!((stores.directory_of(LOG), report.suspect_logs), (Some(2), vec![]));
+        assert_eq!(check_all(&stores.log(LOG).expect("the log")), 3);
+    }
+}
+
+#[test]
+fn logs_of_a_directory_that_missed_a_startup_stay_suspect() {
+    let root = tempfile::tempdir().expect("a directory");
+    write_log(&root.path().join("1"), 9);
+    let suspects =
+        |first, extra| open_set(root.path(), &[Some(first), Some(extra)]).expect("opens").1.suspect_logs;
+    assert_eq!(suspects(4, 5), [], "a crash came between the two epoch files");
+    assert_eq!(suspects(6, 5), [LOG]);
+    assert_eq!(suspects(7, 7), [LOG], "after a kill");
+}
