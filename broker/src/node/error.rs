@@ -1,10 +1,11 @@
-//! Startup and shutdown errors. Each message tells the operator what to do.
+//! Errors of startup, of a running broker and of shutdown. Each message tells the operator what to do.
 
 use cairn_disk::{DirectoryError, DiskError, DiskErrorKind};
 use cairn_metadata::{MetadataFailure, ProposeError};
 use cairn_quorum::MetadataError;
 use cairn_replication::ReplicationError;
 use std::path::PathBuf;
+use tokio::task::JoinError;
 
 /// Why a broker failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -89,4 +90,31 @@ pub enum ShutdownError {
     /// The shutdown task was interrupted.
     #[error("not a clean shutdown, the next start recovers: {0}")]
     Cut(String),
+}
+
+/// A fatal failure of a running broker.
+#[derive(Clone, Debug)]
+pub enum NodeFailure {
+    /// The metadata journal failed, so no metadata change can be committed.
+    Metadata(String),
+    /// A listener ended.
+    Listener(String),
+    /// Another process runs as this broker, or the broker was removed from the cluster.
+    Replaced(String),
+}
+
+pub(super) fn metadata_failure(failure: Option<MetadataFailure>) -> NodeFailure {
+    match failure {
+        Some(MetadataFailure::Rival(reason)) => NodeFailure::Replaced(reason),
+        Some(failure) => NodeFailure::Metadata(failure.to_string()),
+        None => NodeFailure::Metadata("the metadata layer stopped unexpectedly".into()),
+    }
+}
+
+pub(super) fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure {
+    NodeFailure::Listener(match ended {
+        Ok(Err(problem)) => problem,
+        Ok(Ok(())) => "a listener stopped unexpectedly".into(),
+        Err(error) => format!("a listener failed: {error}"),
+    })
 }

@@ -20,7 +20,7 @@ mod security;
 mod sockets;
 mod stores;
 
-pub use error::{ShutdownError, StartError};
+pub use error::{NodeFailure, ShutdownError, StartError};
 
 use crate::{
     config::Config,
@@ -35,17 +35,17 @@ use crate::{
 };
 use cairn_base::{clock::SystemClock, ids::BrokerEpoch};
 use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk};
-use cairn_metadata::MetadataFailure;
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
 use cluster_tasks::{ClusterTasks, Member};
 use descriptors::FileBudget;
+use error::{listener_failure, metadata_failure};
 use registration::{Registered, RegistrationSetup};
 use security::Announcement;
 use sockets::{Addresses, Sockets};
 use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use stores::{Stores, StoresSetup};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long sockets get to close after the shutdown timeout for requests.
@@ -341,22 +341,6 @@ impl Node {
     }
 }
 
-fn metadata_failure(failure: Option<MetadataFailure>) -> NodeFailure {
-    match failure {
-        Some(MetadataFailure::Rival(reason)) => NodeFailure::Replaced(reason),
-        Some(failure) => NodeFailure::Metadata(failure.to_string()),
-        None => NodeFailure::Metadata("the metadata layer stopped unexpectedly".into()),
-    }
-}
-
-fn listener_failure(ended: Result<Result<(), String>, JoinError>) -> NodeFailure {
-    NodeFailure::Listener(match ended {
-        Ok(Err(problem)) => problem,
-        Ok(Ok(())) => "a listener stopped unexpectedly".into(),
-        Err(error) => format!("a listener failed: {error}"),
-    })
-}
-
 /// Serves only cluster status requests while startup waits for a lost quorum.
 async fn serve_status_while_waiting(
     listeners: &[BoundListener],
@@ -392,17 +376,6 @@ fn serve_clients(
 
 async fn join_listeners(listeners: &mut JoinSet<Result<(), String>>) {
     while listeners.join_next().await.is_some() {}
-}
-
-/// A fatal failure of a running broker.
-#[derive(Clone, Debug)]
-pub enum NodeFailure {
-    /// The metadata journal failed, so no metadata change can be committed.
-    Metadata(String),
-    /// A listener ended.
-    Listener(String),
-    /// Another process runs as this broker, or the broker was removed from the cluster.
-    Replaced(String),
 }
 
 #[cfg(test)]

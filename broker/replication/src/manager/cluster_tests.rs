@@ -18,6 +18,7 @@ use crate::{
     Acks, CommitDriver, Produced, ReplicasOptions,
     stream::{Push, ReplicaReceiver, ReplicaSender, StreamWaker},
 };
+use crate::{FetchWaker, OffsetQuery, Read, ReadRequest, Residency};
 use bytes::Bytes;
 use cairn_base::{
     clock::Clock,

@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
 pub(crate) mod produce;
+mod reads;
 pub(crate) mod receiver;
 pub(crate) mod reconciler;
 pub(crate) mod repair;
@@ -14,20 +15,19 @@ pub(crate) mod table;
 pub(crate) mod transactions;
 
 use crate::{
-    AppendWorkers, DeleteRecordsError, FetchError, FetchWaker, Isolation, OffsetLookup, OffsetQuery,
-    OnDeleted, OnProduced, PartitionStatus, ProduceError, ProduceRequest, Read, ReadRequest, ReplicasSetup,
-    ReplicasStatus, ReplicationError, TransactionalWriter,
+    AppendWorkers, DeleteRecordsError, FetchError, OnDeleted, OnProduced, PartitionStatus, ProduceError,
+    ProduceRequest, ReplicasSetup, ReplicasStatus, ReplicationError, TransactionalWriter,
     partition::{Partition, SharedState},
 };
 use append_workers::{SubmitError, WorkerPool};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
-    ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition},
+    ids::{BrokerEpoch, BrokerId, MetadataIndex, Offset, TopicPartition},
 };
 use cairn_metadata::{ClusterState, Command};
 use cairn_record::{BatchHeader, DecompressLimit};
 use cairn_storage::{
-    ExtraStore, Log, ProducerInfo, RecoveryReport, Residency, Store, StoreListener, StoreSet, StoreSetup,
+    ExtraStore, Log, ProducerInfo, RecoveryReport, Store, StoreListener, StoreSet, StoreSetup,
 };
 use parking_lot::Mutex;
 use produce::{Job, JobRunner};
@@ -214,90 +214,6 @@ impl Replicas {
             Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
             Err(SubmitError::Closed(job)) => job.reject(None),
         }
-    }
-
-    fn partition(&self, id: TopicPartition) -> Result<Arc<Partition>, FetchError> {
-        self.inner.table.get(id).ok_or(FetchError::UnknownPartition)
-    }
-
-    /// Reads below the high watermark. With [`Residency::MayBlock`] it may block.
-    ///
-    /// # Errors
-    /// See [`FetchError`].
-    pub fn read(&self, request: &ReadRequest, residency: Residency) -> Result<Read, FetchError> {
-        self.partition(request.partition)?.read(request, residency)
-    }
-
-    /// Whether the partition's log is blocked on disk I/O, so that a blocking read would wait too.
-    pub fn is_blocked(&self, partition: TopicPartition) -> bool {
-        let partition = self.inner.table.get(partition);
-        partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_blocked))
-    }
-
-    /// Whether a consumer can continue at this offset on a follower. Works only for a partition that this broker leads.
-    pub fn follower_has(&self, partition: TopicPartition, follower: BrokerId, offset: Offset) -> bool {
-        self.inner.table.get(partition).is_some_and(|partition| partition.follower_has(follower, offset))
-    }
-
-    /// Registers `waker` to be called once with `token` when the offset becomes readable, or when the partition changes
-    /// leadership or is deleted. Returns `false`, and registers nothing, if a read would already return something.
-    pub fn wait_readable(
-        &self,
-        partition: TopicPartition,
-        position: (Offset, Isolation),
-        waker: &Arc<dyn FetchWaker>,
-        token: u64,
-    ) -> bool {
-        self.inner.table.get(partition).is_some_and(|partition| partition.park_fetch(position, waker, token))
-    }
-
-    /// Cancels a [`Replicas::wait_readable`]. A wake-up that is in flight may still arrive.
-    pub fn cancel_wait(&self, partition: TopicPartition, waker: &Arc<dyn FetchWaker>, token: u64) {
-        if let Some(partition) = self.inner.table.get(partition) {
-            partition.cancel_fetch(waker, token);
-        }
-    }
-
-    /// Finds an offset. The two timestamp queries may block.
-    ///
-    /// # Errors
-    /// See [`FetchError`].
-    pub fn list_offset(
-        &self,
-        partition: TopicPartition,
-        query: OffsetQuery,
-        leader_epoch: Option<LeaderEpoch>,
-    ) -> Result<OffsetLookup, FetchError> {
-        self.list_offset_in(partition, (query, Isolation::ReadUncommitted), leader_epoch)
-    }
-
-    /// Like [`Replicas::list_offset`], among the records that a consumer with this isolation may read.
-    ///
-    /// # Errors
-    /// See [`FetchError`].
-    pub fn list_offset_in(
-        &self,
-        partition: TopicPartition,
-        (query, isolation): (OffsetQuery, Isolation),
-        leader_epoch: Option<LeaderEpoch>,
-    ) -> Result<OffsetLookup, FetchError> {
-        self.partition(partition)?.list_offset(query, isolation, leader_epoch)
-    }
-
-    /// Looks up the end of a leader epoch (KIP-101). Returns that epoch, or the largest one below it, and the offset
-    /// after its last record. Returns `None` for an epoch above the current one. May block with
-    /// [`Residency::MayBlock`].
-    ///
-    /// # Errors
-    /// See [`FetchError`].
-    pub fn epoch_end(
-        &self,
-        partition: TopicPartition,
-        epoch: LeaderEpoch,
-        leader_epoch: Option<LeaderEpoch>,
-        residency: Residency,
-    ) -> Result<Option<(LeaderEpoch, Offset)>, FetchError> {
-        self.partition(partition)?.epoch_end(epoch, leader_epoch, residency)
     }
 
     /// Advances the log start to `before`, or to the last stable offset. Never blocks. Calls `done` once the deletion is

@@ -10,7 +10,9 @@ mod validation;
 
 use super::*;
 use crate::{Acks, CommitDriver, Produced, ReplicasOptions};
+use crate::{FetchWaker, OffsetQuery, Read, ReadRequest, Residency};
 use bytes::Bytes;
+use cairn_base::ids::LeaderEpoch;
 use cairn_base::{
     clock::SystemClock,
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId, PartitionIndex, TopicId},

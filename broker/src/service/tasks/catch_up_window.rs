@@ -7,7 +7,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-const WINDOW_BYTES_MIN: u64 = 64 << 10;
+/// A push is half the window. The follower would copy a much smaller one into its journal.
+const WINDOW_BYTES_MIN: u64 = 128 << 10;
+const WINDOW_STEP_BYTES: u64 = 32 << 10;
 const WINDOW_BYTES_MAX: u64 = 4 << 20;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The interval while no follower is catching up.
@@ -71,7 +73,7 @@ impl Controller {
             (true, false, _) => WINDOW_BYTES_MAX,
             (false, false, _) => WINDOW_BYTES_MIN,
             (false, true, true) => self.window_bytes / 2,
-            (false, true, false) => self.window_bytes + WINDOW_BYTES_MIN,
+            (false, true, false) => self.window_bytes + WINDOW_STEP_BYTES,
         };
         self.window_bytes = window_bytes.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
         self.window_bytes
@@ -107,7 +109,7 @@ mod tests {
             let latency = base + cost * controller.window_bytes as f64 / f64::from(1 << 20);
             controller.update(Sample { is_catching_up, latencies: [Some(latency), None] })
         };
-        (0..200).map(step).skip(150).collect()
+        (0..300).map(step).skip(250).collect()
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! `DescribeLogDirs`: returns each data directory's capacity and the size of each partition in it.
 
 use super::Call;
-use crate::{ids::PartitionIndex, listener::kafka::error_code::ToErrorCode as _, service::{AdmissionError, DirectorySize}};
+use crate::{
+    ids::PartitionIndex,
+    listener::kafka::error_code::ToErrorCode as _,
+    service::{AdmissionError, DirectorySize},
+};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_log_dirs::{
@@ -25,13 +29,20 @@ pub(super) async fn handle(
     });
     let is_requested = move |topic: &str, partition: PartitionIndex| match &requested {
         None => true,
-        Some(requested) => requested.get(topic).is_some_and(|partitions| partitions.contains(&partition.get())),
+        Some(requested) => {
+            requested.get(topic).is_some_and(|partitions| partitions.contains(&partition.get()))
+        }
     };
     let directories = match call.shared.broker.directory_sizes(&call.context, is_requested).await {
-        Err(AdmissionError::Denied(denial)) => return Ok(DescribeLogDirsResponse { error_code: denial.code(), ..Default::default() }),
+        Err(AdmissionError::Denied(denial)) => {
+            return Ok(DescribeLogDirsResponse { error_code: denial.code(), ..Default::default() });
+        }
         directories => directories?,
     };
-    Ok(DescribeLogDirsResponse { results: directories.into_iter().map(result).collect(), ..Default::default() })
+    Ok(DescribeLogDirsResponse {
+        results: directories.into_iter().map(result).collect(),
+        ..Default::default()
+    })
 }
 
 fn result(directory: DirectorySize) -> DescribeLogDirsResult {
