@@ -100,11 +100,12 @@ class Comparison:
 def write(blocks: dict[str, str]) -> None:
     """Replaces the text between each block's markers."""
     text = PAGE.read_text()
-    for name, block in blocks.items():
+    # The security script prints text, which the page summarizes.
+    for name, block in ((name, block) for name, block in blocks.items() if name != "security"):
         found = re.search(rf"<!-- {name} -->\n(.*?)<!-- end -->", text, re.DOTALL)
         if found is None:
             sys.exit(f"{PAGE} has no marker <!-- {name} -->")
-        text = f"{text[: found.start(1)]}{block}\n{text[found.end(1) :]}"
+        text = f"{text[: found.start(1)]}\n{block}\n\n{text[found.end(1) :]}"
     PAGE.write_text(text)
 
 

@@ -80,6 +80,8 @@ class Cairn(Cluster):
         command = [*self.broker, f"--broker-id={broker}", f"--data-dir={self.directory / str(broker)}", "--listen-http=off"]
         for offset, listener in enumerate(("grpc", "kafka", "internal"), 1):
             command.append(f"--listen-{listener}=127.0.0.1:{self.ports[broker] + offset}")
+        # The launcher sets the same for Kafka.
+        command.append("--group-initial-rebalance-delay-ms=0")
         if self.size > 1:
             command.append("--quorum=" + ",".join(f"{number}@127.0.0.1:{port + 3}" for number, port in self.ports.items()))
         with open(self.directory / f"{broker}.log", "a") as log:
