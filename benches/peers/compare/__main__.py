@@ -22,8 +22,9 @@ from workloads import TARGET, WORKLOADS, Run, System, Workload
 # Comparisons that need clusters of their own.
 SCRIPTS = {"transactions": ROOT / "benches/peers/transactions.sh", "security": ROOT / "benches/peers/security.sh"}
 PAGE = ROOT / "docs/performance.md"
-# Kafka is warm once this many consecutive runs were less than this much faster than every earlier one.
-STEADY_RUNS, STEADY_GAIN = 2, 1.03
+# Kafka is warm once this many consecutive runs were less than this much faster than every earlier one. Three JVMs
+# on a few cores improve by less than the noise from one run to the next, for minutes.
+STEADY_RUNS, STEADY_GAIN = 8, 1.03
 
 
 def parse() -> argparse.Namespace:
@@ -33,7 +34,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5, help="of each run with small records")
     parser.add_argument("--records", type=int, default=500_000, help="of 1 KiB in each bulk run")
-    parser.add_argument("--warm-up", type=float, default=300, help="most seconds for Kafka's warm-up, for each cluster size")
+    parser.add_argument("--warm-up", type=float, default=1200, help="most seconds for Kafka's warm-up, for each cluster size")
     parser.add_argument("--bin", type=Path, help="a directory with cairn and cairn-broker, to skip the build")
     parser.add_argument("--also", action="append", default=[], metavar="NAME=COMMAND", help="another Cairn broker to compare with")
     parser.add_argument("--no-kafka", action="store_true")
