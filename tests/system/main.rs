@@ -3,12 +3,14 @@
 #![cfg(test)]
 
 mod bad_input;
+mod balancer;
 mod broker_input;
 mod chaos;
 mod client_library;
 mod cluster;
 mod cold_reads;
 mod command_line;
+mod deployment;
 mod doctor;
 mod events;
 mod failed_directory;
@@ -18,6 +20,7 @@ mod kafka_listener;
 mod kill_nine;
 mod large_records;
 mod metrics;
+mod mirror;
 mod native_groups;
 mod pause;
 mod plain_records;

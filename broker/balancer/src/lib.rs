@@ -1,0 +1,1 @@
+//! Plans the reassignments that even out disk use and traffic.

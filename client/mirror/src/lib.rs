@@ -1,0 +1,1 @@
+//! Copies topics and group offsets from one Cairn cluster to another.

@@ -1,0 +1,1 @@
+//! Rebalancing and decommissioning in a cluster of real brokers.

@@ -1,0 +1,1 @@
+//! `cairn mirror` between clusters of real brokers.
