@@ -90,16 +90,21 @@ start_broker() {
     --quorum "1@$(internal_address 1),2@$(internal_address 2),3@$(internal_address 3)"
 }
 
-# Starts three brokers. The topic `orders` gets 30 records in three partitions, and the group `billing` has 27 left to read.
-# `cairn cluster up` does not fit here, because it restarts a killed broker.
-start_cluster() {
-  local id
+# Sets $bin to the directory of the programs.
+find_programs() {
   if [ -z "${CAIRN_BIN:-}" ]; then
     cargo build --locked -p cairn-broker -p cairn-cli
     CAIRN_BIN=${CARGO_TARGET_DIR:-target}/debug
   fi
   bin=$(realpath "$CAIRN_BIN")
   unset CAIRN_BIN
+}
+
+# Starts three brokers. The topic `orders` gets 30 records in three partitions, and the group `billing` has 27 left to read.
+# `cairn cluster up` does not fit here, because it restarts a killed broker.
+start_cluster() {
+  local id
+  find_programs
   for id in 1 2 3; do start_broker "$id"; done
   for id in 1 2 3; do wait_for "broker $id is ready" curl -fsS "http://$(http_address "$id")/readyz"; done
   cairn cluster health --wait 3m >/dev/null

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod command_line;
 pub mod doctor;
 pub mod fixture;
+pub mod http;
 pub mod kafka;
 pub mod kafka_load;
 pub mod ledger;

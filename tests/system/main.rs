@@ -16,6 +16,7 @@ mod events;
 mod failed_directory;
 mod flipped_bits;
 mod formats;
+mod http_api;
 mod kafka_listener;
 mod kill_nine;
 mod large_records;

@@ -3,6 +3,7 @@
 mod bad_input;
 mod command_line;
 mod grpc_rules;
+mod http_api;
 mod kafka_rules;
 mod logins;
 mod permissions;

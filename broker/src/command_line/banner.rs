@@ -39,6 +39,7 @@ pub(super) fn ready(node: &Node, printer: Printer) -> String {
         .with("kafka", address(node.kafka_address()))
         .with("internal", address(node.internal_address()))
         .with("http", address(node.http_address()))
+        .with("console", node.console_url())
         .with("data_dir", node.data_dir().to_string_lossy())
         .with("version", env!("CARGO_PKG_VERSION"));
     let named = node.listeners().iter().filter(|(policy, _)| !policy.is_default());
@@ -59,6 +60,9 @@ fn ready_text(node: &Node) -> String {
     }
     if let Some(address) = node.http_address() {
         let _ = writeln!(text, "  http  {address}  (/livez, /readyz, /safe-to-stop, /metrics)");
+    }
+    if let Some(url) = node.console_url() {
+        let _ = writeln!(text, "  console {url}");
     }
     let is_plain = |policy: &ListenerPolicy| !policy.tls && policy.auth.is_none();
     for (policy, address) in

@@ -1,4 +1,4 @@
-//! Admits a small, fixed number of HTTP connections. When all slots are taken, a new connection evicts the one that has been idle
+//! Admits a limited number of HTTP connections. When all slots are taken, a new connection evicts the one that has been idle
 //! longest, so idle or stalled clients cannot keep a probe waiting. A connection whose request is being handled is never evicted.
 
 use crate::{
@@ -27,10 +27,8 @@ use tokio::{
     time::{Sleep, sleep, timeout},
 };
 
-/// Connections that are served at a time. One more may be accepted and wait for a slot.
-pub(super) const CONNECTIONS_MAX: usize = 16;
-/// A connection is closed after this time, and its client connects again.
-const LIFETIME_MAX: Duration = Duration::from_secs(60);
+/// A connection is closed after this long without a complete request or progress with a response.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A connection must be idle this long before it is evicted, which gives a new connection time to deliver its request.
 const IDLE_MIN: Duration = Duration::from_millis(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,8 +46,9 @@ pub(super) struct LimitedListener {
 }
 
 impl LimitedListener {
+    /// Serves `connections_max` connections at a time. One more may be accepted and wait for a slot.
     pub(super) fn new(
-        listener: TcpListener,
+        (listener, connections_max): (TcpListener, usize),
         (policy, certificates): (Arc<ListenerPolicy>, Certificates),
         clock: SharedClock,
     ) -> Self {
@@ -58,7 +57,7 @@ impl LimitedListener {
             policy,
             certificates,
             clock,
-            slots: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            slots: Arc::new(Semaphore::new(connections_max)),
             open: Vec::new(),
         }
     }
@@ -72,11 +71,13 @@ impl LimitedListener {
                 break slot;
             }
         };
+        // A failure costs only latency.
+        let _ = stream.set_nodelay(true);
         let usage = Usage { idle_since: Some(self.clock.now()), is_evicted: false, waker: None };
         let activity = Activity { usage: Arc::new(Mutex::new(usage)), clock: Arc::clone(&self.clock) };
         self.open.retain(|usage| usage.strong_count() > 0);
         self.open.push(Arc::downgrade(&activity.usage));
-        LimitedConnection { stream, activity, end: Box::pin(sleep(LIFETIME_MAX)), _slot: slot }
+        LimitedConnection { stream, activity, idle_check: Box::pin(sleep(IDLE_MAX)), _slot: slot }
     }
 
     fn evict_longest_idle(&self) {
@@ -169,11 +170,11 @@ pub(super) async fn track_request(
     response
 }
 
-/// A connection that fails its reads and writes once it is evicted or too old.
+/// A connection that fails its reads and writes once it is evicted or idle for too long.
 pub(super) struct LimitedConnection {
     stream: TcpStream,
     activity: Activity,
-    end: Pin<Box<Sleep>>,
+    idle_check: Pin<Box<Sleep>>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -184,8 +185,13 @@ impl LimitedConnection {
         operation: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let closed = |reason| Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
-        if self.end.as_mut().poll(context).is_ready() {
-            return closed("the connection reached its maximum lifetime");
+        while self.idle_check.as_mut().poll(context).is_ready() {
+            let since = self.activity.usage.lock().idle_since;
+            let idle = since.map_or(Duration::ZERO, |since| self.activity.clock.now().since(since));
+            if idle >= IDLE_MAX {
+                return closed("the connection was idle for too long");
+            }
+            self.idle_check.set(sleep(IDLE_MAX - idle));
         }
         let polled = operation(Pin::new(&mut self.stream), context);
         let mut usage = self.activity.usage.lock();

@@ -1,8 +1,11 @@
 //! Probes and metrics over HTTP/1, for supervisors, load balancers and Prometheus. The listener responds from the start of the
-//! process, also while the broker recovers its data.
+//! process, also while the broker recovers its data. It passes the requests for the API and the console to `cairn-console`.
 
+mod api;
 mod connection;
 mod guard;
+
+pub(crate) use api::ApiServices;
 
 use crate::{
     service::{Broker, Certificates, ListenerPolicy, Readiness},
@@ -20,14 +23,14 @@ use axum::{
     routing::get,
 };
 use cairn_base::clock::SystemClock;
-use connection::{CONNECTIONS_MAX, LimitedListener, Origin, track_request};
+use connection::{LimitedListener, Origin, track_request};
 use serde::Deserialize;
 use std::sync::{Arc, OnceLock};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
 /// Concurrent `/safe-to-stop` checks. Each may wait seconds for other brokers, so they must not occupy all connections.
-const STOP_CHECKS_MAX: usize = CONNECTIONS_MAX / 4;
+const STOP_CHECKS_MAX: usize = 4;
 
 /// The state that the handlers read.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +39,18 @@ pub struct HttpState {
     pub readiness: Readiness,
     /// The broker, set once startup has created it.
     pub broker: Arc<OnceLock<Broker>>,
+    /// Set together with `broker`.
+    pub(crate) api: Arc<OnceLock<ApiServices>>,
+}
+
+/// The settings of one listener.
+#[derive(Clone, Debug)]
+pub struct HttpOptions {
+    pub(crate) policy: Arc<ListenerPolicy>,
+    pub(crate) certificates: Certificates,
+    pub(crate) connections_max: usize,
+    /// `None` if the listener does not serve the API and the console.
+    pub(crate) site: Option<cairn_console::Site>,
 }
 
 /// Serves until `stop` is cancelled and the last response is sent.
@@ -44,7 +59,7 @@ pub struct HttpState {
 /// The listener as a whole failed.
 pub async fn serve(
     listener: TcpListener,
-    tls: (Arc<ListenerPolicy>, Certificates),
+    HttpOptions { policy, certificates, connections_max, site }: HttpOptions,
     state: HttpState,
     stop: CancellationToken,
 ) -> Result<(), String> {
@@ -56,9 +71,12 @@ pub async fn serve(
         // Only the routes below need no authentication.
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        // The API and the console authenticate their own requests.
+        .fallback_service(api::service(site, state.clone()))
         .layer(middleware::from_fn(track_request))
         .with_state(state);
-    let listener = LimitedListener::new(listener, tls, SystemClock::shared());
+    let listener =
+        LimitedListener::new((listener, connections_max), (policy, certificates), SystemClock::shared());
     axum::serve(listener, router.into_make_service_with_connect_info::<Origin>())
         .with_graceful_shutdown(stop.cancelled_owned())
         .await

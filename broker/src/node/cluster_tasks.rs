@@ -4,9 +4,12 @@
 use super::{descriptors::FileBudget, registration::WAIT_LOG_INTERVAL};
 use crate::{
     config::{Config, Listen},
-    listener::grpc::internal::{self, ForwardedLog, InternalServices},
+    listener::grpc::{
+        DelegatedServices,
+        internal::{self, ForwardedLog, InternalServices},
+    },
     peers::{GrpcRangeSource, GrpcTransport, ReplicationStreams},
-    service::{AppliedImages, Broker, Certificates, DiskReporter, IsrProposer, Repair},
+    service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair},
     telemetry::metrics::Metrics,
 };
 use cairn_base::{
@@ -102,8 +105,8 @@ impl ClusterTasks {
     }
 
     /// Starts accepting the calls that other brokers forward for their clients.
-    pub(super) fn set_broker(&self, broker: &Broker, config: &Config) {
-        self.forwarded.open(broker.clone(), config.request_bytes_max);
+    pub(super) fn set_services(&self, services: DelegatedServices, config: &Config) {
+        self.forwarded.open(services, config.request_bytes_max);
     }
 
     /// Starts the controller, which is active while this broker leads the quorum. Call it before registering: when all

@@ -13,8 +13,10 @@ use rustix::process::{Resource, getrlimit};
 const PROCESS_FILES: usize = 20;
 /// The metadata store's journal and segments.
 const METADATA_FILES: usize = 28;
-/// The HTTP listener's connections.
+/// An HTTP listener with its minimum of connections.
 const HTTP_FILES: usize = 20;
+/// Connections of one HTTP listener. Those above the minimum get one in 32 of the spare descriptors.
+const HTTP_CONNECTIONS: std::ops::RangeInclusive<usize> = 16..=1024;
 /// Open for a moment: for checkpoints, compaction, scrubbing, repair and directory syncs.
 const BACKGROUND_FILES: usize = 16;
 /// The journal's first files are smaller than `journal-file-bytes-max`.
@@ -44,6 +46,8 @@ pub(super) struct FileBudget {
     pub(super) client_connections: usize,
     /// Connections of one client listener. Less than the total if several are on, so that none can lock out the others.
     pub(super) connections_per_listener: usize,
+    /// Connections of one HTTP listener.
+    pub(super) http_connections: usize,
     /// Listeners reject connections while this many files are open. This protects storage if the program that embeds the node
     /// opens files of its own.
     pub(super) open_files_max: usize,
@@ -94,7 +98,11 @@ impl FileBudget {
         if limit < needed {
             return Err(LimitTooLow { limit, needed });
         }
-        let available = limit - reserved;
+        let (http_listeners, http_min) = (http_listeners(config), *HTTP_CONNECTIONS.start());
+        let http_connections = (http_min + (limit - needed) / 32 / http_listeners.max(1))
+            .min(config.connections_max)
+            .clamp(http_min, *HTTP_CONNECTIONS.end());
+        let available = limit - reserved - http_listeners * (http_connections - http_min);
         // Storage gets half, or what the configured connections leave if that is more.
         let listeners = count_listeners(config, |kind| kind != ListenerKind::Http);
         let storage = (available / 2).max(available.saturating_sub(listeners * config.connections_max));
@@ -115,6 +123,7 @@ impl FileBudget {
             connections_per_listener: config
                 .connections_max
                 .min(client_connections - kept_for_other_listener),
+            http_connections,
             open_files_max: limit - transient_files(config),
         })
     }
@@ -129,6 +138,10 @@ fn count_listeners(config: &Config, is_counted: impl Fn(ListenerKind) -> bool) -
     config.client_listeners().iter().flatten().filter(|listener| is_counted(listener.policy.kind)).count()
 }
 
+fn http_listeners(config: &Config) -> usize {
+    count_listeners(config, |kind| kind == ListenerKind::Http)
+}
+
 /// Files that storage opens and closes again.
 fn transient_files(config: &Config) -> usize {
     BACKGROUND_FILES + config.blocking_threads_max + config.append_lanes
@@ -138,7 +151,7 @@ fn transient_files(config: &Config) -> usize {
 fn fixed_files(config: &Config) -> usize {
     let journal = config.journal_ring_bytes_max.div_ceil(config.journal_file_bytes_max.max(1));
     let journal = usize::try_from(journal).unwrap_or(usize::MAX / 2) + SMALL_JOURNAL_FILES;
-    let http = count_listeners(config, |kind| kind == ListenerKind::Http) * HTTP_FILES;
+    let http = http_listeners(config) * HTTP_FILES;
     // A further directory also has a lock and a reserve file.
     let extra = config.extra_directories().len() * (journal + 2);
     PROCESS_FILES + METADATA_FILES + http + journal + extra + transient_files(config)
@@ -159,7 +172,8 @@ mod tests {
             config.segment_open_max = if limit % 2 == 0 { 400 } else { 20_000 };
             let budget = FileBudget::divide(limit, &config).unwrap();
             let storage = segment_files(budget.segments) + budget.write_buffers * FILES_PER_WRITE_BUFFER;
-            let connections = 2 * budget.peer_connections + budget.client_connections;
+            let connections =
+                2 * budget.peer_connections + budget.client_connections + budget.http_connections - 16;
             assert!(fixed_files(&config) + storage + connections <= limit, "{limit}: {budget:?}");
             assert!(budget.segments >= 8 && budget.connections_per_listener >= 16, "{limit}: {budget:?}");
             assert!(budget.connections_per_listener < budget.client_connections, "{limit}: {budget:?}");

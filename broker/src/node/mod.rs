@@ -14,6 +14,7 @@ mod descriptors;
 mod error;
 mod events;
 mod extra_directories;
+mod http_options;
 mod linger;
 mod registration;
 mod security;
@@ -28,7 +29,7 @@ use crate::{
     listener::{grpc, kafka},
     service::{
         Applier, Broker, DefaultsReporter, LevelRecorder, ListenerKind, ListenerPolicy, MaintenanceThread,
-        Phase, Security, WaitingBroker,
+        Phase, Security, WaitingBroker, diagnostics::Monitor,
     },
     socket::BoundListener,
     telemetry::metrics::Metrics,
@@ -62,6 +63,8 @@ pub struct Node {
     disk: SharedDisk,
     epoch: BrokerEpoch,
     addresses: Addresses,
+    /// The URL of the console on the first listener that serves it.
+    console_url: Option<String>,
     maintenance: MaintenanceThread,
     cluster_tasks: ClusterTasks,
     heartbeats: Heartbeats,
@@ -107,14 +110,14 @@ impl Node {
         let stop = CancellationToken::new();
         let state = HttpState::default();
         let mut listeners = JoinSet::new();
+        let mut console_url = None;
         for BoundListener { policy, sockets } in bound.http.drain(..) {
             for socket in sockets {
-                listeners.spawn(http::serve(
-                    socket,
-                    (Arc::clone(&policy), certificates.clone()),
-                    state.clone(),
-                    stop.clone(),
-                ));
+                let address = socket.local_addr().map_err(|error| StartError::Address(error.to_string()))?;
+                let listener = (Arc::clone(&policy), address);
+                let options = http_options::http_options(&config, listener, certificates.clone(), budget);
+                console_url = console_url.or_else(|| Some(options.site.as_ref()?.console_url(address)));
+                listeners.spawn(http::serve(socket, options, state.clone(), stop.clone()));
             }
         }
         let (mut tasks, stop_tasks) = (JoinSet::new(), CancellationToken::new());
@@ -208,9 +211,15 @@ impl Node {
         tasks.spawn(broker.clone().adapt_catch_up(stop_tasks.clone()));
         tasks.spawn(broker.clone().count_partition_changes(stop_tasks.clone()));
         tasks.spawn(broker.clone().report_disk_load(heartbeats.clone(), stop_tasks.clone()));
-        cluster_tasks.set_broker(&broker, &config);
-        serve_clients(&mut listeners, (bound.grpc, bound.kafka), &broker, options, &stop);
-        // This is the only place that sets it.
+        let monitor = Monitor::new(broker.clone());
+        let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(config.api != "off"));
+        tasks.spawn(async { sampling.await.unwrap_or_default() });
+        let services = grpc::ClientServices::new(broker.clone(), &options.0, monitor);
+        let delegated = grpc::DelegatedServices::from(services.clone());
+        cluster_tasks.set_services(delegated.clone(), &config);
+        serve_clients(&mut listeners, (bound.grpc, bound.kafka), (&broker, services), options, &stop);
+        // This is the only place that sets them.
+        let _ = state.api.set(delegated.into());
         let _ = state.broker.set(broker.clone());
         state.readiness.set(Phase::Serving);
         Ok(Self {
@@ -222,6 +231,7 @@ impl Node {
             disk,
             epoch,
             addresses: bound.addresses,
+            console_url,
             maintenance,
             cluster_tasks,
             heartbeats,
@@ -252,6 +262,11 @@ impl Node {
     /// The address of the health and metrics endpoints; `None` when that listener is off.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.addresses.of_default(ListenerKind::Http)
+    }
+
+    /// The URL of the console; `None` if no listener serves it.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
     }
 
     /// All client listeners, including the named ones, with their bound addresses.
@@ -362,12 +377,12 @@ async fn serve_status_while_waiting(
 fn serve_clients(
     listeners: &mut JoinSet<Result<(), String>>,
     (grpc, kafka): (Vec<BoundListener>, Vec<BoundListener>),
-    broker: &Broker,
+    (broker, services): (&Broker, grpc::ClientServices),
     (grpc_options, kafka_options): (grpc::GrpcOptions, kafka::KafkaOptions),
     stop: &CancellationToken,
 ) {
     if !grpc.is_empty() {
-        listeners.spawn(grpc::serve(grpc, broker.clone(), grpc_options, stop.clone()));
+        listeners.spawn(grpc::serve(grpc, services, grpc_options, stop.clone()));
     }
     if !kafka.is_empty() {
         listeners.spawn(kafka::serve(kafka, broker.clone(), kafka_options, stop.clone()));

@@ -8,6 +8,7 @@
 mod appenders;
 mod channels;
 mod convert;
+mod delegation;
 mod dialer;
 mod leaders;
 mod messages;
@@ -18,6 +19,7 @@ mod transport;
 mod waker;
 
 pub(crate) use convert::{decode_report, encode_push};
+pub(crate) use delegation::Delegator;
 pub(crate) use leaders::{ForwardError, LeaderClient};
 pub(crate) use messages::Messages;
 pub use ranges::GrpcRangeSource;

@@ -50,7 +50,7 @@ pub enum ListenerKind {
     Grpc,
     /// The listener for clients of the Kafka protocol.
     Kafka,
-    /// The listener for probes and metrics.
+    /// The listener for probes, metrics, the HTTP API and the console.
     Http,
 }
 

@@ -1,18 +1,13 @@
 //! `cairn doctor`: reports the root causes of problems in the cluster. `collect` queries every broker into a snapshot,
-//! `rules` derives the findings from it without I/O, and `render` prints them.
+//! `cairn_doctor` derives the findings from it without I/O, and `render` prints them.
 
 mod bundle;
 mod collect;
-mod finding;
 mod render;
-mod rules;
-mod series;
-mod snapshot;
 
+pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose, operand};
 pub(crate) use collect::collect;
-pub(crate) use finding::{Finding, FindingId, Severity, operand};
 pub(crate) use render::headline;
-pub(crate) use rules::diagnose;
 
 use crate::{
     command_line::GlobalArgs,
@@ -72,7 +67,9 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs) -> Result<(), Failure> 
         OutputFormat::Nagios => output::print_bytes(render::nagios(&snapshot, &findings).as_bytes())?,
         _ => output.print(&render::json(&snapshot, &findings), || render::text(&snapshot, &findings))?,
     }
-    let (Some(severity), Some(first)) = (render::worst(&findings), findings.first()) else { return Ok(()) };
+    let (Some(severity), Some(first)) = (cairn_doctor::worst(&findings), findings.first()) else {
+        return Ok(());
+    };
     let failure = Failure::failed(headline(first)).detail(SEVERITY_DETAIL, severity.name());
     Err(match first.id {
         FindingId::ClusterUnreachable => Failure {

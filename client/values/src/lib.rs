@@ -3,6 +3,7 @@
 //! Every parser ignores surrounding spaces and does no I/O. A parser rejects an ambiguous form and says why.
 
 mod address;
+pub mod format;
 mod size;
 mod time;
 mod words;

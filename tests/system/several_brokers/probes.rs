@@ -145,7 +145,8 @@ async fn lone_broker_is_ready_at_once_and_safe_to_stop_only_with_downtime() -> R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_http_connections_do_not_block_probes() -> Result<()> {
     let fixture = fixture()?;
-    let cluster = block_in_place(|| Cluster::start(&fixture, &ClusterOptions::of(1)))?;
+    let options = ClusterOptions::of(1).argument("--connections-max", "16");
+    let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let mut idle = Vec::new();
     // Silent, in the middle of a request, and kept alive after one.
     for sent in ["", "GET /livez HT", "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"] {

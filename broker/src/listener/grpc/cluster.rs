@@ -125,7 +125,7 @@ fn endpoint(id: BrokerId, record: &BrokerRecord, listener: &str) -> v1::BrokerEn
     }
 }
 
-fn routing(topic: &Topic) -> v1::TopicRouting {
+pub(super) fn routing(topic: &Topic) -> v1::TopicRouting {
     let partition = |(index, record): (cairn_base::ids::PartitionIndex, &cairn_metadata::PartitionRecord)| {
         v1::PartitionRouting {
             partition: index.get(),

@@ -24,7 +24,6 @@ use cairn_proto::v1::{
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 /// Each report opens a connection to every other broker, so further requests wait.
@@ -39,10 +38,8 @@ pub(super) struct DiagnosticsService {
     reports: Semaphore,
 }
 
-/// Creates the service and starts its sampling task, which runs until `stop` is cancelled.
-pub(super) fn start(services: &Services, stop: &CancellationToken) -> DiagnosticsServer<DiagnosticsService> {
-    let monitor = Monitor::new(services.broker.clone());
-    services.streams.spawn(stop.clone().run_until_cancelled_owned(monitor.clone().run()));
+/// Creates the service.
+pub(super) fn server(services: &Services, monitor: Monitor) -> DiagnosticsServer<DiagnosticsService> {
     let reports = Semaphore::new(CONCURRENT_REPORTS_MAX);
     DiagnosticsServer::new(DiagnosticsService { services: services.clone(), monitor, reports })
         .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
@@ -181,7 +178,7 @@ fn sample(sample: &Sample, now: Monotonic) -> v1::HistorySample {
     v1::HistorySample {
         age_ms: milliseconds(now.since(sample.end)),
         interval_ms: milliseconds(sample.interval),
-        free_bytes: sample.free_bytes,
+        free_bytes: sample.gauges.free_bytes,
         records: sample.counters.records,
         syncs: sample.counters.syncs,
         sync_us: microseconds(sample.counters.sync_time),
@@ -244,10 +241,10 @@ fn group(stats: &GroupStats, activity: &GroupActivity, report: &SelfReport) -> v
     }
 }
 
-fn milliseconds(duration: Duration) -> u64 {
+pub(super) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn microseconds(duration: Duration) -> u64 {
+pub(super) fn microseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

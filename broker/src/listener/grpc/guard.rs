@@ -39,27 +39,39 @@ async fn guard_call(State(security): State<Security>, mut request: Request, next
         .await
     {
         Ok(session) => context(request.headers(), Principal::Session(session)),
-        Err(error) => return login_status(&error).into_http(),
+        Err(error) => return Status::from(error).into_http(),
     };
     drop(client);
+    run_as(&security, context, request, |request| next.run(request)).await
+}
+
+/// Runs a call of an authenticated client within its request quota, and attributes its changes to that client.
+pub(super) async fn run_as<F: Future>(
+    security: &Security,
+    context: Context,
+    mut request: Request,
+    call: impl FnOnce(Request) -> F,
+) -> F::Output {
     security.await_quota(&context, QuotaKey::RequestPercentage).await;
     request.extensions_mut().insert(context.clone());
     let caller = Caller { context: context.clone(), audit_log: security.audit_log().clone() };
-    security.run_metered(&context, caller.scope(next.run(request))).await.0
+    security.run_metered(&context, caller.scope(call(request))).await.0
 }
 
 /// Builds the context of a call, without its deadline.
-pub(super) fn context(headers: &HeaderMap, principal: Principal) -> Context {
+pub(crate) fn context(headers: &HeaderMap, principal: Principal) -> Context {
     let header = |name| headers.get(name)?.to_str().ok();
     let name = header(CLIENT_ID_HEADER).or_else(|| header("user-agent"));
     let client_id: String = name.unwrap_or_default().chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
     Context { principal, client_id: client_id.into(), listener: ListenerKind::Grpc, deadline: None }
 }
 
-fn login_status(error: &LoginError) -> Status {
-    match error.is_transient() {
-        // Clients treat this code as proof that the call had no effect, and retry.
-        true => Status::resource_exhausted(error.to_string()),
-        false => Status::unauthenticated(format!("{NOT_AUTHENTICATED}{error}")),
+impl From<LoginError> for Status {
+    fn from(error: LoginError) -> Self {
+        match error.is_transient() {
+            // Clients treat this code as proof that the call had no effect, and retry.
+            true => Status::resource_exhausted(error.to_string()),
+            false => Status::unauthenticated(format!("{NOT_AUTHENTICATED}{error}")),
+        }
     }
 }

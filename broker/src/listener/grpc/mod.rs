@@ -1,11 +1,13 @@
 //! The gRPC listener for clients: converts between protobuf messages and calls of [`Broker`]. It also serves reflection
 //! and health checks for standard gRPC tools.
 
+mod activity;
 mod admin;
 mod call;
 mod cluster;
 mod connection;
 mod convert;
+mod delegated;
 mod diagnostics;
 mod error_code;
 mod fetch;
@@ -25,11 +27,13 @@ mod topic_defaults;
 mod transactions;
 mod waiting;
 
+pub(crate) use delegated::DelegatedServices;
+pub(crate) use guard::context;
 pub use waiting::serve_waiting;
 
 use super::{ConnectionLimits, accept::accept_clients};
 use crate::{
-    service::{Broker, Security},
+    service::{Broker, Security, diagnostics::Monitor},
     socket::{BoundListener, LazySocket},
     telemetry::metrics::Metrics,
 };
@@ -82,41 +86,64 @@ pub(super) struct Services {
     pub(super) streams: TaskTracker,
 }
 
+/// The services for clients, without authentication. The gRPC listener and the HTTP API share them, and so their limits.
+#[derive(Clone, Debug)]
+pub struct ClientServices {
+    services: Services,
+    routes: Routes,
+    monitor: Monitor,
+}
+
+impl ClientServices {
+    pub(crate) fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
+        let services = Services { broker, streams: TaskTracker::new() };
+        let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
+        let routes = Routes::new(LogService::new(services.clone(), batches_max))
+            .add_service(RecordsService::new(services.clone(), batches_max))
+            .add_service(
+                AdminServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                ClusterServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                GroupsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                TopicDefaultsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                SecurityServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                TelemetryServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(
+                TransactionsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
+            .add_service(diagnostics::server(&services, monitor.clone()));
+        Self { routes: metering::metered(routes, &services.broker), services, monitor }
+    }
+}
+
 /// Serves until `stop` is cancelled and the last call has ended.
 ///
 /// # Errors
 /// The server as a whole failed. The failure of a single connection is not an error.
 pub async fn serve(
     listeners: Vec<BoundListener>,
-    broker: Broker,
+    ClientServices { services, routes, .. }: ClientServices,
     options: GrpcOptions,
     stop: CancellationToken,
 ) -> Result<(), String> {
-    let services = Services { broker: broker.clone(), streams: TaskTracker::new() };
+    let broker = &services.broker;
     let (health, health_service) = tonic_health::server::health_reporter();
     set_health(&health, ServingStatus::Serving).await;
-    let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
-    let routes = Routes::new(LogService::new(services.clone(), batches_max))
-        .add_service(RecordsService::new(services.clone(), batches_max))
-        .add_service(AdminServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
-        .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
-        .add_service(GroupsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
-        .add_service(
-            TopicDefaultsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-        )
-        .add_service(SecurityServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
-        .add_service(
-            TelemetryServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-        )
-        .add_service(
-            TransactionsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-        )
-        .add_service(diagnostics::start(&services, &stop))
+    let routes = routes
         .add_service(reflection().build_v1().map_err(invalid_descriptors)?)
         .add_service(reflection().build_v1alpha().map_err(invalid_descriptors)?)
         .add_service(health_service);
-    let router =
-        server(&options).add_routes(guard::guarded(metering::metered(routes, &broker), broker.security()));
+    let router = server(&options).add_routes(guard::guarded(routes, broker.security()));
     let incoming = incoming(listeners, &options, broker.security().clone(), broker.metrics());
     let until = async {
         stop.cancelled().await;

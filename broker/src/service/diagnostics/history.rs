@@ -1,11 +1,13 @@
-//! A bounded history of a broker's activity at two resolutions: every sample of the last 30 minutes, and one sum per five
+//! A bounded history of a broker's activity at two resolutions: every sample of the last hour, and one sum per five
 //! minutes for 25 hours, which allows a comparison with the same time on the previous day. Does no I/O.
 
 use crate::service::Totals;
 use cairn_base::clock::Monotonic;
 use std::{collections::VecDeque, time::Duration};
 
-const RECENT_SAMPLES_MAX: usize = 360;
+const RECENT_SAMPLES_MAX: usize = 720;
+/// A report for the doctor has the last 30 minutes.
+const REPORTED_SAMPLES_MAX: usize = 360;
 const LONG_SAMPLES_MAX: usize = 300;
 const LONG_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -25,13 +27,21 @@ impl From<Totals> for Counters {
     }
 }
 
+/// Values at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Gauges {
+    pub(crate) free_bytes: u64,
+    /// The unread records of the groups that this broker coordinates.
+    pub(crate) lag: u64,
+}
+
 /// The activity during one interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sample {
     pub(crate) end: Monotonic,
     pub(crate) interval: Duration,
-    /// Free space at `end`.
-    pub(crate) free_bytes: u64,
+    /// The values at `end`.
+    pub(crate) gauges: Gauges,
     pub(crate) counters: Counters,
 }
 
@@ -48,7 +58,7 @@ impl Series {
     fn record(
         &mut self,
         (now, counters): (Monotonic, Counters),
-        free_bytes: u64,
+        gauges: Gauges,
         interval_min: Duration,
         samples_max: usize,
     ) {
@@ -67,7 +77,7 @@ impl Series {
                 produces: counters.produces.saturating_sub(before.produces),
                 produce_time: counters.produce_time.saturating_sub(before.produce_time),
             };
-            self.samples.push_back(Sample { end: now, interval, free_bytes, counters });
+            self.samples.push_back(Sample { end: now, interval, gauges, counters });
         }
         self.start = Some((now, counters));
     }
@@ -82,12 +92,17 @@ pub(super) struct History {
 
 impl History {
     /// Adds a reading of the counters since startup.
-    pub(super) fn record(&mut self, now: Monotonic, free_bytes: u64, counters: Counters) {
-        self.recent.record((now, counters), free_bytes, Duration::ZERO, RECENT_SAMPLES_MAX);
-        self.long.record((now, counters), free_bytes, LONG_INTERVAL, LONG_SAMPLES_MAX);
+    pub(super) fn record(&mut self, now: Monotonic, gauges: Gauges, counters: Counters) {
+        self.recent.record((now, counters), gauges, Duration::ZERO, RECENT_SAMPLES_MAX);
+        self.long.record((now, counters), gauges, LONG_INTERVAL, LONG_SAMPLES_MAX);
     }
 
     pub(super) fn recent(&self) -> Vec<Sample> {
+        let samples = &self.recent.samples;
+        samples.iter().skip(samples.len().saturating_sub(REPORTED_SAMPLES_MAX)).copied().collect()
+    }
+
+    pub(super) fn last_hour(&self) -> Vec<Sample> {
         self.recent.samples.iter().copied().collect()
     }
 
@@ -105,12 +120,17 @@ mod tests {
         let mut history = History::default();
         for step in 0..=2 * 17_280 {
             let counters = Counters { records: step * 10, ..Counters::default() };
-            history.record(Monotonic(Duration::from_secs(step * 5)), step, counters);
+            history.record(
+                Monotonic(Duration::from_secs(step * 5)),
+                Gauges { free_bytes: step, lag: 0 },
+                counters,
+            );
         }
         let (recent, long) = (history.recent(), history.long());
-        assert_eq!((recent.len(), long.len()), (RECENT_SAMPLES_MAX, LONG_SAMPLES_MAX));
+        assert_eq!((recent.len(), long.len()), (REPORTED_SAMPLES_MAX, LONG_SAMPLES_MAX));
+        assert_eq!(history.last_hour().len(), RECENT_SAMPLES_MAX);
         assert!(recent.iter().all(|sample| sample.counters.records == 10));
         assert!(long.iter().all(|sample| sample.counters.records == 600 && sample.interval == LONG_INTERVAL));
-        assert_eq!(recent.last().unwrap().free_bytes, 2 * 17_280);
+        assert_eq!(recent.last().unwrap().gauges.free_bytes, 2 * 17_280);
     }
 }

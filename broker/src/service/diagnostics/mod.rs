@@ -1,6 +1,6 @@
-//! What a broker reports about itself for `cairn doctor`. One task samples a few counters into a bounded history in
-//! memory, and everything else is read when a report is requested. The broker draws no conclusions: the rules are in the
-//! command line, which sees the reports of all brokers.
+//! What a broker reports about itself for `cairn doctor` and the console. One task samples a few counters into a bounded history in
+//! memory, and everything else is read when a report is requested. The rules are in `cairn-doctor`, and run on the
+//! reports of all brokers.
 
 mod crashes;
 mod groups;
@@ -14,7 +14,7 @@ pub(crate) use history::Sample;
 pub(crate) use placement::{Shortage, TopicPlacement, shortages};
 pub(crate) use traffic::Produced;
 
-use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, with_timeout};
+use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
 use crate::service::Access;
 use cairn_access::Operation;
 use cairn_base::{
@@ -24,7 +24,7 @@ use cairn_base::{
 use cairn_metadata::ClusterState;
 use cairn_replication::{ReplicasStatus, Traffic};
 use groups::{GroupObservation, GroupTracker};
-use history::History;
+use history::{Gauges, History};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::spawn_blocking;
@@ -32,6 +32,8 @@ use traffic::TrafficWindow;
 
 /// The interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Measuring lag queries other brokers. Each this many committed offsets, the sampler skips one more measurement.
+const OFFSETS_PER_SAMPLE: usize = 5_000;
 /// A report omits the disk's state if reading it takes longer, so that a hung disk can still be reported.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A disk counts as full for this long after it rejected an append.
@@ -91,14 +93,29 @@ impl Monitor {
         Self { broker, state: Arc::default() }
     }
 
-    /// Samples the broker until the future is dropped.
-    pub(crate) async fn run(self) {
+    /// Samples the broker until the future is dropped. Only the HTTP API shows the lag, so measuring it is optional.
+    pub(crate) async fn run(self, measures_lag: bool) {
+        let (mut lag, mut skips) = (0, 0);
         loop {
+            if skips > 0 {
+                skips -= 1;
+            } else if measures_lag {
+                let groups = self.broker.group_stats().await;
+                let partitions = || groups.iter().flat_map(|group| &group.partitions);
+                lag = partitions().map(PartitionLag::records).fold(0, u64::saturating_add);
+                skips = partitions().count() / OFFSETS_PER_SAMPLE;
+            }
             let monitor = self.clone();
             // The task fails only when the runtime shuts down.
-            let _ = spawn_blocking(move || monitor.sample()).await;
+            let _ = spawn_blocking(move || monitor.sample(lag)).await;
             tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
+    }
+
+    /// Returns the samples of the last hour, oldest first.
+    pub(crate) fn last_hour(&self, context: &Context) -> Result<Vec<Sample>, AdmissionError> {
+        self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
+        Ok(self.state.lock().history.last_hour())
     }
 
     /// Returns the image that a report would be based on.
@@ -141,7 +158,7 @@ impl Monitor {
     }
 
     /// Takes one sample. Queries the file system.
-    fn sample(&self) {
+    fn sample(&self, lag: u64) {
         let broker = &self.broker;
         let totals = broker.totals();
         let (free_bytes, groups, now) =
@@ -150,7 +167,7 @@ impl Monitor {
         let is_mark_due = self.state.lock().traffic.is_mark_due(now);
         let produced = is_mark_due.then(|| self.produced());
         let mut state = self.state.lock();
-        state.history.record(now, free_bytes, totals.into());
+        state.history.record(now, Gauges { free_bytes, lag }, totals.into());
         if let Some(groups) = groups {
             state.groups.record(now, groups, is_mark_due);
         }

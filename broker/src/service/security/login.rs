@@ -48,7 +48,7 @@ impl LoginError {
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) principal: Arc<str>,
-    lifetime: Option<Duration>,
+    pub(super) lifetime: Option<Duration>,
     user_created: Option<MetadataIndex>,
 }
 

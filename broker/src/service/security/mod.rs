@@ -9,6 +9,7 @@ mod passwords;
 mod quotas;
 mod sasl;
 mod session;
+mod tickets;
 mod tokens;
 mod view;
 

@@ -117,6 +117,13 @@ impl Session {
         }
     }
 
+    /// The session of one call that another broker makes for a client of its HTTP listener.
+    pub(crate) fn delegated(principal: &str, listener: String, client: SocketAddr) -> Self {
+        let (kind, address, auth) = (ListenerKind::Http, String::new(), AuthMethods::default());
+        let policy = ListenerPolicy { kind, name: listener, address, tls: false, auth };
+        Self { principal: principal.into(), origin: Some((Arc::new(policy), client)), ..Self::of_broker() }
+    }
+
     pub(super) fn is_broker(&self) -> bool {
         self.origin.is_none()
     }

@@ -1,8 +1,8 @@
 //! Measures the lag of the groups that this broker coordinates. The coordinator has the committed offsets, and requests
 //! the high watermarks and timestamps from the partitions' leaders. It does so only when a caller wants the lag.
 //!
-//! Invariants: at most one request per leader is in flight. A caller waits for at most [`WAIT_MAX`] and then gets the
-//! latest measurements, so a slow or dead leader cannot block it.
+//! Invariants of [`Broker::group_stats`]: at most one request per leader is in flight. A caller waits for at most
+//! [`WAIT_MAX`] and then gets the latest measurements, so a slow or dead leader cannot block it.
 
 mod measurements;
 
@@ -12,14 +12,16 @@ use crate::service::{Broker, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_metadata::ClusterState;
 use cairn_replication::{Unread, UnreadQuery};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use measurements::{LeaderRequest, Measurements};
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet};
 
 /// How long a caller waits for the leaders. A later response serves the next caller.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// How long [`Broker::measure_lag`] waits for a leader.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One result per query, or `None` if the whole request failed.
 pub type UnreadResults = BoxFuture<'static, Option<Vec<Option<Unread>>>>;
@@ -60,6 +62,25 @@ impl Broker {
         with_timeout(WAIT_MAX, all_ended.recv()).await;
         let (measurements, now) = (Arc::clone(&self.inner.lag.measurements), self.clock().now());
         tokio::task::spawn_blocking(move || measurements.lock().stats(groups, now)).await.unwrap_or_default()
+    }
+
+    /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
+    pub(crate) async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
+        let (broker, image) = (self.clone(), self.image());
+        let all = tokio::task::spawn_blocking(move || broker.coordinator().summaries());
+        let mut groups = all.await.unwrap_or_default();
+        groups.retain(|group| names.contains(&group.group));
+        let mut measurements = Measurements::default();
+        let requests = measurements.begin_requests(&groups, &image);
+        let query = |request: &LeaderRequest| {
+            with_timeout(MEASURE_TIMEOUT, self.query_leader(&image, request.leader, &request.queries))
+        };
+        let results = join_all(requests.iter().map(query).collect::<Vec<_>>()).await;
+        let now = self.clock().now();
+        for (request, results) in requests.into_iter().zip(results) {
+            measurements.finish_request(request, results.flatten().unwrap_or_default(), now);
+        }
+        measurements.stats(groups, now)
     }
 
     fn send_lag_request(&self, image: &ClusterState, request: LeaderRequest, in_flight: mpsc::Sender<()>) {

@@ -1,8 +1,9 @@
 //! Writes the support archive. It holds only what the brokers report about themselves: no record, and nothing from the
 //! environment or the files of this machine.
 
-use super::{finding::Finding, render, snapshot::Snapshot};
+use super::render;
 use crate::{cluster::events, command_line::GlobalArgs, failure::Failure, output::json_line, session};
+use cairn_doctor::{Finding, Snapshot};
 use flate2::{Compression, write::GzEncoder};
 use std::{
     fs::OpenOptions,

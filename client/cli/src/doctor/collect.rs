@@ -1,12 +1,12 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
-use super::{
-    FindingId, Severity, diagnose,
-    snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot},
-};
 use crate::{command_line::GlobalArgs, stopwatch::Stopwatch, values::now_ms};
 use cairn_client::{Channel, Security};
+use cairn_doctor::{
+    ClockOffset, CoordinatedTransaction, FindingId, Observation, PartitionTransaction, Snapshot, diagnose,
+    repeats_needed,
+};
 use cairn_proto::access::NOT_AUTHORIZED;
 use cairn_proto::v1::{
     BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
@@ -73,18 +73,6 @@ pub(super) async fn collect_with(global: &GlobalArgs, include_metrics: bool) -> 
         repeats += 1;
     }
     snapshot
-}
-
-/// A broker that is short of CPU for a moment delays or fails its probes, so a finding about a link must be confirmed. A
-/// slow link is not confirmed during an outage, because each collection may then last until its timeout.
-fn repeats_needed(snapshot: &Snapshot) -> usize {
-    let findings = diagnose(snapshot);
-    match findings.first() {
-        Some(first) if first.id == FindingId::LinkDown => 1,
-        Some(first) if first.severity == Severity::Critical => 0,
-        _ if findings.iter().any(|finding| finding.id == FindingId::LinkSlow) => 2,
-        _ => 0,
-    }
 }
 
 async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
@@ -174,9 +162,7 @@ impl Collector {
             }
         }
         status.brokers.iter().for_each(|broker| self.query(&broker.grpc_address));
-        if self.snapshot.view.as_ref().is_none_or(|view| freshness(&status) > freshness(view)) {
-            self.snapshot.view = Some(status);
-        }
+        self.snapshot.offer_view(status);
     }
 
     /// Records which broker responded at an address. Returns `None` if it belongs to another cluster than the first one.
@@ -195,12 +181,6 @@ impl Collector {
     fn fail(&mut self, address: String, error: String) {
         self.snapshot.errors.insert(address, error);
     }
-}
-
-/// Orders views of the cluster: a broker in contact with a working quorum first, then by the age of its metadata.
-fn freshness(status: &StatusResponse) -> (bool, bool, u64, bool) {
-    let has_controller = status.controller >= 0;
-    (has_controller, !status.is_waiting, status.metadata_index, status.quorum_loss.is_some())
 }
 
 async fn status(channel: Channel) -> Result<Box<StatusResponse>, String> {
@@ -235,22 +215,8 @@ async fn transactions(channel: Channel, limit: Duration) -> Transactions {
         timeout(limit, second.list_open(ListOpenTransactionsRequest {})),
     );
     let listed = listed.into_iter().flatten().flat_map(|response| response.into_inner().transactions);
-    let listed = listed.filter(|found| found.started_ms.is_some()).map(|found| CoordinatedTransaction {
-        transactional_id: found.transactional_id,
-        producer_id: found.producer.unwrap_or_default().producer_id,
-        open_ms: found.open_ms,
-        timeout_ms: found.timeout_ms.into(),
-    });
     let open = open.into_iter().flatten().flat_map(|response| response.into_inner().transactions);
-    let open = open.map(|found| PartitionTransaction {
-        topic: found.topic,
-        partition: found.partition,
-        producer_id: found.producer.unwrap_or_default().producer_id,
-        first_offset: found.first_offset,
-        high_watermark: found.high_watermark,
-        open_ms: found.open_ms,
-    });
-    (listed.collect(), open.collect())
+    (listed.filter_map(CoordinatedTransaction::if_open).collect(), open.map(Into::into).collect())
 }
 
 async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOffset> {

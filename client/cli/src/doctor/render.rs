@@ -1,20 +1,12 @@
 //! Formats findings as text, as JSON and as the output of a Nagios plugin.
 
-use super::{
-    finding::{Finding, Severity},
-    snapshot::Snapshot,
-};
 use crate::table::{counted, printable};
+use cairn_doctor::{Finding, Severity, Snapshot, broker_list, worst};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 /// Nagios reads 8 KiB of a plugin's output, and older versions and NRPE less. Further findings are left out.
 const NAGIOS_BYTES_MAX: usize = 4000;
-
-/// The severity of the most severe finding that needs attention.
-pub(super) fn worst(findings: &[Finding]) -> Option<Severity> {
-    findings.iter().map(|finding| finding.severity).filter(|severity| *severity > Severity::Info).max()
-}
 
 /// The brokers that responded without a report, so that most rules could not examine them.
 fn without_report(snapshot: &Snapshot) -> Vec<u32> {
@@ -77,7 +69,7 @@ pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
     }
     let partial = without_report(snapshot);
     if !partial.is_empty() {
-        let brokers = super::finding::broker_list(&partial);
+        let brokers = broker_list(&partial);
         let _ = writeln!(
             text,
             "only basic checks ran for {brokers}: no report, as from an older version or during startup"
@@ -130,7 +122,8 @@ pub(super) fn nagios(snapshot: &Snapshot, findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::finding::FindingId, *};
+    use super::*;
+    use cairn_doctor::FindingId;
 
     #[test]
     fn nagios_output_has_one_separator_and_a_bounded_size() {

@@ -2,7 +2,7 @@
 //! clients of the `Records` service.
 
 use crate::{
-    listener::grpc::{ENVELOPE_BYTES_MAX, Services, guard, streams::LogService},
+    listener::grpc::{DelegatedServices, ENVELOPE_BYTES_MAX, Services, guard, streams::LogService},
     service::{Broker, Principal, Session},
 };
 use std::{
@@ -21,19 +21,24 @@ use tonic::{
 
 /// Rejects all calls until it is opened. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct ForwardedLog(Arc<OnceLock<(LogService, Broker)>>);
+pub struct ForwardedLog(Arc<OnceLock<(LogService, DelegatedServices)>>);
 
 impl ForwardedLog {
     /// Starts serving. The streams end when the broker starts to shut down.
-    pub fn open(&self, broker: Broker, request_bytes_max: usize) {
-        let services = Services { broker: broker.clone(), streams: TaskTracker::new() };
+    pub(crate) fn open(&self, delegated: DelegatedServices, request_bytes_max: usize) {
+        let services = Services { broker: delegated.broker.clone(), streams: TaskTracker::new() };
         let log = LogService::new(services, request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX));
-        self.0.get_or_init(|| (log, broker));
+        self.0.get_or_init(|| (log, delegated));
     }
 
     /// Returns the broker, once this service is open.
     pub(super) fn broker(&self) -> Option<&Broker> {
-        self.0.get().map(|(_, broker)| broker)
+        self.delegated().map(|services| &services.broker)
+    }
+
+    /// Returns the services for delegated calls, once this service is open.
+    pub(super) fn delegated(&self) -> Option<&DelegatedServices> {
+        self.0.get().map(|(_, delegated)| delegated)
     }
 }
 

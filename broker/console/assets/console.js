@@ -1,0 +1,9 @@
+// Starts the scripts of a page. They never parse markup from strings: new content comes from pages that the broker rendered.
+
+import { startForms } from "./forms.js";
+import { startLiveUpdates } from "./live.js";
+import { startTail } from "./tail.js";
+
+startForms();
+startLiveUpdates();
+startTail();

@@ -1,0 +1,122 @@
+// Sends the forms with `data-api` to the HTTP API as JSON, and opens and closes their dialogs. src/pages/forms.rs writes them.
+
+const TOAST_MS = 4000;
+
+/** @typedef {(name: string) => string} Field Returns the text of a form's field. */
+
+/**
+ * Parses one NAME=VALUE on each line.
+ * @param {string} text
+ * @returns {[string, string][]}
+ */
+function pairs(text) {
+  const lines = text.split(/\r?\n/).filter((line) => line.trim());
+  return lines.map((line) => {
+    const at = line.indexOf("=");
+    if (at < 0) throw new Error(`The line "${line}" must have the form NAME=VALUE.`);
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+  });
+}
+
+/** @type {Record<string, (field: Field) => object>} */
+const builders = {
+  record(field) {
+    const [key, text, format] = [field("key"), field("value"), field("format")];
+    // This only checks the syntax. The text is sent as it was typed, so large numbers keep their digits.
+    if (format === "JSON") JSON.parse(text);
+    const record = {
+      key: key ? { text: key } : null,
+      value: format === "null" ? null : { [format === "base64" ? "base64" : "text"]: text },
+      partition: field("partition") ? Number(field("partition")) : null,
+      headers: pairs(field("headers")).map(([key, text]) => ({ key, value: { text } })),
+    };
+    return { records: [record] };
+  },
+  quota: (field) => ({ entity: { [field("type")]: field("name") || null }, set: { [field("quota")]: Number(field("value")) } }),
+};
+
+/** @type {Record<string, (text: string) => unknown>} */
+const kinds = {
+  number: Number,
+  numbers: (text) => (text.match(/\d+/g) ?? []).map(Number),
+  pairs: (text) => Object.fromEntries(pairs(text)),
+};
+
+/**
+ * Converts the fields of a form according to their `data-kind`.
+ * @param {HTMLFormElement} form
+ * @param {Field} field
+ * @returns {object}
+ */
+function collect(form, field) {
+  /** @type {Record<string, unknown>} */
+  const body = {};
+  for (const element of form.querySelectorAll("[name]")) {
+    const [name, kind, key] = ["name", "data-kind", "data-key"].map((attribute) => element.getAttribute(attribute) ?? "");
+    if (kind === "entry") body[name] = { [key]: field(name) };
+    else if (field(name)) body[name] = (kinds[kind] ?? String)(field(name));
+  }
+  return body;
+}
+
+/** @param {string} message */
+function toast(message) {
+  const element = document.getElementById("toast");
+  if (!element) return;
+  element.textContent = message;
+  setTimeout(() => element.replaceChildren(), TOAST_MS);
+}
+
+/**
+ * @param {HTMLFormElement} form
+ * @returns {Promise<void>}
+ */
+async function send(form) {
+  const { api = "", method, body, builder, next, done = "" } = form.dataset;
+  const data = new FormData(form);
+  /** @type {Field} */
+  const field = (name) => String(data.get(name) ?? "");
+  const confirmation = form.querySelector("[data-confirm]");
+  // An input cannot hold a line break.
+  if (confirmation instanceof HTMLInputElement && confirmation.value !== confirmation.dataset.confirm?.replace(/[\r\n]/g, "")) {
+    throw new Error("The text does not match.");
+  }
+  const json = body ?? (form.querySelector("[name]") && JSON.stringify(builder ? builders[builder](field) : collect(form, field)));
+  const request = fetch(api, { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
+  const response = await request.catch(() => {
+    throw new Error("The broker did not respond. The change may or may not have been made.");
+  });
+  if (!response.ok) throw new Error((await response.json()).detail);
+  if (document.querySelector("#tail[aria-pressed=true]") && builder === "record") {
+    form.closest("dialog")?.close();
+    return toast(done);
+  }
+  sessionStorage.setItem("toast", done);
+  if (next) location.assign(next.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(field(name))));
+  else location.reload();
+}
+
+export function startForms() {
+  toast(sessionStorage.getItem("toast") ?? "");
+  sessionStorage.removeItem("toast");
+  document.addEventListener("click", ({ target }) => {
+    if (!(target instanceof Element)) return;
+    const dialog = target.closest("[data-opens]")?.nextElementSibling;
+    if (dialog instanceof HTMLDialogElement) dialog.showModal();
+    target.closest("[data-closes]")?.closest("dialog")?.close();
+  });
+  document.addEventListener("submit", async (event) => {
+    const form = event.target;
+    if (!(form instanceof HTMLFormElement) || !form.dataset.api) return;
+    event.preventDefault();
+    const notice = form.querySelector("[role=alert]");
+    if (form.ariaBusy === "true" || !(notice instanceof HTMLElement)) return;
+    [form.ariaBusy, notice.hidden] = ["true", true];
+    try {
+      await send(form);
+    } catch (error) {
+      [notice.textContent, notice.hidden] = [error instanceof Error ? error.message : String(error), false];
+    }
+    form.ariaBusy = "false";
+  });
+}

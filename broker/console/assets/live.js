@@ -1,0 +1,101 @@
+// Keeps the elements with `data-live` up to date, and applies searches while the user types. A value of `data-live` is the URL
+// to request in place of the page's own.
+
+const REFRESH_MS = 3000;
+const TYPING_PAUSE_MS = 200;
+
+/** Counts refreshes, so that a slow response cannot replace a newer one. */
+let latest = 0;
+
+/**
+ * Shows why the page is out of date, or hides the notice.
+ * @param {string} problem
+ */
+export function reportConnection(problem) {
+  const notice = document.getElementById("connection");
+  if (!notice) return;
+  notice.hidden = !problem;
+  const text = problem && `This page is out of date: ${problem}`;
+  if (notice.textContent !== text) notice.textContent = text;
+}
+
+/**
+ * Requests a page of the console. The error of a failed page has its HTTP status as the cause.
+ * @param {string} url
+ * @param {AbortSignal} signal
+ * @returns {Promise<Document>}
+ */
+export async function fetchPage(url, signal) {
+  const response = await fetch(url, { signal }).catch(() => {
+    throw new Error("the broker does not respond.");
+  });
+  // The login has ended.
+  if (response.redirected) location.reload();
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  if (response.ok) return page;
+  throw new Error(page.querySelector(".state [role=alert]")?.textContent ?? response.statusText, { cause: response.status });
+}
+
+/**
+ * Whether replacing an element would disturb the user.
+ * @param {Element} region
+ * @returns {boolean}
+ */
+function isInUse(region) {
+  const selection = getSelection();
+  const isSelected = selection !== null && !selection.isCollapsed && selection.containsNode(region, true);
+  return isSelected || region.querySelector("dialog[open], :focus-visible, :active, .notice[role=alert]:not([hidden])") !== null;
+}
+
+/**
+ * Replaces a region, and keeps what the user has opened, closed or scrolled.
+ * @param {Element} region
+ * @param {Element} fresh
+ */
+function replace(region, fresh) {
+  const known = new Map([...region.querySelectorAll("details")].map((details) => [details.dataset.key, details.open]));
+  for (const details of fresh.querySelectorAll("details")) details.open = known.get(details.dataset.key) ?? details.open;
+  if (region.isEqualNode(fresh)) return;
+  const scrolled = [...region.querySelectorAll(".scroll")].map((element) => element.scrollLeft);
+  region.replaceWith(fresh);
+  for (const [index, element] of fresh.querySelectorAll(".scroll").entries()) element.scrollLeft = scrolled[index] ?? 0;
+}
+
+/** @returns {Promise<void>} */
+async function refresh() {
+  const number = ++latest;
+  const url = document.querySelector("[data-live]")?.getAttribute("data-live") || location.href;
+  try {
+    const page = await fetchPage(url, AbortSignal.timeout(30_000));
+    if (number !== latest) return;
+    for (const region of document.querySelectorAll("[data-live]")) {
+      const fresh = page.getElementById(region.id);
+      if (fresh && !isInUse(region)) replace(region, fresh);
+    }
+    reportConnection("");
+  } catch (error) {
+    if (number === latest && error instanceof Error) reportConnection(error.message);
+  }
+}
+
+/** @param {HTMLFormElement} form */
+function startSearch(form) {
+  let timer = 0;
+  form.addEventListener("input", () => {
+    const fields = [...new FormData(form)].map(([name, value]) => [name, String(value)]).filter(([, value]) => value);
+    history.replaceState(null, "", `?${new URLSearchParams(fields)}`);
+    clearTimeout(timer);
+    timer = setTimeout(refresh, TYPING_PAUSE_MS);
+  });
+}
+
+/** @returns {Promise<void>} */
+export async function startLiveUpdates() {
+  if (!document.querySelector("[data-live]")) return;
+  for (const form of document.forms) if (form.hasAttribute("data-filter")) startSearch(form);
+  if (document.querySelector("[data-pending]")) await refresh();
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+    if (!document.hidden) await refresh();
+  }
+}

@@ -1,0 +1,204 @@
+//! Users and ACLs.
+
+use crate::{
+    body::JsonBody,
+    caller::Caller,
+    methods::{CREATE_ACLS, DELETE_ACLS, DELETE_USER, LIST_ACLS, LIST_USERS, SET_ACL_MODE, SET_PASSWORD},
+    paging::{ListQuery, Page},
+    problem::{Problem, Result},
+};
+use axum::{
+    Json,
+    extract::{Path, Query},
+    http::StatusCode,
+};
+use cairn_access::{Pattern, ResourceType};
+use cairn_proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    /// The SCRAM mechanisms that the user has a password for.
+    pub(crate) mechanisms: Vec<String>,
+    pub(crate) superuser: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewUser {
+    name: String,
+    password: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewPassword {
+    password: String,
+}
+
+/// docs/security.md lists the operations.
+#[derive(Debug, Deserialize, Serialize, ToSchema, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Acl {
+    /// `User:NAME` or `User:*`.
+    #[schema(example = "User:app")]
+    pub(crate) principal: String,
+    #[schema(example = "read")]
+    pub(crate) operation: String,
+    /// `topic`, `group`, `transactional-id` or `cluster`.
+    #[schema(example = "topic")]
+    pub(crate) resource_type: String,
+    /// The resource's name, its prefix, or `*`. The cluster needs none.
+    #[serde(default)]
+    #[param(required = false)]
+    pub(crate) name: String,
+    /// `literal` (the default) or `prefixed`.
+    #[serde(default = "literal")]
+    #[param(required = false)]
+    pub(crate) pattern_type: String,
+    /// `allow` (the default) or `deny`.
+    #[serde(default = "allow")]
+    #[param(required = false)]
+    pub(crate) permission: String,
+    /// An IP address, or `*` (the default).
+    #[serde(default = "any_host")]
+    #[param(required = false)]
+    pub(crate) host: String,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AclMode {
+    /// `off`, `audit` or `enforce`.
+    pub(crate) mode: String,
+}
+
+impl From<Acl> for v1::Acl {
+    fn from(Acl { principal, operation, resource_type, name, pattern_type, permission, host }: Acl) -> Self {
+        let is_cluster = name.is_empty() && resource_type.parse() == Ok(ResourceType::Cluster);
+        let name = if is_cluster { Pattern::CLUSTER_NAME.into() } else { name };
+        Self { principal, host, resource_type, name, pattern_type, operation, permission }
+    }
+}
+
+fn literal() -> String {
+    "literal".into()
+}
+
+fn allow() -> String {
+    "allow".into()
+}
+
+fn any_host() -> String {
+    "*".into()
+}
+
+/// List users
+#[utoipa::path(get, path = "/users", params(ListQuery),
+    responses((status = 200, description = "The users that have a password.", body = Page<User>)))]
+pub(crate) async fn list_users(caller: Caller, Query(query): Query<ListQuery>) -> Result<Json<Page<User>>> {
+    let page = query
+        .page(caller.call(LIST_USERS, v1::ListUsersRequest {}).await?.users, |user| user.name.clone())?;
+    Ok(Json(page.map(|user| User {
+        name: user.name,
+        mechanisms: user.mechanisms,
+        superuser: user.is_super_user,
+    })))
+}
+
+/// Create a user
+#[utoipa::path(post, path = "/users", request_body = NewUser, responses((status = 204, description = "The user was created.")))]
+pub(super) async fn create_user(
+    caller: Caller,
+    JsonBody(NewUser { name, password }, _memory): JsonBody<NewUser>,
+) -> Result<StatusCode> {
+    caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: true }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Change a user's password
+#[utoipa::path(patch, path = "/users/{user}", request_body = NewPassword,
+    responses((status = 204, description = "The password was changed, and the user's console logins have ended.")))]
+pub(super) async fn set_password(
+    caller: Caller,
+    Path(name): Path<String>,
+    JsonBody(NewPassword { password }, _memory): JsonBody<NewPassword>,
+) -> Result<StatusCode> {
+    caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: false }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a user
+#[utoipa::path(delete, path = "/users/{user}",
+    responses((status = 204, description = "The user's sessions have ended. Its ACLs and quotas stay.")))]
+pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    caller.call(DELETE_USER, v1::DeleteUserRequest { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// List ACLs
+#[utoipa::path(get, path = "/acls", params(ListQuery), responses((status = 200, description = "The ACLs.", body = Page<Acl>)))]
+pub(crate) async fn list_acls(caller: Caller, Query(query): Query<ListQuery>) -> Result<Json<Page<Acl>>> {
+    let acls = caller.call(LIST_ACLS, v1::AclFilter::default()).await?.acls;
+    let page = query.page(acls, |acl| {
+        format!("{} {} {} {}", acl.principal, acl.operation, acl.resource_type, acl.name)
+    })?;
+    Ok(Json(page.map(
+        |v1::Acl { principal, host, resource_type, name, pattern_type, operation, permission }| Acl {
+            principal,
+            operation,
+            resource_type,
+            name,
+            pattern_type,
+            permission,
+            host,
+        },
+    )))
+}
+
+/// Create an ACL
+#[utoipa::path(post, path = "/acls", request_body = Acl, responses((status = 204, description = "The ACL exists.")))]
+pub(super) async fn create_acl(caller: Caller, JsonBody(acl, _memory): JsonBody<Acl>) -> Result<StatusCode> {
+    caller.call(CREATE_ACLS, v1::CreateAclsRequest { acls: vec![acl.into()] }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete one ACL
+#[utoipa::path(delete, path = "/acls", params(Acl), responses((status = 204, description = "The ACL was deleted.")))]
+pub(super) async fn delete_acl(caller: Caller, Query(acl): Query<Acl>) -> Result<StatusCode> {
+    let acl = v1::Acl::from(acl);
+    let filter = v1::AclFilter {
+        principal: Some(acl.principal),
+        host: Some(acl.host),
+        resource_type: Some(acl.resource_type),
+        name: Some(acl.name),
+        pattern_type: Some(acl.pattern_type),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
+        includes_covering: false,
+    };
+    match caller.call(DELETE_ACLS, filter).await?.acls.is_empty() {
+        true => Err(Problem::not_found("there is no such ACL")),
+        false => Ok(StatusCode::NO_CONTENT),
+    }
+}
+
+/// Get the ACL mode
+#[utoipa::path(get, path = "/acls/mode", responses((status = 200, description = "The mode.", body = AclMode)))]
+pub(crate) async fn get_acl_mode(caller: Caller) -> Result<Json<AclMode>> {
+    let nobody = v1::AclFilter { principal: Some(String::new()), ..Default::default() };
+    Ok(Json(AclMode { mode: caller.call(LIST_ACLS, nobody).await?.mode }))
+}
+
+/// Change the ACL mode
+#[utoipa::path(put, path = "/acls/mode", request_body = AclMode, responses((status = 204, description = "The mode is in force.")))]
+pub(super) async fn set_acl_mode(
+    caller: Caller,
+    JsonBody(AclMode { mode }, _memory): JsonBody<AclMode>,
+) -> Result<StatusCode> {
+    caller.call(SET_ACL_MODE, v1::SetAclModeRequest { mode }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

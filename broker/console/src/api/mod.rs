@@ -1,0 +1,73 @@
+//! The routes under `/api/v1`. Each handler's `utoipa::path` attribute defines both its route and its part of the OpenAPI document.
+
+pub(crate) mod access;
+pub(crate) mod brokers;
+pub(crate) mod cluster;
+pub(crate) mod consume;
+mod document;
+pub(crate) mod events;
+pub(crate) mod groups;
+pub(crate) mod history;
+pub(crate) mod offsets;
+pub(crate) mod payload;
+pub(crate) mod produce;
+pub(crate) mod quotas;
+pub(crate) mod reassignments;
+pub(crate) mod session;
+pub(crate) mod settings;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+
+use axum::{Router, http::header, routing::get};
+use std::sync::LazyLock;
+use utoipa_axum::{router::OpenApiRouter, routes};
+
+fn definition() -> OpenApiRouter {
+    let routes = OpenApiRouter::new()
+        .routes(routes!(produce::produce, consume::consume))
+        .routes(routes!(consume::stream))
+        .routes(routes!(consume::download))
+        .routes(routes!(topics::list_topics, topics::create_topic))
+        .routes(routes!(topics::describe_topic, topics::alter_topic, topics::delete_topic))
+        .routes(routes!(topics::delete_records))
+        .routes(routes!(settings::list_topic_defaults, settings::alter_topic_defaults))
+        .routes(routes!(groups::list_groups))
+        .routes(routes!(groups::describe_group, groups::delete_group))
+        .routes(routes!(offsets::list_offsets, offsets::set_offsets, offsets::delete_offsets))
+        .routes(routes!(cluster::describe_cluster))
+        .routes(routes!(cluster::check_health))
+        .routes(routes!(cluster::add_voter, cluster::remove_voter))
+        .routes(routes!(cluster::elect_preferred_leaders))
+        .routes(routes!(events::list_events))
+        .routes(routes!(history::get_history))
+        .routes(routes!(brokers::list_brokers))
+        .routes(routes!(brokers::remove_broker))
+        .routes(routes!(brokers::drain_broker, brokers::cancel_drain))
+        .routes(routes!(brokers::get_log_level, brokers::set_log_level))
+        .routes(routes!(reassignments::list_reassignments, reassignments::start_reassignment))
+        .routes(routes!(reassignments::cancel_reassignment))
+        .routes(routes!(transactions::list_transactions))
+        .routes(routes!(transactions::abort_transaction))
+        .routes(routes!(access::list_users, access::create_user))
+        .routes(routes!(access::set_password, access::delete_user))
+        .routes(routes!(access::list_acls, access::create_acl, access::delete_acl))
+        .routes(routes!(access::get_acl_mode, access::set_acl_mode))
+        .routes(routes!(quotas::list_quotas, quotas::alter_quota))
+        .routes(routes!(session::log_in, session::log_out));
+    OpenApiRouter::new().nest("/api/v1", routes)
+}
+
+pub(crate) fn router() -> Router {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(document::render);
+    let document = async || ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str());
+    Router::from(definition()).route("/api/v1/openapi.json", get(document))
+}
+
+/// Converts the -1 by which the gRPC services mark an absent number.
+fn present<T: TryFrom<i64>>(number: impl Into<i64>) -> Option<T> {
+    Some(number.into()).filter(|number| *number >= 0).and_then(|number| number.try_into().ok())
+}
+
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,144 @@
+//! Appends records.
+
+use super::{payload::NewPayload, present};
+use crate::{
+    body::{JsonBody, RECORDS_BYTES_MAX},
+    caller::{Caller, off_thread},
+    methods::SEND,
+    problem::{Problem, Result},
+};
+use axum::{Json, extract::Path};
+use cairn_proto::v1::{self, ErrorCode};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProduceRequest {
+    #[schema(min_items = 1, max_items = 10_000)]
+    records: Vec<NewRecord>,
+}
+
+/// An absent key or value is null, which differs from an empty one.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewRecord {
+    key: Option<NewPayload>,
+    value: Option<NewPayload>,
+    #[serde(default)]
+    headers: Vec<NewHeader>,
+    /// By default the key's hash selects the partition, as in the Rust client and Kafka's Java client.
+    partition: Option<u32>,
+    /// In Unix milliseconds. The default is the broker's time.
+    timestamp_ms: Option<i64>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewHeader {
+    key: String,
+    value: Option<NewPayload>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Produced {
+    /// One for each record, in the order of the request.
+    results: Vec<ProduceResult>,
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(crate) struct ProduceResult {
+    outcome: Outcome,
+    partition: u32,
+    /// Null unless the record was written.
+    offset: Option<i64>,
+    timestamp_ms: Option<i64>,
+    /// The name of the error, unless the record was written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'static str>,
+}
+
+/// Sending a record again can duplicate it, unless its outcome is `not_written`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Written,
+    NotWritten,
+    Unknown,
+}
+
+impl NewRecord {
+    fn convert(self) -> Result<v1::NewRecord> {
+        let bytes = |payload: Option<NewPayload>| payload.map(NewPayload::into_bytes).transpose();
+        let header = |NewHeader { key, value }| {
+            Ok(v1::RecordHeader { key, value: bytes(value)?, ..Default::default() })
+        };
+        Ok(v1::NewRecord {
+            key: bytes(self.key)?,
+            value: bytes(self.value)?,
+            headers: self.headers.into_iter().map(header).collect::<Result<_>>()?,
+            timestamp_ms: self.timestamp_ms,
+            partition: self.partition,
+        })
+    }
+}
+
+impl From<v1::SendResult> for ProduceResult {
+    fn from(result: v1::SendResult) -> Self {
+        let error = Problem::check(result.error, "").err().map(|problem| problem.error);
+        let outcome = match result.error() {
+            _ if error.is_none() => Outcome::Written,
+            ErrorCode::OutcomeUnknown => Outcome::Unknown,
+            _ => Outcome::NotWritten,
+        };
+        let (offset, timestamp_ms) = (present(result.offset), present(result.timestamp_ms));
+        Self { outcome, partition: result.partition, offset, timestamp_ms, error }
+    }
+}
+
+/// Succeeds only if every record was written, so that a client which checks only the status loses nothing.
+fn conclude(response: v1::SendRecordsResponse) -> Result<Produced> {
+    let results: Vec<ProduceResult> = response.results.into_iter().map(Into::into).collect();
+    let Err(problem) = Problem::check(response.error, &response.message) else {
+        return Ok(Produced { results });
+    };
+    let retryable = problem.retryable && results.iter().all(|result| result.outcome == Outcome::NotWritten);
+    Err(Problem { retryable, results: Some(results).filter(|results| !results.is_empty()), ..problem })
+}
+
+/// Append records
+///
+/// Responds once every in-sync replica has stored them. The records for one partition are appended together or not at all. If
+/// any record fails, the response is a problem whose `results` has the outcome of each.
+#[utoipa::path(post, path = "/topics/{topic}/records", request_body = ProduceRequest,
+    responses((status = 200, description = "Every record was written.", body = Produced)))]
+pub(super) async fn produce(
+    caller: Caller,
+    Path(topic): Path<String>,
+    JsonBody(request, memory): JsonBody<ProduceRequest, RECORDS_BYTES_MAX>,
+) -> Result<Json<Produced>> {
+    let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
+    let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
+    conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?).map(Json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_is_retryable_only_if_nothing_was_written() {
+        let failure = |codes: [ErrorCode; 2]| {
+            let results =
+                codes.map(|code| v1::SendResult { error: code.into(), ..Default::default() }).into();
+            let problem =
+                conclude(v1::SendRecordsResponse { error: codes[0].into(), message: String::new(), results });
+            let problem = problem.unwrap_err();
+            (problem.status, problem.retryable, problem.results.unwrap()[1].outcome)
+        };
+        assert_eq!(failure([ErrorCode::TimedOut; 2]), (503, true, Outcome::NotWritten));
+        assert_eq!(failure([ErrorCode::TimedOut, ErrorCode::None]), (503, false, Outcome::Written));
+        assert_eq!(failure([ErrorCode::TimedOut, ErrorCode::OutcomeUnknown]), (503, false, Outcome::Unknown));
+        assert_eq!(failure([ErrorCode::OutcomeUnknown; 2]), (504, false, Outcome::Unknown));
+    }
+}

@@ -1,0 +1,248 @@
+//! Lists, creates, describes, changes and deletes topics.
+
+use super::{present, settings::Setting};
+use crate::{
+    body::JsonBody,
+    caller::{Caller, MissingBroker},
+    methods::{ALTER_TOPIC, CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, LIST_TOPICS},
+    paging::{ListQuery, Page},
+    problem::{Problem, Result},
+    reader::leader,
+};
+use axum::{
+    Json,
+    extract::{Path, Query},
+    http::StatusCode,
+};
+use cairn_proto::v1;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeSet, HashMap};
+use utoipa::{IntoParams, ToSchema};
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct TopicSummary {
+    pub(crate) name: String,
+    pub(crate) partitions: u32,
+    pub(crate) replication_factor: u32,
+    pub(crate) internal: bool,
+    /// Partitions without a leader.
+    pub(crate) offline_partitions: usize,
+    /// Partitions with fewer in-sync replicas than the replication factor.
+    pub(crate) under_replicated_partitions: usize,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    pub(crate) replication_factor: u32,
+    pub(crate) internal: bool,
+    /// Empty without the permission describe-configs.
+    pub(crate) settings: Vec<Setting>,
+    pub(crate) partitions: Vec<Partition>,
+    /// The leaders that did not report the offsets of their partitions.
+    pub(crate) missing_brokers: Vec<MissingBroker>,
+}
+
+/// The offsets and the size are null if the leader did not report them.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Partition {
+    pub(crate) partition: u32,
+    pub(crate) leader: Option<u32>,
+    /// The preferred leader is first.
+    pub(crate) replicas: Vec<u32>,
+    pub(crate) isr: Vec<u32>,
+    pub(crate) log_start_offset: Option<i64>,
+    pub(crate) high_watermark: Option<i64>,
+    pub(crate) size_bytes: Option<u64>,
+    /// Why the partition is degraded, and what to do.
+    pub(crate) problems: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewTopic {
+    name: String,
+    /// The default is the broker's default-partitions.
+    #[schema(minimum = 1)]
+    partitions: Option<i32>,
+    /// The default is the broker's default-replication-factor.
+    #[schema(minimum = 1)]
+    replication_factor: Option<i32>,
+    #[serde(default)]
+    settings: HashMap<String, String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TopicChange {
+    /// The new total. It can only grow.
+    #[schema(minimum = 1)]
+    partitions: Option<i32>,
+    #[serde(default)]
+    set: HashMap<String, String>,
+    /// Settings that return to their defaults.
+    #[serde(default)]
+    reset: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeleteRecordsQuery {
+    /// The first offset to keep, or -1 to delete all committed records.
+    before: i64,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeletedRecords {
+    log_start_offset: i64,
+}
+
+impl From<v1::PartitionDescription> for Partition {
+    fn from(described: v1::PartitionDescription) -> Self {
+        let v1::PartitionDescription { partition, replicas, isr, problems, .. } = described;
+        let leader = present(described.leader);
+        Self {
+            partition,
+            leader,
+            replicas,
+            isr,
+            log_start_offset: None,
+            high_watermark: None,
+            size_bytes: None,
+            problems,
+        }
+    }
+}
+
+/// Rejects a count that the gRPC service would take for "the default".
+fn count(name: &str, given: Option<i32>) -> Result<i32> {
+    match given {
+        Some(..=0) => Err(Problem::invalid(format!("{name} must be at least 1"))),
+        given => Ok(given.unwrap_or(0)),
+    }
+}
+
+impl Caller {
+    fn summarize(&self, topic: v1::TopicSummary) -> TopicSummary {
+        let v1::TopicSummary { name, partitions, replication_factor, internal, .. } = topic;
+        let routes = self.backend.routing(&name).ok().flatten().unwrap_or_default().partitions;
+        let is_short = |route: &&v1::PartitionRouting| route.isr.len() < replication_factor as usize;
+        TopicSummary {
+            offline_partitions: routes.iter().filter(|route| route.leader < 0).count(),
+            under_replicated_partitions: routes.iter().filter(is_short).count(),
+            name,
+            partitions,
+            replication_factor,
+            internal,
+        }
+    }
+}
+
+/// List topics
+#[utoipa::path(get, path = "/topics", params(ListQuery),
+    responses((status = 200, description = "The topics that the caller may describe, by name.", body = Page<TopicSummary>)))]
+pub(crate) async fn list_topics(
+    caller: Caller,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Page<TopicSummary>>> {
+    let mut topics: Vec<v1::TopicSummary> = Vec::new();
+    loop {
+        let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
+        let listed = caller.call(LIST_TOPICS, v1::ListTopicsRequest { after, limit: u32::MAX }).await?;
+        topics.extend(listed.topics);
+        if !listed.more {
+            return Ok(Json(
+                query.page(topics, |topic| topic.name.clone())?.map(|topic| caller.summarize(topic)),
+            ));
+        }
+    }
+}
+
+/// Create a topic
+#[utoipa::path(post, path = "/topics", request_body = NewTopic,
+    responses((status = 201, description = "The topic was created.", body = TopicSummary)))]
+pub(super) async fn create_topic(
+    caller: Caller,
+    JsonBody(new, _memory): JsonBody<NewTopic>,
+) -> Result<(StatusCode, Json<TopicSummary>)> {
+    let request = v1::CreateTopicRequest {
+        name: new.name.clone(),
+        partitions: count("partitions", new.partitions)?,
+        replication_factor: count("replication_factor", new.replication_factor)?,
+        configs: new.settings,
+        validate_only: false,
+    };
+    let v1::CreateTopicResponse { partitions, replication_factor, .. } =
+        caller.call(CREATE_TOPIC, request).await?;
+    let created = v1::TopicSummary { name: new.name, partitions, replication_factor, ..Default::default() };
+    Ok((StatusCode::CREATED, Json(caller.summarize(created))))
+}
+
+/// Describe a topic
+#[utoipa::path(get, path = "/topics/{topic}",
+    responses((status = 200, description = "The topic's settings and partitions.", body = Topic)))]
+pub(crate) async fn describe_topic(caller: Caller, Path(name): Path<String>) -> Result<Json<Topic>> {
+    let request = v1::DescribeTopicRequest { name };
+    let described = caller.call(DESCRIBE_TOPIC, request.clone()).await?;
+    let summary = described.topic.unwrap_or_default();
+    let mut partitions: Vec<Partition> = described.partitions.into_iter().map(Into::into).collect();
+    let leaders: BTreeSet<u32> = partitions.iter().filter_map(|partition| partition.leader).collect();
+    let gathered =
+        caller.gather(DESCRIBE_TOPIC, leaders.into_iter().map(|id| (id, request.clone())).collect()).await?;
+    for (broker, response) in gathered.responses {
+        for (partition, reported) in partitions.iter_mut().zip(response.partitions) {
+            if partition.leader == Some(broker) && reported.high_watermark >= 0 {
+                partition.log_start_offset = Some(reported.log_start_offset);
+                partition.high_watermark = Some(reported.high_watermark);
+                (partition.size_bytes, partition.problems) = (Some(reported.size_bytes), reported.problems);
+            }
+        }
+    }
+    Ok(Json(Topic {
+        name: summary.name,
+        replication_factor: summary.replication_factor,
+        internal: summary.internal,
+        settings: described.configs.into_iter().map(Into::into).collect(),
+        partitions,
+        missing_brokers: gathered.missing,
+    }))
+}
+
+/// Add partitions or change settings
+#[utoipa::path(patch, path = "/topics/{topic}", request_body = TopicChange,
+    responses((status = 204, description = "All of the changes were made.")))]
+pub(super) async fn alter_topic(
+    caller: Caller,
+    Path(name): Path<String>,
+    JsonBody(TopicChange { partitions, set, reset }, _memory): JsonBody<TopicChange>,
+) -> Result<StatusCode> {
+    caller
+        .call(
+            ALTER_TOPIC,
+            v1::AlterTopicRequest { name, partitions: count("partitions", partitions)?, set, reset },
+        )
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a topic and its records
+#[utoipa::path(delete, path = "/topics/{topic}", responses((status = 204, description = "The topic was deleted.")))]
+pub(super) async fn delete_topic(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    caller.call(DELETE_TOPIC, v1::DeleteTopicRequest { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete a partition's oldest records
+#[utoipa::path(delete, path = "/topics/{topic}/partitions/{partition}/records", params(DeleteRecordsQuery),
+    responses((status = 200, description = "The records were deleted.", body = DeletedRecords)))]
+pub(super) async fn delete_records(
+    caller: Caller,
+    Path((name, partition)): Path<(String, u32)>,
+    Query(query): Query<DeleteRecordsQuery>,
+) -> Result<Json<DeletedRecords>> {
+    let leader = leader(&caller.routing(&name).await?, partition)?;
+    let request = v1::DeleteRecordsRequest { name, partition, before_offset: query.before };
+    let log_start_offset = caller.call_at(leader, DELETE_RECORDS, request).await?.log_start_offset;
+    Ok(Json(DeletedRecords { log_start_offset }))
+}

@@ -1,0 +1,126 @@
+//! What the API and the console need from the broker that hosts them.
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use cairn_proto::v1::TopicRouting;
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+use tonic::Status;
+
+/// The settings of one HTTP listener.
+#[derive(Clone, Debug, Default)]
+pub struct Site {
+    /// Whether the listener uses TLS.
+    pub tls: bool,
+    /// Whether users can log in with a password.
+    pub takes_passwords: bool,
+    /// Whether users can log in with a signed token.
+    pub takes_tokens: bool,
+    /// The host names that a request without TLS may use, besides `localhost` and IP addresses. Ports are ignored.
+    pub hosts: Vec<String>,
+    /// The foreign origins whose pages may call the API.
+    pub origins: Vec<String>,
+    /// The listener's connection limit.
+    pub connections_max: usize,
+    /// The deadline of a call.
+    pub request_timeout: Duration,
+}
+
+impl Site {
+    /// The URL that opens the console on the machine of a listener that is bound to `address`.
+    pub fn console_url(&self, mut address: SocketAddr) -> String {
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        format!("{}://{address}/console/", if self.tls { "https" } else { "http" })
+    }
+}
+
+/// The credentials of a login. They have no `Debug` output.
+pub enum Login {
+    /// A user of the cluster.
+    Password {
+        /// The user's name.
+        user: String,
+        /// The user's password.
+        password: String,
+    },
+    /// A signed token.
+    Token(String),
+}
+
+/// Proof of a login that every broker accepts.
+pub struct Ticket {
+    /// The value for the cookie.
+    pub text: String,
+    /// How long to keep it.
+    pub lifetime: Duration,
+}
+
+/// One HTTP connection. Its methods fail with `UNAUTHENTICATED` for wrong credentials, with `RESOURCE_EXHAUSTED` if the broker
+/// cannot check them now, and with `UNAVAILABLE` while the broker starts.
+#[tonic::async_trait]
+pub trait Connection: Send + Sync {
+    /// Identifies the sender of a request by its `Authorization` header, its ticket or its connection, in that order.
+    async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        ticket: Option<&str>,
+    ) -> Result<Arc<dyn Backend>, Status>;
+
+    /// Exchanges credentials for a ticket.
+    async fn log_in(&self, login: Login) -> Result<Ticket, Status>;
+}
+
+/// The brokers of the cluster, as the hosting broker knows them.
+#[derive(Clone, Debug)]
+pub struct Topology {
+    /// The hosting broker.
+    pub local: u32,
+    /// Each registered broker, and whether it is unfenced.
+    pub brokers: BTreeMap<u32, bool>,
+    /// Whether the topic that stores the groups exists yet.
+    pub has_groups: bool,
+}
+
+/// One unary gRPC call.
+#[derive(Debug)]
+pub struct Call {
+    /// The broker that runs it; `None` for the hosting broker.
+    pub broker: Option<u32>,
+    /// The method's path.
+    pub method: &'static str,
+    /// The encoded request.
+    pub request: Bytes,
+    /// The call's deadline.
+    pub timeout: Duration,
+}
+
+/// The cluster, with the permissions and quotas of one request's sender.
+#[tonic::async_trait]
+pub trait Backend: Send + Sync {
+    /// The sender's name in ACLs.
+    fn principal(&self) -> &str;
+
+    /// Whether the sender was identified by a ticket.
+    fn has_ticket(&self) -> bool;
+
+    /// The time in Unix milliseconds.
+    fn now_ms(&self) -> i64;
+
+    /// The time on a monotonic clock.
+    fn elapsed(&self) -> Duration;
+
+    /// Lists the brokers. Fails while the broker shuts down.
+    fn topology(&self) -> Result<Topology, Status>;
+
+    /// Returns a topic's leaders, or `None` if the hosting broker does not know the topic. Needs Describe on the topic.
+    fn routing(&self, topic: &str) -> Result<Option<TopicRouting>, Status>;
+
+    /// Runs a call and returns the encoded response. Fails with `UNAVAILABLE` if another broker does not respond.
+    async fn call(&self, call: Call) -> Result<Bytes, Status>;
+}

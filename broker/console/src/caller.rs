@@ -1,0 +1,182 @@
+//! Typed calls with the permissions of one request's sender: to this broker, to another one, to all, or to a coordinator.
+
+use crate::{
+    Backend, Call, Shared,
+    methods::{DESCRIBE_TOPIC, FIND_GROUP, Method},
+    problem::{Problem, Result},
+};
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+};
+use cairn_proto::v1::{self, ErrorCode};
+use futures_util::future::join_all;
+use prost::Message;
+use serde::Serialize;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+use utoipa::ToSchema;
+
+/// How long a request that gathers results from several brokers waits for each.
+pub(crate) const GATHER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a call follows a change of its leader or coordinator.
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The authenticated sender of a request. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// A broker whose part of a result is missing.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(crate) struct MissingBroker {
+    pub(crate) broker: u32,
+    pub(crate) reason: String,
+}
+
+/// The responses of several brokers.
+pub(crate) struct Gathered<R> {
+    pub(crate) responses: Vec<(u32, R)>,
+    pub(crate) missing: Vec<MissingBroker>,
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, StatusCode> {
+        parts.extensions.get().cloned().ok_or(StatusCode::UNAUTHORIZED)
+    }
+}
+
+impl Caller {
+    pub(crate) fn new(backend: Arc<dyn Backend>, shared: Arc<Shared>) -> Self {
+        Self { backend, shared }
+    }
+
+    /// Calls the hosting broker.
+    pub(crate) async fn call<Q: Message, R: Message + Default>(
+        &self,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        self.call_with((None, self.shared.site.request_timeout), method, request).await
+    }
+
+    /// Calls one broker.
+    pub(crate) async fn call_at<Q: Message, R: Message + Default>(
+        &self,
+        broker: u32,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        self.call_with((Some(broker), self.shared.site.request_timeout), method, request).await
+    }
+
+    /// Calls a broker, or the hosting one, with a deadline.
+    pub(crate) async fn call_with<Q: Message, R: Message + Default>(
+        &self,
+        (broker, timeout): (Option<u32>, Duration),
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        let encoded = request.encode_to_vec().into();
+        drop(request);
+        let response = self.backend.call(Call { broker, method: method.path, request: encoded, timeout });
+        let response = R::decode(response.await?).map_err(Problem::internal)?;
+        let (code, message) = (method.outcome)(&response);
+        Problem::check(code, message)?;
+        Ok(response)
+    }
+
+    /// Sends the same request to every unfenced broker, and to the hosting one.
+    pub(crate) async fn call_all<Q: Message + Clone, R: Message + Default>(
+        &self,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<Gathered<R>> {
+        let topology = self.backend.topology()?;
+        let brokers = topology.brokers.into_iter().filter(|(id, is_up)| *is_up || *id == topology.local);
+        self.gather(method, brokers.map(|(id, _)| (id, request.clone())).collect()).await
+    }
+
+    /// Sends each request to its broker, concurrently. Fails only if a broker rejects the caller.
+    pub(crate) async fn gather<Q: Message, R: Message + Default>(
+        &self,
+        method: &Method<Q, R>,
+        requests: Vec<(u32, Q)>,
+    ) -> Result<Gathered<R>> {
+        let calls = requests.into_iter().map(|(broker, request)| async move {
+            let call =
+                timeout(GATHER_TIMEOUT, self.call_with((Some(broker), GATHER_TIMEOUT), method, request));
+            (broker, call.await.unwrap_or_else(|_| Err(Problem::new(ErrorCode::TimedOut, "no response"))))
+        });
+        let mut gathered = Gathered { responses: Vec::new(), missing: Vec::new() };
+        for (broker, result) in join_all(calls).await {
+            match result {
+                Ok(response) => gathered.responses.push((broker, response)),
+                Err(problem) if problem.rejects_caller() => return Err(problem),
+                Err(problem) => gathered.missing.push(MissingBroker { broker, reason: problem.detail }),
+            }
+        }
+        Ok(gathered)
+    }
+
+    /// Repeats an idempotent operation while it fails with a retryable error, for the duration of a failover.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl Fn() -> F) -> Result<T> {
+        let deadline = self.backend.elapsed() + FAILOVER_TIMEOUT;
+        loop {
+            match attempt().await {
+                Err(problem) if problem.retryable && self.backend.elapsed() < deadline => {}
+                result => return result,
+            }
+            // This fails once the hosting broker shuts down.
+            self.backend.topology()?;
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Calls a group's coordinator. This creates the topic that stores the groups; see [`Self::require_groups`].
+    pub(crate) async fn call_coordinator<Q: Message + Clone, R: Message + Default>(
+        &self,
+        group: &str,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        self.retry(|| {
+            let (find, request) = (v1::FindCoordinatorRequest { group: group.into() }, request.clone());
+            async move { self.call_at(self.call(FIND_GROUP, find).await?.broker_id, method, request).await }
+        })
+        .await
+    }
+
+    /// Fails if no group can exist yet.
+    pub(crate) fn require_groups(&self) -> Result<()> {
+        let unknown = || Problem::new(ErrorCode::UnknownGroup, "the group does not exist");
+        self.backend.topology()?.has_groups.then_some(()).ok_or_else(unknown)
+    }
+
+    /// Fails if the broker is not registered.
+    pub(crate) fn require_broker(&self, id: u32) -> Result<()> {
+        let unknown = || Problem::not_found(format!("broker {id} is not registered"));
+        self.backend.topology()?.brokers.contains_key(&id).then_some(()).ok_or_else(unknown)
+    }
+
+    /// Returns a topic's leaders.
+    pub(crate) async fn routing(&self, topic: &str) -> Result<v1::TopicRouting> {
+        if let Some(routing) = self.backend.routing(topic)? {
+            return Ok(routing);
+        }
+        // This waits briefly for a topic that was just created through another broker, and explains a wrong name.
+        self.call(DESCRIBE_TOPIC, v1::DescribeTopicRequest { name: topic.into() }).await?;
+        let deleted = || Problem::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
+        self.backend.routing(topic)?.ok_or_else(deleted)
+    }
+}
+
+/// Runs work that may take milliseconds off the async workers.
+pub(crate) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(Problem::internal)
+}

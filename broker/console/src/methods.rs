@@ -1,0 +1,76 @@
+//! The gRPC methods that the handlers call, with their request and response types.
+
+use cairn_proto::{internal_v1 as internal, v1};
+use std::marker::PhantomData;
+
+/// A unary method.
+pub(crate) struct Method<Q, R> {
+    pub(crate) path: &'static str,
+    /// Returns the error code and message of a response.
+    pub(crate) outcome: fn(&R) -> (i32, &str),
+    request: PhantomData<fn(Q)>,
+}
+
+/// In the first list, a response's `error` and `message` fail the call. The second list has no such fields, or its callers need
+/// the rest of a failed response.
+macro_rules! methods {
+    ({ $($name:ident $path:literal $request:ty => $response:ty;)* }
+     { $($plain_name:ident $plain_path:literal $plain_request:ty => $plain_response:ty;)* }) => {
+        $(pub(crate) const $name: &Method<$request, $response> = &Method {
+            path: concat!("/cairn.", $path),
+            outcome: |response| (response.error, &response.message),
+            request: PhantomData,
+        };)*
+        $(pub(crate) const $plain_name: &Method<$plain_request, $plain_response> =
+            &Method { path: concat!("/cairn.", $plain_path), outcome: |_| (0, ""), request: PhantomData };)*
+    };
+}
+
+methods!({
+    READ "v1.Records/Read" v1::ReadRecordsRequest => v1::ReadRecordsResponse;
+    STATUS "v1.Cluster/Status" v1::StatusRequest => v1::StatusResponse;
+    CREATE_TOPIC "v1.Admin/CreateTopic" v1::CreateTopicRequest => v1::CreateTopicResponse;
+    DELETE_TOPIC "v1.Admin/DeleteTopic" v1::DeleteTopicRequest => v1::DeleteTopicResponse;
+    ALTER_TOPIC "v1.Admin/AlterTopic" v1::AlterTopicRequest => v1::AlterTopicResponse;
+    DESCRIBE_TOPIC "v1.Admin/DescribeTopic" v1::DescribeTopicRequest => v1::DescribeTopicResponse;
+    DELETE_RECORDS "v1.Admin/DeleteRecords" v1::DeleteRecordsRequest => v1::DeleteRecordsResponse;
+    ALTER_REASSIGNMENTS "v1.Admin/AlterReassignments" v1::AlterReassignmentsRequest => v1::AlterReassignmentsResponse;
+    LIST_REASSIGNMENTS "v1.Admin/ListReassignments" v1::ListReassignmentsRequest => v1::ListReassignmentsResponse;
+    DRAIN_BROKER "v1.Admin/DrainBroker" v1::DrainBrokerRequest => v1::DrainBrokerResponse;
+    REMOVE_BROKER "v1.Admin/RemoveBroker" v1::RemoveBrokerRequest => v1::RemoveBrokerResponse;
+    ELECT_LEADERS "v1.Admin/ElectLeaders" v1::ElectLeadersRequest => v1::ElectLeadersResponse;
+    ADD_VOTER "v1.Admin/AddVoter" v1::AddVoterRequest => v1::ChangeVotersResponse;
+    REMOVE_VOTER "v1.Admin/RemoveVoter" v1::RemoveVoterRequest => v1::ChangeVotersResponse;
+    DESCRIBE_DEFAULTS "v1.TopicDefaults/DescribeTopicDefaults" v1::DescribeTopicDefaultsRequest => v1::DescribeTopicDefaultsResponse;
+    ALTER_DEFAULTS "v1.TopicDefaults/AlterTopicDefaults" v1::AlterTopicDefaultsRequest => v1::AlterTopicDefaultsResponse;
+    FIND_GROUP "v1.Groups/FindCoordinator" v1::FindCoordinatorRequest => v1::FindCoordinatorResponse;
+    LIST_GROUPS "v1.Groups/ListGroups" v1::ListGroupsRequest => v1::ListGroupsResponse;
+    DESCRIBE_GROUP "v1.Groups/DescribeGroup" v1::DescribeGroupRequest => v1::DescribeGroupResponse;
+    DELETE_GROUP "v1.Groups/DeleteGroup" v1::DeleteGroupRequest => v1::DeleteGroupResponse;
+    COMMIT_OFFSETS "v1.Groups/CommitOffsets" v1::CommitOffsetsRequest => v1::CommitOffsetsResponse;
+    DELETE_OFFSETS "v1.Groups/DeleteOffsets" v1::DeleteOffsetsRequest => v1::DeleteOffsetsResponse;
+    FIND_TRANSACTION "v1.Transactions/FindCoordinator" v1::TransactionalIdRequest => v1::FindCoordinatorResponse;
+    LIST_TRANSACTIONS "v1.Transactions/List" v1::ListTransactionsRequest => v1::ListTransactionsResponse;
+    LIST_OPEN_TRANSACTIONS "v1.Transactions/ListOpen" v1::ListOpenTransactionsRequest => v1::ListOpenTransactionsResponse;
+    ABORT_TRANSACTION "v1.Transactions/Abort" v1::TransactionalIdRequest => v1::AbortTransactionResponse;
+    LIST_USERS "v1.Security/ListUsers" v1::ListUsersRequest => v1::ListUsersResponse;
+    SET_PASSWORD "v1.Security/SetPassword" v1::SetPasswordRequest => v1::SecurityResponse;
+    DELETE_USER "v1.Security/DeleteUser" v1::DeleteUserRequest => v1::SecurityResponse;
+    LIST_ACLS "v1.Security/ListAcls" v1::AclFilter => v1::AclsResponse;
+    CREATE_ACLS "v1.Security/CreateAcls" v1::CreateAclsRequest => v1::SecurityResponse;
+    DELETE_ACLS "v1.Security/DeleteAcls" v1::AclFilter => v1::AclsResponse;
+    SET_ACL_MODE "v1.Security/SetAclMode" v1::SetAclModeRequest => v1::SecurityResponse;
+    LIST_QUOTAS "v1.Security/ListQuotas" v1::ListQuotasRequest => v1::ListQuotasResponse;
+    ALTER_QUOTAS "v1.Security/AlterQuotas" v1::AlterQuotasRequest => v1::SecurityResponse;
+} {
+    SEND "v1.Records/Send" v1::SendRecordsRequest => v1::SendRecordsResponse;
+    LIST_OFFSETS "v1.Log/ListOffsets" v1::ListOffsetsRequest => v1::ListOffsetsResponse;
+    LIST_TOPICS "v1.Admin/ListTopics" v1::ListTopicsRequest => v1::ListTopicsResponse;
+    LIST_EVENTS "v1.Telemetry/ListEvents" v1::ListEventsRequest => v1::ListEventsResponse;
+    GET_LOG_LEVEL "v1.Telemetry/GetLogLevel" v1::GetLogLevelRequest => v1::LogLevelResponse;
+    SET_LOG_LEVEL "v1.Telemetry/SetLogLevel" v1::SetLogLevelRequest => v1::LogLevelResponse;
+    REPORT "v1.Diagnostics/Report" v1::BrokerReportRequest => v1::BrokerReport;
+    READ_CLOCK "v1.Diagnostics/ReadClock" v1::ReadClockRequest => v1::ReadClockResponse;
+    GET_HISTORY "internal.v1.Activity/GetHistory" internal::HistoryRequest => internal::History;
+    GET_LAG "internal.v1.Activity/GetLag" internal::GroupLagRequest => internal::GroupLags;
+});

@@ -1,0 +1,177 @@
+//! The login page, and the lists of users, ACLs and quotas.
+
+use super::{
+    View,
+    format::{escape, list, number},
+    forms::{Action, Kind, choice, field},
+    layout::{Tone, badge, heading},
+    listing::{
+        Column::{Actions, Text},
+        Listing,
+    },
+};
+use crate::{
+    Shared,
+    api::{
+        access::{Acl, User, get_acl_mode, list_acls, list_users},
+        quotas::{Quota, list_quotas},
+    },
+    caller::Caller,
+    problem::Result,
+};
+use axum::{Extension, extract::Query};
+use cairn_access::{AclMode, Operation, QuotaKey};
+use maud::{Markup, html};
+use serde::Deserialize;
+use serde_json::json;
+use std::sync::Arc;
+
+#[derive(Deserialize)]
+pub(super) struct LoginQuery {
+    next: Option<String>,
+}
+
+pub(super) async fn login(
+    Extension(shared): Extension<Arc<Shared>>,
+    Query(query): Query<LoginQuery>,
+) -> View {
+    let next = query.next.filter(|next| next.starts_with("/console/") && !next.contains('{'));
+    let (site, login) =
+        (&shared.site, Action::new("POST", "session").next(next.as_deref().unwrap_or("/console/")));
+    let body = html! {
+        div.card.login {
+            h1 { "Log in" }
+            @if site.takes_passwords { (login.form(html! {
+                label { span { "User" } input name="user" required autocomplete="username" autofocus; }
+                label { span { "Password" } input name="password" type="password" required autocomplete="current-password"; }
+                button.primary { "Log in" }
+            })) }
+            @if site.takes_tokens { (login.form(html! {
+                (field("Signed token", "token", Kind::Password, "")) button { "Log in with the token" }
+            })) }
+            @if !site.takes_passwords && !site.takes_tokens {
+                p { "This listener takes no passwords or tokens: it needs a client certificate, or nothing. " a href="/console/" { "Open the console" } }
+            }
+        }
+    };
+    View::new("Log in", body)
+}
+
+pub(super) async fn users(caller: Caller, listing: Listing) -> Result<View> {
+    let page = list_users(caller, listing.query()).await?;
+    let fields = html! { (field("Name", "name", Kind::Required, "")) (field("Password", "password", Kind::Password, "")) };
+    let create = Action::new("POST", "users")
+        .done("The user was created.")
+        .dialog(("Create user", "Create a user"), fields);
+    let body = html! {
+        (heading("Users", "Users with a password. Certificates and tokens need no entry here.", create))
+        (listing.search("users", html! {}))
+        (listing.card(("users", "There are no users yet."), &page, &[Text("Name"), Text("Mechanisms"), Actions], user_row))
+    };
+    Ok(View::new("Users", body))
+}
+
+fn user_row(user: &User) -> Markup {
+    let path = format!("users/{}", escape(&user.name));
+    html! {
+        td.wide { (user.name) @if user.superuser { " " (badge(Tone::Neutral, "superuser")) } }
+        td.muted.whole { (list(&user.mechanisms)) }
+        td { div.actions {
+            (Action::new("PATCH", &path).done("The password was changed.").dialog(
+                ("Change password", &format!("Change the password of {}", user.name)),
+                field("New password", "password", Kind::Password, ""),
+            ))
+            (Action::new("DELETE", &path).done("The user was deleted.").confirmed(
+                ("Delete", "Delete this user"), &user.name, "Its sessions end. Its ACLs and quotas stay.",
+            ))
+        } }
+    }
+}
+
+pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
+    let (page, mode) = tokio::try_join!(list_acls(caller.clone(), listing.query()), get_acl_mode(caller))?;
+    let fields = html! {
+        div.pair { (field("Principal", "principal", Kind::Required, "User:app")) (choice("Permission", "permission", ["allow", "deny"])) }
+        div.pair {
+            (choice("Operation", "operation", Operation::ALL.iter().map(|operation| operation.name())))
+            (choice("Resource type", "resource_type", ["topic", "group", "transactional-id", "cluster"]))
+        }
+        div.pair { (field("Resource name", "name", Kind::Text, "a name, or *")) (choice("Match", "pattern_type", ["literal", "prefixed"])) }
+        (field("From the address", "host", Kind::Text, "any"))
+    };
+    let modes = AclMode::ALL.iter().map(|mode| mode.name()).filter(|name| *name != mode.mode);
+    let actions = html! {
+        (Action::new("PUT", "acls/mode").done("The mode was changed.").dialog(("Change mode", "Change the ACL mode"), html! {
+            p { "With enforce, only superusers and what an ACL allows pass. With audit, denials are only recorded." }
+            (choice("Mode", "mode", [mode.mode.as_str()].into_iter().chain(modes)))
+        }))
+        (Action::new("POST", "acls").done("The ACL was created.").dialog(("Create ACL", "Create an ACL"), fields))
+    };
+    let tone = if mode.mode == "enforce" { Tone::Good } else { Tone::Warning };
+    let columns =
+        [Text("Principal"), Text("Permission"), Text("Operation"), Text("Resource"), Text("From"), Actions];
+    let body = html! {
+        (heading("ACLs", html! { "Who may do what. The mode is " (badge(tone, &mode.mode)) }, actions))
+        (listing.search("ACLs", html! {}))
+        (listing.card(("ACLs", "There are no ACLs yet."), &page, &columns, acl_row))
+    };
+    Ok(View::new("ACLs", body))
+}
+
+fn acl_row(acl: &Acl) -> Markup {
+    let fields = [
+        ("principal", &acl.principal),
+        ("operation", &acl.operation),
+        ("resource_type", &acl.resource_type),
+        ("name", &acl.name),
+        ("pattern_type", &acl.pattern_type),
+        ("permission", &acl.permission),
+        ("host", &acl.host),
+    ];
+    let query = fields.map(|(name, value)| format!("{name}={}", escape(value))).join("&");
+    let delete = Action::new("DELETE", format!("acls?{query}")).done("The ACL was deleted.");
+    html! {
+        td { (acl.principal) }
+        td { (badge(if acl.permission == "allow" { Tone::Good } else { Tone::Critical }, &acl.permission)) }
+        td.whole { (acl.operation) }
+        td.wide {
+            span.muted { (acl.resource_type) @if acl.pattern_type == "prefixed" { " with prefix" } }
+            @if acl.resource_type != "cluster" { " " code { (acl.name) } }
+        }
+        td.whole { (if acl.host == "*" { "any address" } else { &acl.host }) }
+        td { div.actions { (delete.confirmed(("Delete", "Delete this ACL"), &acl.principal, "The change applies to open connections too.")) } }
+    }
+}
+
+pub(super) async fn quotas(caller: Caller, listing: Listing) -> Result<View> {
+    let page = list_quotas(caller, listing.query()).await?;
+    let fields = html! {
+        div.pair { (choice("Applies to", "type", ["user", "client-id", "ip"])) (field("Name", "name", Kind::Text, "the default for each")) }
+        div.pair {
+            (choice("Quota", "quota", QuotaKey::ALL.iter().map(|key| key.name())))
+            label { span { "Value" } input name="value" type="number" min="0" step="any" required; }
+        }
+    };
+    let set = Action::new("PATCH", "quotas").builder("quota").done("The quota was set.");
+    let body = html! {
+        (heading("Quotas", "Limits on users, client ids and addresses. Each broker enforces them separately.", set.dialog(("Set quota", "Set a quota"), fields)))
+        (listing.search("quotas", html! {}))
+        (listing.card(("quotas", "There are no quotas yet."), &page, &[Text("Applies to"), Text("Limits"), Actions], quota_row))
+    };
+    Ok(View::new("Quotas", body))
+}
+
+fn quota_row(quota: &Quota) -> Markup {
+    let body = json!({"entity": quota.entity, "remove": quota.values.keys().collect::<Vec<_>>()});
+    let (name, remove) =
+        (quota.entity_text(), Action::new("PATCH", "quotas").body(body).done("The quotas were removed."));
+    html! {
+        td.wide { (name) }
+        td.whole {
+            @for (key, value) in &quota.values {
+                div { code { (key) } " " (if value.fract() == 0.0 { number(value) } else { value.to_string() }) }
+            }
+        }
+        td { div.actions { (remove.confirmed(("Remove", "Remove these quotas"), &name, "The next more general quota applies instead, if there is one.")) } }
+    }
+}

@@ -1,0 +1,114 @@
+//! Forms that `assets/forms.js` sends to the API as JSON.
+
+use maud::{Markup, html};
+use serde_json::Value;
+
+/// A request that a form makes.
+pub(super) struct Action {
+    method: &'static str,
+    /// Below `/api/v1/`.
+    path: String,
+    /// Sent in place of the form's fields.
+    body: Option<Value>,
+    /// The page to open afterwards; by default the current one is reloaded. `{name}` stands for the value of that field.
+    next: Option<String>,
+    /// Shown after success.
+    done: Option<&'static str>,
+    /// Names a function in the script that builds the body.
+    builder: Option<&'static str>,
+}
+
+impl Action {
+    pub(super) fn new(method: &'static str, path: impl Into<String>) -> Self {
+        Self { method, path: path.into(), body: None, next: None, done: None, builder: None }
+    }
+
+    pub(super) fn body(self, body: Value) -> Self {
+        Self { body: Some(body), ..self }
+    }
+
+    pub(super) fn next(self, next: impl Into<String>) -> Self {
+        Self { next: Some(next.into()), ..self }
+    }
+
+    pub(super) fn done(self, message: &'static str) -> Self {
+        Self { done: Some(message), ..self }
+    }
+
+    pub(super) fn builder(self, name: &'static str) -> Self {
+        Self { builder: Some(name), ..self }
+    }
+
+    pub(super) fn form(&self, content: Markup) -> Markup {
+        html! {
+            // Without the script, POST keeps passwords out of the URL.
+            form method="post" data-method=(self.method) data-api={ "/api/v1/" (self.path) } data-next=[&self.next]
+                data-body=[self.body.as_ref().map(Value::to_string)] data-done=[self.done] data-builder=[self.builder] {
+                (content)
+                p.notice.critical role="alert" hidden {}
+            }
+        }
+    }
+
+    /// A button that makes the request at once.
+    pub(super) fn button(&self, label: &str) -> Markup {
+        self.form(html! { button { (label) } })
+    }
+
+    /// A button that opens a dialog with these fields.
+    pub(super) fn dialog(&self, (label, title): (&str, &str), fields: Markup) -> Markup {
+        self.opener((label, title), "primary", fields)
+    }
+
+    /// A button that opens a dialog in which the user must type `name`.
+    pub(super) fn confirmed(&self, (label, title): (&str, &str), name: &str, consequence: &str) -> Markup {
+        let fields = html! {
+            p { (consequence) }
+            label { span { "Type " code { (name) } " to confirm" } input required autocomplete="off" data-confirm=(name); }
+        };
+        self.opener((label, title), "danger", fields)
+    }
+
+    fn opener(&self, (label, title): (&str, &str), class: &str, fields: Markup) -> Markup {
+        let content = html! {
+            h2 { (title) }
+            (fields)
+            div.actions { button type="button" data-closes { "Cancel" } button.(class) { (label) } }
+        };
+        html! { button.opener.(class) type="button" data-opens { (label) } dialog aria-label=(title) { (self.form(content)) } }
+    }
+}
+
+/// How the script converts a field's text. It leaves out an empty field.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    /// Text that must not be empty.
+    Required,
+    Text,
+    Password,
+    Number,
+    /// Numbers with commas between them.
+    Numbers,
+    /// One `NAME=VALUE` on each line.
+    Pairs,
+}
+
+pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> Markup {
+    html! {
+        label {
+            span { (label) }
+            @match kind {
+                Kind::Required => { input name=(name) placeholder=(placeholder) required autocomplete="off"; }
+                Kind::Text => { input name=(name) placeholder=(placeholder) autocomplete="off"; }
+                Kind::Password => { input name=(name) type="password" required autocomplete="new-password"; }
+                Kind::Number => { input name=(name) placeholder=(placeholder) type="number" min="0" data-kind="number"; }
+                Kind::Numbers => { input name=(name) placeholder=(placeholder) pattern="[0-9, ]*" data-kind="numbers"; }
+                Kind::Pairs => { textarea name=(name) placeholder=(placeholder) rows="3" data-kind="pairs" {} }
+            }
+        }
+    }
+}
+
+pub(super) fn choice<'a>(label: &str, name: &str, options: impl IntoIterator<Item = &'a str>) -> Markup {
+    html! { label { span { (label) } select name=(name) { @for option in options { option { (option) } } } } }
+}

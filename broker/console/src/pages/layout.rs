@@ -1,0 +1,140 @@
+//! The frame of every page, and the parts that pages share.
+
+use super::{View, forms::Action};
+use crate::{
+    caller::{Caller, MissingBroker},
+    problem::Problem,
+};
+use maud::{DOCTYPE, Markup, Render, html};
+
+/// The navigation: each section's heading, with the path and label of its pages.
+const SECTIONS: &[(&str, &[(&str, &str)])] = &[
+    (
+        "Cluster",
+        &[("", "Overview"), ("events", "Events"), ("brokers", "Brokers"), ("reassignments", "Reassignments")],
+    ),
+    ("Data", &[("topics", "Topics"), ("groups", "Groups"), ("transactions", "Transactions")]),
+    ("Access", &[("users", "Users"), ("acls", "ACLs"), ("quotas", "Quotas")]),
+];
+
+/// The meaning of a colour. Text always says the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tone {
+    Neutral,
+    Good,
+    Warning,
+    Critical,
+}
+
+impl Tone {
+    pub(super) fn class(self) -> &'static str {
+        match self {
+            Self::Neutral => "neutral",
+            Self::Good => "good",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
+    let current = match path.split('/').nth(2).unwrap_or_default() {
+        "group" => "groups",
+        other => other,
+    };
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (view.title) " · Cairn" }
+                link rel="icon" href="/console/assets/logo.svg";
+                link rel="stylesheet" href="/console/assets/console.css";
+                script type="module" src="/console/assets/console.js" {}
+            }
+            body.bare[caller.is_none()] {
+                a.skip href="#main" { "Skip to content" }
+                header.sidebar {
+                    a.brand href="/console/" { img src="/console/assets/logo.svg" alt="" width="26" height="26"; "Cairn" }
+                    @if let Some(caller) = caller { (navigation(current)) (account(caller)) }
+                }
+                main #main {
+                    p.notice.critical #connection role="alert" hidden {}
+                    (view.body)
+                    p.toast #toast role="status" {}
+                }
+            }
+        }
+    }
+}
+
+fn navigation(current: &str) -> Markup {
+    html! {
+        nav aria-label="Console" {
+            @for (heading, pages) in SECTIONS {
+                p { (heading) }
+                @for (path, label) in *pages {
+                    a href={ "/console/" (path) } aria-current=[(*path == current).then_some("page")] { (label) }
+                }
+            }
+        }
+    }
+}
+
+fn account(caller: &Caller) -> Markup {
+    let principal = caller.backend.principal();
+    html! {
+        div.account {
+            p {
+                strong { (if principal == "User:ANONYMOUS" { "Not logged in" } else { principal.trim_start_matches("User:") }) }
+                @if let Ok(topology) = caller.backend.topology() { span { "through broker " (topology.local) } }
+            }
+            @if caller.backend.has_ticket() { (Action::new("DELETE", "session").next("/console/login").button("Log out")) }
+        }
+    }
+}
+
+pub(super) fn error(problem: &Problem) -> View {
+    let (title, advice) = match problem.status {
+        403 => ("Access denied", ""),
+        404 => ("Not found", ""),
+        _ if problem.retryable => ("Not available right now", "Reload the page in a moment."),
+        _ => ("The request failed", ""),
+    };
+    let body = html! {
+        div.card.state {
+            h1 { (title) }
+            p role="alert" { (problem.detail) }
+            p { (advice) " " a href="/console/topics" { "Go to the topics" } }
+        }
+    };
+    View::new(title, body)
+}
+
+/// A page's title, its description, and its buttons.
+pub(super) fn heading(title: &str, description: impl Render, actions: Markup) -> Markup {
+    html! { div.heading { div { h1 { (title) } p { (description) } } div.actions { (actions) } } }
+}
+
+pub(super) fn badge(tone: Tone, text: impl Render) -> Markup {
+    html! { span.badge.(tone.class()) { (text) } }
+}
+
+/// Warns that a list lacks the part of some brokers.
+pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
+    html! {
+        @for MissingBroker { broker, reason } in brokers {
+            p.notice.warning { "The data of broker " (broker) " is missing: " (reason) }
+        }
+    }
+}
+
+/// A row of key figures.
+pub(super) fn figures(figures: &[(&str, String, Tone)]) -> Markup {
+    html! {
+        dl.figures {
+            @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd { (value) } } }
+        }
+    }
+}

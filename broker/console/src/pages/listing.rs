@@ -1,0 +1,109 @@
+//! Tables, and the search field and page links around long ones.
+
+use super::{format::number, layout::missing};
+use crate::paging::{ListQuery, Page};
+use axum::{
+    extract::{FromRequestParts, Query, rejection::QueryRejection},
+    http::request::Parts,
+};
+use maud::{Markup, html};
+
+/// A column's heading. Numbers are aligned to the right.
+#[derive(Clone, Copy)]
+pub(super) enum Column {
+    Text(&'static str),
+    Number(&'static str),
+    Actions,
+}
+
+pub(super) fn table(label: &str, columns: &[Column], rows: Markup) -> Markup {
+    html! {
+        div.scroll tabindex="0" role="group" aria-label=(label) {
+            table {
+                thead { tr {
+                    @for column in columns {
+                        @match column {
+                            Column::Text(name) => { th scope="col" { (name) } }
+                            Column::Number(name) => { th.number scope="col" { (name) } }
+                            Column::Actions => { th scope="col" { span.unseen { "Actions" } } }
+                        }
+                    }
+                } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+/// The part of a list that a request asks for.
+pub(super) struct Listing {
+    pub(super) query: ListQuery,
+    /// The request's other parameters, which page links keep.
+    others: String,
+}
+
+impl<S: Sync> FromRequestParts<S> for Listing {
+    type Rejection = QueryRejection;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, QueryRejection> {
+        let pairs = parts.uri.query().unwrap_or_default().split('&');
+        let others = pairs
+            .filter(|pair| !pair.is_empty() && !pair.starts_with("offset="))
+            .flat_map(|pair| [pair, "&"]);
+        Ok(Self { query: Query::try_from_uri(&parts.uri)?.0, others: others.collect() })
+    }
+}
+
+impl Listing {
+    pub(super) fn query(&self) -> Query<ListQuery> {
+        Query(self.query.clone())
+    }
+
+    /// The search field, followed by further fields of the same form.
+    pub(super) fn search(&self, noun: &str, filters: Markup) -> Markup {
+        html! {
+            form.toolbar role="search" data-filter {
+                input type="search" name="search" value=[&self.query.search] placeholder={ "Search " (noun) }
+                    aria-label={ "Search " (noun) };
+                (filters)
+            }
+        }
+    }
+
+    /// A card with one page of a list, which the script keeps up to date. `empty` is the text for a list without items.
+    pub(super) fn card<T>(
+        &self,
+        (noun, empty): (&str, &str),
+        page: &Page<T>,
+        columns: &[Column],
+        row: impl Fn(&T) -> Markup,
+    ) -> Markup {
+        let is_search = self.query.search.as_ref().is_some_and(|search| !search.is_empty());
+        html! {
+            div #list data-live {
+                (missing(&page.missing_brokers))
+                div.card {
+                    @if page.total == 0 {
+                        p.state { @if is_search { "No " (noun) " match the search." } @else { (empty) } }
+                    } @else {
+                        (table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }))
+                        (self.pager(page))
+                    }
+                }
+            }
+        }
+    }
+
+    fn pager<T>(&self, page: &Page<T>) -> Markup {
+        let first = self.query.offset.unwrap_or(0).min(page.total);
+        let end = first + page.items.len();
+        let link = |offset| format!("?{}offset={offset}", self.others);
+        html! {
+            div.pager {
+                span { (number((first + 1).min(end))) "–" (number(end)) " of " (number(page.total)) }
+                @if first > 0 { a.button href=(link(first.saturating_sub(self.query.limit()))) { "Previous" } }
+                @if end < page.total { a.button href=(link(end)) { "Next" } }
+            }
+        }
+    }
+}

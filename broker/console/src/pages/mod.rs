@@ -1,0 +1,104 @@
+//! The console's pages, rendered from templates that escape every value. Pages only read: their forms send changes to the API.
+
+mod access;
+mod brokers;
+mod chart;
+mod events;
+mod format;
+mod forms;
+mod groups;
+mod layout;
+mod listing;
+mod overview;
+mod payload;
+mod reassignments;
+mod records;
+mod topic;
+mod topics;
+mod transactions;
+
+use crate::{caller::Caller, problem::Problem};
+use axum::{
+    Extension, Router,
+    http::{StatusCode, Uri, header},
+    response::{Html, IntoResponse, Redirect, Response},
+    routing::get,
+};
+use maud::Markup;
+
+pub(crate) const LOGIN_PATH: &str = "/console/login";
+pub(crate) const ASSETS_PATH: &str = "/console/assets/";
+
+macro_rules! assets {
+    ($($name:literal $content_type:literal,)*) => {
+        [$(($name, concat!($content_type, "; charset=utf-8"), include_str!(concat!("../../assets/", $name))),)*]
+    };
+}
+
+const ASSETS: &[(&str, &str, &str)] = &assets![
+    "console.css" "text/css",
+    "console.js" "text/javascript",
+    "forms.js" "text/javascript",
+    "live.js" "text/javascript",
+    "tail.js" "text/javascript",
+    "logo.svg" "image/svg+xml",
+];
+
+/// A page without the layout around it.
+#[derive(Clone)]
+struct View {
+    title: String,
+    body: Markup,
+}
+
+impl View {
+    fn new(title: impl Into<String>, body: Markup) -> Self {
+        Self { title: title.into(), body }
+    }
+}
+
+impl IntoResponse for View {
+    fn into_response(self) -> Response {
+        Extension(self).into_response()
+    }
+}
+
+pub(crate) fn router() -> Router {
+    let pages = Router::new()
+        .route("/console/", get(overview::page))
+        .route("/console/events", get(events::page))
+        .route("/console/brokers", get(brokers::page))
+        .route("/console/topics", get(topics::page))
+        .route("/console/topics/{topic}", get(topic::partitions))
+        .route("/console/topics/{topic}/settings", get(topic::settings))
+        .route("/console/topics/{topic}/records", get(records::page))
+        .route("/console/groups", get(groups::list))
+        // A group's name may be `..`, which a browser would remove from a path.
+        .route("/console/group", get(groups::page))
+        .route("/console/transactions", get(transactions::page))
+        .route("/console/reassignments", get(reassignments::page))
+        .route("/console/users", get(access::users))
+        .route("/console/acls", get(access::acls))
+        .route("/console/quotas", get(access::quotas))
+        .route(LOGIN_PATH, get(access::login));
+    ASSETS.iter().fold(pages, |router, &(name, content_type, text)| {
+        let asset = async move || ([(header::CONTENT_TYPE, content_type)], text);
+        router.route(&[ASSETS_PATH, name].concat(), get(asset))
+    })
+}
+
+/// Puts the layout around a [`View`] or a [`Problem`]. Other responses pass unchanged.
+pub(crate) fn finish(mut response: Response, uri: &Uri, caller: Option<&Caller>) -> Response {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        return Redirect::to(&format!("{LOGIN_PATH}?next={}", format::escape(&uri.to_string())))
+            .into_response();
+    }
+    let extensions = response.extensions_mut();
+    let view = extensions.remove::<View>().or_else(|| extensions.get::<Problem>().map(layout::error));
+    match view {
+        Some(view) => {
+            (response.status(), Html(layout::page(view, uri.path(), caller).into_string())).into_response()
+        }
+        None => response,
+    }
+}

@@ -1,0 +1,191 @@
+//! Connects `cairn-console` to this broker: it authenticates callers, and runs their calls here or on another broker.
+//!
+//! Invariant: every call runs with the caller's own permissions.
+
+use super::{HttpState, connection::Origin};
+use crate::{
+    listener::grpc::{self, DelegatedServices},
+    peers::Delegator,
+    service::{Context, ListenerKind, Principal, Readiness, security::Client},
+};
+use axum::{
+    extract::{ConnectInfo, Request},
+    http::{HeaderMap, StatusCode, header::AUTHORIZATION},
+    response::IntoResponse as _,
+    routing::{MethodRouter, any},
+};
+use bytes::Bytes;
+use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_console::{Backend, Call, Connection, Console, Login, Site, Ticket, Topology};
+use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tonic::Status;
+
+const NOT_SERVED: &str = "this listener does not serve the HTTP API and the console. By default they are served on loopback, or \
+                          with authentication; see the key api\n";
+
+/// What the API needs of a broker that is serving. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiServices {
+    local: DelegatedServices,
+    peers: Arc<Delegator>,
+}
+
+impl From<DelegatedServices> for ApiServices {
+    fn from(local: DelegatedServices) -> Self {
+        Self { peers: Arc::new(Delegator::new(local.broker.security().certificates().clone())), local }
+    }
+}
+
+/// Handles the paths that are not probes or metrics. The routes are built on first use, so they cost an idle broker nothing.
+pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
+    let shared = site.map(|site| Arc::new((site, OnceLock::new())));
+    any(async move |ConnectInfo(origin): ConnectInfo<Origin>, request: Request| {
+        let Some((site, console)) = shared.as_deref() else {
+            let is_ours = ["/api", "/console"].iter().any(|path| request.uri().path().starts_with(path));
+            return (StatusCode::NOT_FOUND, if is_ours { NOT_SERVED } else { "" }).into_response();
+        };
+        let (services, readiness) = (state.api.get().cloned(), state.readiness);
+        let connection = Arc::new(ClientConnection { client: origin.client, services, readiness });
+        console.get_or_init(|| Console::new(site.clone())).handle(connection, request).await
+    })
+}
+
+struct ClientConnection {
+    client: Arc<Client>,
+    /// `None` during startup.
+    services: Option<ApiServices>,
+    readiness: Readiness,
+}
+
+impl ClientConnection {
+    fn services(&self) -> Result<&ApiServices, Status> {
+        self.services.as_ref().ok_or_else(|| {
+            let reason = self.readiness.not_ready_reason().unwrap_or_else(|| "starting".into());
+            Status::unavailable(format!("this broker is not ready: {reason}"))
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Connection for ClientConnection {
+    async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        ticket: Option<&str>,
+    ) -> Result<Arc<dyn Backend>, Status> {
+        let (services, client) = (self.services()?.clone(), Arc::clone(&self.client));
+        let security = services.local.broker.security();
+        let credentials = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
+        let redeemed = match ticket.filter(|_| credentials.is_none()) {
+            Some(ticket) => security.redeem_ticket(&client, ticket).await,
+            None => None,
+        };
+        let (session, ticket) = match redeemed {
+            Some(session) => (session, ticket.map(str::to_owned)),
+            None => (security.authenticate_request(&client, credentials).await?, None),
+        };
+        let context =
+            Context { listener: ListenerKind::Http, ..grpc::context(headers, Principal::Session(session)) };
+        Ok(Arc::new(Caller { services, client, context, ticket }))
+    }
+
+    async fn log_in(&self, login: Login) -> Result<Ticket, Status> {
+        let security = self.services()?.local.broker.security();
+        let (text, lifetime) = match &login {
+            Login::Password { user, password } => {
+                security.ticket_for_password(&self.client, (user, password)).await?
+            }
+            Login::Token(token) => security.ticket_for_token(&self.client, token).await?,
+        };
+        Ok(Ticket { text, lifetime })
+    }
+}
+
+/// The authenticated sender of one request.
+struct Caller {
+    services: ApiServices,
+    client: Arc<Client>,
+    context: Context,
+    /// The ticket that started the session, if one did.
+    ticket: Option<String>,
+}
+
+impl Caller {
+    /// Fails once the caller's login has ended, which a stream may outlive.
+    async fn check_login(&self) -> Result<(), Status> {
+        let security = self.services.local.broker.security();
+        let ended = |reason: &str| Status::unauthenticated(format!("{NOT_AUTHENTICATED}{reason}"));
+        if let Some(ticket) = &self.ticket
+            && !security.is_ticket_valid(&self.client, ticket).await
+        {
+            return Err(ended("the login has ended: log in again"));
+        }
+        let checked = self.context.principal.session().map(|session| security.check_session(session));
+        checked.unwrap_or(Ok(())).map_err(|end| ended(&end.to_string()))
+    }
+
+    fn internal_address(&self, broker: BrokerId) -> Result<String, Status> {
+        let view = self.services.local.broker.view(&self.context).map_err(unavailable)?;
+        if !view.feature_level().allows(Feature::Security) {
+            return Err(unavailable("calls between brokers need feature level 2: finish the upgrade"));
+        }
+        let address = view.broker(broker).and_then(|record| record.endpoints.internal.clone());
+        address.ok_or_else(|| unavailable("it is not registered, or has no internal listener"))
+    }
+}
+
+fn unavailable(reason: impl ToString) -> Status {
+    Status::unavailable(reason.to_string())
+}
+
+#[tonic::async_trait]
+impl Backend for Caller {
+    fn principal(&self) -> &str {
+        self.context.principal.name()
+    }
+
+    fn has_ticket(&self) -> bool {
+        self.ticket.is_some()
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.services.local.broker.clock().wall_ms()
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.services.local.broker.clock().now().0
+    }
+
+    fn topology(&self) -> Result<Topology, Status> {
+        let broker = &self.services.local.broker;
+        let view = broker.view(&self.context).map_err(unavailable)?;
+        let brokers = view.brokers().map(|(id, record)| (id.get(), !record.fenced)).collect();
+        Ok(Topology { local: broker.id().get(), brokers, has_groups: view.has_groups() })
+    }
+
+    fn routing(&self, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
+        self.services.local.routing(&self.context, topic)
+    }
+
+    async fn call(&self, Call { broker, method, request, timeout }: Call) -> Result<Bytes, Status> {
+        self.check_login().await?;
+        let ApiServices { local, peers } = &self.services;
+        let Some(remote) = broker.map(BrokerId).filter(|broker| *broker != local.broker.id()) else {
+            return local.call(self.context.clone(), (method, request), timeout).await;
+        };
+        let call = DelegatedCall {
+            principal: self.principal().to_owned(),
+            client_address: self.client.address.to_string(),
+            listener: self.client.listener.name.clone(),
+            client_id: self.context.client_id.to_string(),
+            method: method.to_owned(),
+            request,
+            timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+        };
+        peers.call(&self.internal_address(remote)?, call).await
+    }
+}

@@ -1,0 +1,66 @@
+//! Runs unary calls of the client services for a caller that an HTTP listener has authenticated, on this broker or another one.
+//! Each call passes the same checks as one from the gRPC listener.
+
+use super::{ClientServices, activity, call::rejection_status, cluster, guard};
+use crate::service::{Broker, Context, security::TopicAccessError};
+use axum::{body::Body, extract::Request};
+use bytes::{Buf as _, Bytes};
+use cairn_access::Operation;
+use cairn_proto::{framing::PREFIX_BYTES, v1};
+use http_body_util::BodyExt as _;
+use std::{convert::Infallible, time::Duration};
+use tonic::{Code, Status, codegen::Service as _, service::Routes};
+
+/// The client services, and those that only the HTTP API uses. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct DelegatedServices {
+    pub(crate) broker: Broker,
+    routes: Routes,
+}
+
+impl From<ClientServices> for DelegatedServices {
+    fn from(ClientServices { services, routes, monitor }: ClientServices) -> Self {
+        let routes = routes.add_service(activity::server(services.clone(), monitor)).prepare();
+        Self { broker: services.broker, routes }
+    }
+}
+
+impl DelegatedServices {
+    /// Calls `method`, a path such as `/cairn.v1.Admin/ListTopics`, with an encoded request.
+    pub(crate) async fn call(
+        &self,
+        context: Context,
+        (method, message): (&str, Bytes),
+        timeout: Duration,
+    ) -> Result<Bytes, Status> {
+        let length =
+            u32::try_from(message.len()).or(Err(Status::out_of_range("the request is too large")))?;
+        let prefix = Bytes::from([[0].as_slice(), &length.to_be_bytes()].concat());
+        let request = Request::post(method)
+            .header("grpc-timeout", format!("{}m", timeout.as_millis()))
+            .body(Body::from_stream(tokio_stream::iter([prefix, message].map(Ok::<_, Infallible>))))
+            .map_err(|error| Status::invalid_argument(format!("invalid method: {error}")))?;
+        let mut routes = self.routes.clone();
+        let Ok(response) =
+            guard::run_as(self.broker.security(), context, request, |request| routes.call(request)).await;
+        let (head, body) = response.into_parts();
+        let body = body.collect().await?;
+        let status = Status::from_header_map(body.trailers().unwrap_or(&head.headers));
+        if let Some(status) = status.filter(|status| status.code() != Code::Ok) {
+            return Err(status);
+        }
+        let mut message = body.to_bytes();
+        message.advance(PREFIX_BYTES.min(message.len()));
+        Ok(message)
+    }
+
+    /// Returns the leaders of a topic's partitions, or `None` if this broker does not know the topic.
+    pub(crate) fn routing(&self, context: &Context, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
+        let view = self.broker.view(context).map_err(|rejection| rejection_status(&rejection))?;
+        match view.topic(Operation::Describe, topic) {
+            Ok(topic) => Ok(Some(cluster::routing(topic))),
+            Err(TopicAccessError::Unknown) => Ok(None),
+            Err(denied) => Err(Status::permission_denied(denied.to_string())),
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Serves the calls that another broker makes for a client of its HTTP API, with that client's permissions.
+
+use super::InternalServices;
+use crate::service::{Context, ListenerKind, Principal, Session};
+use cairn_proto::internal_v1::{DelegatedCall, Envelope, delegation_server::Delegation};
+use std::{sync::Arc, time::Duration};
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl Delegation for InternalServices {
+    async fn call(&self, request: Request<DelegatedCall>) -> Result<Response<Envelope>, Status> {
+        let services = self.forwarded.delegated().ok_or_else(|| Status::unavailable("it is starting"))?;
+        let DelegatedCall { principal, client_address, listener, client_id, method, request, timeout_ms } =
+            request.into_inner();
+        let address = client_address.parse().or(Err(Status::invalid_argument("invalid client address")))?;
+        let context = Context {
+            principal: Principal::Session(Arc::new(Session::delegated(&principal, listener, address))),
+            client_id: client_id.into(),
+            listener: ListenerKind::Http,
+            deadline: None,
+        };
+        let payload = services.call(context, (&method, request), Duration::from_millis(timeout_ms.into()));
+        Ok(Response::new(Envelope { payload: payload.await? }))
+    }
+}

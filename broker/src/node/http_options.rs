@@ -1,0 +1,68 @@
+//! Decides what each HTTP listener serves.
+
+use super::descriptors::FileBudget;
+use crate::{
+    config::Config,
+    http::HttpOptions,
+    service::{Certificates, ListenerPolicy},
+};
+use cairn_console::Site;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+/// Whether a listener serves the API and the console. A port that was opened for metrics must not start to accept anonymous
+/// administration because of an upgrade.
+fn serves_api(setting: &str, policy: &ListenerPolicy, address: SocketAddr) -> bool {
+    match setting {
+        "auto" => address.ip().is_loopback() || !policy.auth.is_none(),
+        setting => setting == "on",
+    }
+}
+
+/// The options of the listener that is bound to `address`.
+pub(super) fn http_options(
+    config: &Config,
+    (policy, address): (Arc<ListenerPolicy>, SocketAddr),
+    certificates: Certificates,
+    budget: FileBudget,
+) -> HttpOptions {
+    let site = serves_api(&config.api, &policy, address).then(|| Site {
+        tls: policy.tls,
+        takes_passwords: policy.auth.plain,
+        takes_tokens: policy.auth.oauth,
+        hosts: list(&config.http_hosts).chain(own_addresses(config)).collect(),
+        origins: list(&config.http_origins).collect(),
+        connections_max: budget.http_connections,
+        request_timeout: Duration::from_millis(config.request_timeout_ms),
+    });
+    HttpOptions { policy, certificates, connections_max: budget.http_connections, site }
+}
+
+fn list(text: &str) -> impl Iterator<Item = String> {
+    text.split([',', ' ']).filter(|item| !item.is_empty()).map(str::to_owned)
+}
+
+/// The addresses that this broker listens on or advertises.
+fn own_addresses(config: &Config) -> impl Iterator<Item = String> {
+    let listeners = config.client_listeners().into_iter().flatten();
+    let addresses = listeners.flat_map(|listener| [listener.policy.address, listener.advertised]);
+    addresses.chain([config.advertise_internal.clone()]).filter(|address| !address.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::{AuthMethods, ListenerKind};
+
+    #[test]
+    fn open_listener_serves_the_api_only_on_request() {
+        let serves = |setting, address: &str, plain| {
+            let (kind, auth) = (ListenerKind::Http, AuthMethods { plain, ..AuthMethods::default() });
+            let policy = ListenerPolicy { kind, name: "a".into(), address: String::new(), tls: false, auth };
+            serves_api(setting, &policy, address.parse().unwrap())
+        };
+        assert!(serves("auto", "127.0.0.1:1", false) && serves("auto", "[::1]:1", false));
+        assert!(!serves("auto", "0.0.0.0:1", false) && !serves("auto", "10.0.0.1:1", false));
+        assert!(serves("auto", "0.0.0.0:1", true) && serves("on", "0.0.0.0:1", false));
+        assert!(!serves("off", "127.0.0.1:1", true));
+    }
+}

@@ -1,0 +1,37 @@
+//! Sends calls to other brokers on behalf of clients of the HTTP API.
+
+use super::channels::{Channels, Purpose};
+use crate::service::Certificates;
+use bytes::Bytes;
+use cairn_proto::internal_v1::{DelegatedCall, delegation_client::DelegationClient};
+use std::{error::Error, time::Duration};
+use tokio::time::timeout;
+use tonic::Status;
+
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+/// One connection to each other broker, opened on first use.
+#[derive(Debug)]
+pub(crate) struct Delegator(Channels);
+
+impl Delegator {
+    pub(crate) fn new(certificates: Certificates) -> Self {
+        Self(Channels::new(certificates))
+    }
+
+    /// Calls the broker with this internal address. Without a response, the status is `UNAVAILABLE`.
+    pub(crate) async fn call(&self, address: &str, call: DelegatedCall) -> Result<Bytes, Status> {
+        let channel = self.0.get(address, Purpose::Records).map_err(Status::unavailable)?;
+        let mut client = DelegationClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let limit = Duration::from_millis(call.timeout_ms.into());
+        match timeout(limit, client.call(call)).await {
+            Ok(Ok(response)) => Ok(response.into_inner().payload),
+            // Only a status that the transport created has a source.
+            Ok(Err(status)) => match std::iter::successors(status.source(), |&error| error.source()).last() {
+                Some(cause) => Err(Status::unavailable(format!("{address}: {cause}"))),
+                None => Err(status),
+            },
+            Err(_elapsed) => Err(Status::unavailable(format!("{address}: no response within {limit:?}"))),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Tickets, which the console keeps in a cookie after a login. Every broker accepts them, and none stores them.
+//!
+//! A ticket for a password is `USER.EXPIRY.SIGNATURE`. Its signing key derives from the user's verifier, so it is void once the
+//! password changes. A ticket for a token is the token, which is verified on each use.
+
+use super::{Client, LoginError, Security, Session, login::Identity};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use cairn_access::{Credential, Mechanism};
+use cairn_security::scram;
+use std::{sync::Arc, time::Duration};
+
+const LIFETIME_MAX: Duration = Duration::from_secs(8 * 3600);
+/// Starts a ticket that holds a token. Base64 has no such character.
+const TOKEN_PREFIX: char = '~';
+
+fn signature(credential: &Credential, claim: &str) -> String {
+    // A SCRAM exchange signs text that the client chooses with the server key alone.
+    let key = [credential.stored_key.as_slice(), &credential.server_key].concat();
+    URL_SAFE_NO_PAD.encode(scram::sign(Mechanism::ScramSha256, &key, claim.as_bytes()))
+}
+
+fn issue(user: &str, credential: &Credential, expiry_ms: i64) -> String {
+    let claim = format!("{}.{expiry_ms}", URL_SAFE_NO_PAD.encode(user));
+    format!("{claim}.{}", signature(credential, &claim))
+}
+
+/// Returns the user, the verifier that signed the ticket, and the remaining lifetime.
+fn verify(
+    ticket: &str,
+    now_ms: i64,
+    credential_of: impl FnOnce(&str) -> Credential,
+) -> Option<(String, Credential, Duration)> {
+    let (claim, signed) = ticket.rsplit_once('.')?;
+    let (user, expiry_ms) = claim.split_once('.')?;
+    let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
+    let left_ms = u64::try_from(expiry_ms.parse::<i64>().ok()?.checked_sub(now_ms)?).ok()?;
+    let credential = credential_of(&user);
+    scram::is_equal(signature(&credential, claim).as_bytes(), signed.as_bytes())
+        .then(|| (user, credential, Duration::from_millis(left_ms)))
+}
+
+impl Security {
+    /// Checks a password, and returns a ticket with its lifetime.
+    pub(crate) async fn ticket_for_password(
+        &self,
+        client: &Client,
+        (user, password): (&str, &str),
+    ) -> Result<(String, Duration), LoginError> {
+        if !client.listener.auth.plain {
+            return Err(LoginError::Missing(client.listener.auth));
+        }
+        // Read the verifier first: if the password changes during the check, the ticket must be void.
+        let credential = self.credential_of(user, None);
+        self.conclude(client, "plain", self.check_password(user, password).await).await?;
+        let lifetime = self.ticket_lifetime();
+        let expiry_ms = self.0.clock.wall_ms() + i64::try_from(lifetime.as_millis()).unwrap_or(0);
+        Ok((issue(user, &credential, expiry_ms), lifetime))
+    }
+
+    /// Checks a token, and returns a ticket with the longest time to keep it.
+    pub(crate) async fn ticket_for_token(
+        &self,
+        client: &Client,
+        token: &str,
+    ) -> Result<(String, Duration), LoginError> {
+        if !client.listener.auth.oauth {
+            return Err(LoginError::Missing(client.listener.auth));
+        }
+        self.conclude(client, "oauth", self.check_token(token).await).await?;
+        Ok((format!("{TOKEN_PREFIX}{token}"), self.ticket_lifetime()))
+    }
+
+    fn ticket_lifetime(&self) -> Duration {
+        self.0.options.session_max.map_or(LIFETIME_MAX, |max| max.min(LIFETIME_MAX))
+    }
+
+    /// Returns the identity behind a valid ticket.
+    async fn check_ticket(&self, client: &Client, ticket: &str) -> Option<Identity> {
+        match (ticket.strip_prefix(TOKEN_PREFIX), client.listener.auth) {
+            (Some(token), auth) if auth.oauth => self.check_token(token).await.ok(),
+            (None, auth) if auth.plain => {
+                let (user, credential, left) =
+                    verify(ticket, self.0.clock.wall_ms(), |user| self.credential_of(user, None))?;
+                let mut identity = self.identify_user(&user, Some(&credential)).ok()?;
+                identity.lifetime = Some(left);
+                Some(identity)
+            }
+            _ => None,
+        }
+    }
+
+    /// Starts the session of a ticket. An expired ticket is normal, so it does not count as a failed login.
+    pub(crate) async fn redeem_ticket(&self, client: &Client, ticket: &str) -> Option<Arc<Session>> {
+        let identity = self.check_ticket(client, ticket).await?;
+        self.conclude(client, "cookie", Ok(identity)).await.ok()
+    }
+
+    /// Whether a ticket is still valid.
+    pub(crate) async fn is_ticket_valid(&self, client: &Client, ticket: &str) -> bool {
+        self.check_ticket(client, ticket).await.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticket_is_bound_to_its_user_expiry_and_password() {
+        let [own, changed] = ["a", "b"].map(|password| scram::credentials(password).remove(0));
+        let ticket = issue("a.b", &own, 1000);
+        let check = |ticket: &str, now_ms, credential: &Credential| {
+            verify(ticket, now_ms, |_| credential.clone()).map(|(user, _, left)| (user, left.as_millis()))
+        };
+        assert_eq!(check(&ticket, 400, &own), Some(("a.b".into(), 600)));
+        assert_eq!(check(&ticket, 1001, &own), None);
+        assert_eq!(check(&ticket, 400, &changed), None);
+        assert_eq!(check(&ticket.replace(".1000.", ".9000."), 400, &own), None);
+        assert_eq!(check(&ticket.replacen("YS5i", "YS5j", 1), 400, &own), None);
+        assert_eq!(check("..", i64::MIN, &own), None);
+    }
+}

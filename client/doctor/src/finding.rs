@@ -1,0 +1,246 @@
+//! A finding, and the table of finding ids. Scripts and alerts depend on the ids, so an id never changes its meaning.
+
+use serde::{Serialize, Serializer};
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Unusual, but possibly intended.
+    Info,
+    /// Needs attention before it causes an outage or a loss.
+    Warning,
+    /// Availability or redundancy is reduced now.
+    Critical,
+}
+
+impl Severity {
+    /// The name in all output formats.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+impl Serialize for Severity {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+macro_rules! finding_ids {
+    ($($variant:ident $name:literal $severity:ident,)*) => {
+        /// The kind of a finding. Findings of equal severity are listed in the order of the variants.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum FindingId {
+            $(#[doc = $name] $variant,)*
+        }
+
+        impl FindingId {
+            /// Every id.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// The stable name, which is also the anchor in the runbook.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+
+            fn usual_severity(self) -> Severity {
+                match self {
+                    $(Self::$variant => Severity::$severity,)*
+                }
+            }
+        }
+    };
+}
+
+finding_ids! {
+    ClusterUnreachable "cluster-unreachable" Critical,
+    CrashLoop "crash-loop" Critical,
+    BrokerDown "broker-down" Critical,
+    DiskFailed "disk-failed" Critical,
+    DiskFull "disk-full" Critical,
+    DiskCorrupt "disk-corrupt" Critical,
+    LinkDown "link-down" Critical,
+    AddressUnreachable "address-unreachable" Critical,
+    QuorumLost "quorum-lost" Critical,
+    DiskSlow "disk-slow" Warning,
+    LinkSlow "link-slow" Warning,
+    ClockSkew "clock-skew" Warning,
+    PartitionsOffline "partitions-offline" Critical,
+    DiskFilling "disk-filling" Warning,
+    PartitionsDegraded "partitions-degraded" Warning,
+    BrokerProblem "broker-problem" Warning,
+    LongTransaction "long-transaction" Warning,
+    RebalanceStorm "rebalance-storm" Warning,
+    ConsumerStalled "consumer-stalled" Warning,
+    RetentionRisk "retention-risk" Warning,
+    HotPartition "hot-partition" Warning,
+    LatencyRise "latency-rise" Warning,
+    MixedVersions "mixed-versions" Warning,
+    CertificateExpiring "certificate-expiring" Warning,
+    OpenListener "open-listener" Warning,
+    SettingsDiffer "settings-differ" Warning,
+    RetentionExceedsDisk "retention-exceeds-disk" Warning,
+    DiskLow "disk-low" Warning,
+    SingleReplica "single-replica" Warning,
+    SingleRack "single-rack" Warning,
+    TrafficDrop "traffic-drop" Info,
+}
+
+impl FindingId {
+    /// Parses a name.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        let names = || Self::ALL.iter().map(|id| id.name());
+        Self::ALL.iter().copied().find(|id| id.name() == name).ok_or_else(|| {
+            match cairn_values::nearest(name, names()) {
+                Some(near) => format!("did you mean {near}?"),
+                None => format!("expected one of {}", names().collect::<Vec<_>>().join(", ")),
+            }
+        })
+    }
+}
+
+impl Serialize for FindingId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+/// The number of evidence lines in one finding. The rest are counted.
+const EVIDENCE_MAX: usize = 8;
+
+/// One root cause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The kind of cause.
+    pub id: FindingId,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// The brokers at fault, ascending. Empty for a finding about a topic, a group or the whole cluster.
+    pub brokers: Vec<u32>,
+    /// The topic at fault, if there is exactly one.
+    pub topic: Option<String>,
+    /// The consumer group at fault.
+    pub group: Option<String>,
+    /// The cause, in one line.
+    pub summary: String,
+    /// The observations that support it.
+    pub evidence: Vec<String>,
+    /// The effect on clients and on fault tolerance.
+    pub impact: String,
+    /// What to do.
+    pub advice: String,
+    /// A shell command that fixes the problem or shows more about it.
+    pub command: String,
+    /// The entry in the runbook.
+    pub runbook: String,
+}
+
+impl Finding {
+    /// Creates a finding with the usual severity of `id`.
+    pub fn new(id: FindingId, summary: impl Into<String>) -> Self {
+        Self {
+            id,
+            severity: id.usual_severity(),
+            brokers: Vec::new(),
+            topic: None,
+            group: None,
+            summary: summary.into(),
+            evidence: Vec::new(),
+            impact: String::new(),
+            advice: String::new(),
+            command: String::new(),
+            runbook: format!("docs/runbook.md#{}", id.name()),
+        }
+    }
+
+    pub(super) fn severity(self, severity: Severity) -> Self {
+        Self { severity, ..self }
+    }
+
+    pub(super) fn brokers(mut self, brokers: impl IntoIterator<Item = u32>) -> Self {
+        self.brokers.extend(brokers);
+        self.brokers.sort_unstable();
+        self.brokers.dedup();
+        self
+    }
+
+    pub(super) fn topic(self, topic: &str) -> Self {
+        Self { topic: Some(topic.to_owned()), ..self }
+    }
+
+    pub(super) fn group(self, group: &str) -> Self {
+        Self { group: Some(group.to_owned()), ..self }
+    }
+
+    pub(super) fn evidence(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+        let mut lines = lines.into_iter();
+        self.evidence.extend(lines.by_ref().take(EVIDENCE_MAX));
+        self.evidence
+            .extend(Some(lines.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+        self
+    }
+
+    /// Sets the effect on clients.
+    pub fn impact(self, impact: impl Into<String>) -> Self {
+        Self { impact: impact.into(), ..self }
+    }
+
+    pub(super) fn remedy(self, advice: impl Into<String>, command: impl Into<String>) -> Self {
+        Self { advice: advice.into(), command: command.into(), ..self }
+    }
+}
+
+/// The severity of the most severe finding that needs attention.
+pub fn worst(findings: &[Finding]) -> Option<Severity> {
+    findings.iter().map(|finding| finding.severity).filter(|severity| *severity > Severity::Info).max()
+}
+
+/// Formats ids as `broker 1` or `brokers 1, 2`.
+pub fn broker_list(ids: &[u32]) -> String {
+    let listed: Vec<String> = ids.iter().map(u32::to_string).collect();
+    format!("broker{} {}", if ids.len() == 1 { "" } else { "s" }, listed.join(", "))
+}
+
+/// Quotes a name for a POSIX shell, unless it has only harmless characters. Clients choose the names of groups.
+pub(super) fn shell_word(word: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "._-/:".contains(character);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+/// Formats a name as the last argument of a command, where a leading dash must not make it an option.
+pub fn operand(name: &str) -> String {
+    format!("{}{}", if name.starts_with('-') { "-- " } else { "" }, shell_word(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_in_commands() {
+        assert_eq!(operand("orders.v1"), "orders.v1");
+        assert_eq!(operand("a b; $(c) 'd'"), r"'a b; $(c) '\''d'\'''");
+        assert_eq!(operand("--help"), "-- --help");
+    }
+
+    #[test]
+    fn ids_parse_and_misspellings_get_a_suggestion() {
+        assert!(FindingId::ALL.iter().all(|id| FindingId::parse(id.name()) == Ok(*id)));
+        assert_eq!(FindingId::parse("disk-ful"), Err("did you mean disk-full?".into()));
+    }
+
+    #[test]
+    fn long_evidence_is_counted() {
+        let finding = Finding::new(FindingId::DiskLow, "").evidence((0..20).map(|line| line.to_string()));
+        assert_eq!((finding.evidence.len(), finding.evidence[8].as_str()), (9, "and 12 more"));
+    }
+}

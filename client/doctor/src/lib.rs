@@ -1,0 +1,13 @@
+//! Finds the root causes of a cluster's problems in a [`Snapshot`] of the brokers' reports. The crate does no I/O: `cairn doctor`
+//! and the console each collect their own snapshot.
+
+#![forbid(unsafe_code)]
+
+mod finding;
+mod rules;
+mod series;
+mod snapshot;
+
+pub use finding::{Finding, FindingId, Severity, broker_list, operand, worst};
+pub use rules::{diagnose, repeats_needed};
+pub use snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot};

@@ -1,0 +1,94 @@
+//! Turns a [`Snapshot`] into findings. Every rule is a pure function. The rules for causes run first, the rules for the
+//! quorum and the partitions then report only what no cause explains, and [`explains`] removes the remaining symptoms.
+
+mod brokers;
+mod configuration;
+mod disks;
+mod groups;
+mod network;
+mod partitions;
+mod security;
+mod traffic;
+mod transactions;
+
+use super::{
+    finding::{Finding, FindingId, Severity},
+    snapshot::Snapshot,
+};
+use std::cmp::Reverse;
+
+const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
+    brokers::down,
+    brokers::crash_loops,
+    brokers::other_problems,
+    disks::conditions,
+    disks::slow,
+    disks::filling,
+    network::cut_links,
+    network::client_addresses,
+    network::slow_links,
+    network::clock_skew,
+    transactions::long_running,
+    groups::rebalance_storms,
+    groups::stalled,
+    groups::retention_risks,
+    traffic::hot_partitions,
+    traffic::drop,
+    traffic::latency_rise,
+    configuration::mixed_versions,
+    configuration::differing_settings,
+    configuration::retention_exceeds_disk,
+    configuration::placement,
+    security::expiring_certificates,
+    security::open_listeners,
+];
+
+/// Returns the root causes, the most important first.
+pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
+    if snapshot.view.is_none() && snapshot.brokers.is_empty() {
+        return vec![brokers::cluster_unreachable(snapshot)];
+    }
+    let mut all: Vec<Finding> = RULES.iter().flat_map(|rule| rule(snapshot)).collect();
+    all.extend(partitions::quorum_lost(snapshot, &all));
+    all.extend(partitions::unexplained(snapshot, &all));
+    let is_root_cause = |finding: &&Finding| !all.iter().any(|cause| explains(cause, finding));
+    let mut findings: Vec<Finding> = all.iter().filter(is_root_cause).cloned().collect();
+    findings.sort_by_key(|finding| (Reverse(finding.severity), finding.id));
+    findings
+}
+
+/// How often to collect the snapshot again before reporting its findings. A broker that is short of CPU for a moment delays or
+/// fails its probes, so a finding about a link must be confirmed. A slow link is not confirmed during an outage, because each
+/// collection may then last until its timeout.
+pub fn repeats_needed(snapshot: &Snapshot) -> usize {
+    let findings = diagnose(snapshot);
+    match findings.first() {
+        Some(first) if first.id == FindingId::LinkDown => 1,
+        Some(first) if first.severity == Severity::Critical => 0,
+        _ if findings.iter().any(|finding| finding.id == FindingId::LinkSlow) => 2,
+        _ => 0,
+    }
+}
+
+/// Whether `symptom` is an expected consequence of `cause`.
+fn explains(cause: &Finding, symptom: &Finding) -> bool {
+    use FindingId as Id;
+    match (cause.id, symptom.id) {
+        (Id::CrashLoop | Id::DiskFailed, Id::BrokerDown)
+        | (Id::DiskFailed, Id::DiskFull)
+        | (Id::DiskFailed | Id::DiskFull, Id::DiskFilling | Id::DiskLow | Id::DiskSlow)
+        | (Id::DiskFailed | Id::DiskFull | Id::DiskCorrupt | Id::ClockSkew, Id::BrokerProblem)
+        | (Id::DiskFilling, Id::DiskLow) => symptom.brokers.iter().any(|id| cause.brokers.contains(id)),
+        // A broker that runs and cannot reach the controller is fenced. Link findings name only running brokers.
+        (Id::LinkDown, Id::BrokerDown) => symptom.brokers.iter().all(|id| cause.brokers.contains(id)),
+        (Id::RebalanceStorm | Id::RetentionRisk, Id::ConsumerStalled) => cause.group == symptom.group,
+        (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
+        | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)
+        | (Id::QuorumLost | Id::PartitionsOffline | Id::LatencyRise, Id::TrafficDrop) => true,
+        (_, Id::LatencyRise | Id::TrafficDrop) => partitions::disrupts_replication(cause),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

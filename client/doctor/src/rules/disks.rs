@@ -1,0 +1,187 @@
+//! Rules for disks: failed, full, corrupt, slow, or running out of space.
+
+use super::partitions::impact_of;
+use crate::{
+    finding::{Finding, FindingId, Severity, shell_word},
+    series::{self, whole},
+    snapshot::{Observation, Snapshot},
+};
+use cairn_proto::v1::{BrokerReport, DiskReport};
+use cairn_values::format;
+
+/// The threshold of `cluster health`.
+const FREE_BYTES_LOW: u64 = 1 << 30;
+/// A broker that sends no report counts as full below this.
+const FREE_BYTES_FULL: u64 = 1 << 20;
+/// How long repaired corruption is still reported.
+const REPAIRED_AGE_MS_MAX: u64 = 600_000;
+/// A disk is slow if its syncs take at least this long, and `SLOW_RATIO` times as long as the median of its peers.
+const SLOW_SYNC_MS: f64 = 50.0;
+const SLOW_RATIO: f64 = 5.0;
+/// A disk is also slow if one write or sync has been running for this long.
+const HUNG_SYNC_MS: u64 = 10_000;
+
+const FREE_SPACE: &str =
+    "Free space on its file system, or lower retention.bytes or retention.ms of the largest topics.";
+
+/// The disk's state from the broker's report, or else from its status.
+fn disk_of(broker: &Observation) -> Option<DiskReport> {
+    broker.report.as_ref().and_then(|report| report.disk.clone()).or_else(|| {
+        let directory = broker.status.as_ref()?.directories.first()?;
+        Some(DiskReport {
+            path: directory.path.clone(),
+            free_bytes: directory.free_bytes,
+            log_bytes: directory.log_bytes,
+            is_full: directory.free_bytes < FREE_BYTES_FULL,
+            failure: directory.problem.clone(),
+            ..DiskReport::default()
+        })
+    })
+}
+
+fn usage(disk: &DiskReport) -> String {
+    format!(
+        "{} is free in {}, and the logs take {}",
+        format::bytes(disk.free_bytes),
+        disk.path,
+        format::bytes(disk.log_bytes)
+    )
+}
+
+fn show_space(disk: &DiskReport) -> String {
+    format!("df -h {}", shell_word(&disk.path))
+}
+
+pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (id, disk) in snapshot.brokers.iter().filter_map(|(id, broker)| Some((*id, disk_of(broker)?))) {
+        let about =
+            |kind, state| Finding::new(kind, format!("the disk of broker {id} {state}")).brokers([id]);
+        if !disk.failure.is_empty() {
+            findings.push(
+                about(FindingId::DiskFailed, "has failed")
+                    .evidence([disk.failure.clone(), usage(&disk)])
+                    .impact(failure_impact(snapshot, id))
+                    .remedy(
+                        "Check the disk on that host, then restart the broker with the same directory. Use an empty one only if the disk is lost.",
+                        "dmesg --level=err,warn",
+                    ),
+            );
+        }
+        if disk.is_full {
+            findings.push(
+                about(FindingId::DiskFull, "is full")
+                    .evidence([usage(&disk)])
+                    .impact(format!(
+                        "it rejects writes and still serves reads; {}",
+                        impact_of(snapshot, &[id])
+                    ))
+                    .remedy(format!("{FREE_SPACE} Writes resume automatically."), show_space(&disk)),
+            );
+        }
+        if disk.free_bytes < FREE_BYTES_LOW {
+            findings.push(
+                about(FindingId::DiskLow, "has less than 1 GiB free")
+                    .evidence([usage(&disk)])
+                    .impact("the broker rejects writes when the disk is full")
+                    .remedy(FREE_SPACE, show_space(&disk)),
+            );
+        }
+        findings.extend(corruption(id, &disk));
+    }
+    findings
+}
+
+fn failure_impact(snapshot: &Snapshot, id: u32) -> String {
+    let status = snapshot.brokers.get(&id).and_then(|broker| broker.status.as_ref());
+    if status.is_some_and(|status| {
+        status.directories.iter().any(|directory| directory.healthy) && status.directories.len() > 1
+    }) {
+        return "the replicas in that directory are offline; the broker's other directories keep working"
+            .into();
+    }
+    format!("it writes nothing until it restarts; {}", impact_of(snapshot, &[id]))
+}
+
+fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
+    let finding = |state| {
+        Finding::new(FindingId::DiskCorrupt, format!("the disk of broker {id} {state}")).brokers([id])
+    };
+    let command = "cairn cluster events --since 1h";
+    if disk.corrupt_ranges > 0 {
+        let count = format!("{} cannot be read", format::counted(disk.corrupt_ranges, "range"));
+        return Some(
+            finding("has corrupt records")
+                .evidence([count].into_iter().chain(disk.corrupt_examples.iter().cloned()))
+                .impact("these records are unavailable unless another replica has them")
+                .remedy(
+                    "The broker repairs them from an intact replica, so start any stopped ones. If there is none, restore a backup.",
+                    command,
+                ),
+        );
+    }
+    (disk.corruptions_found > 0 && disk.last_corruption_age_ms < REPAIRED_AGE_MS_MAX).then(|| {
+        let (count, age) = (
+            format::counted(disk.corruptions_found, "corrupt range"),
+            format::duration(disk.last_corruption_age_ms),
+        );
+        finding("had corrupt records")
+            .severity(Severity::Warning)
+            .evidence([format!(
+                "the broker has found {count} since it started, the last one {age} ago; none remains"
+            )])
+            .impact("none now, but the disk may be failing")
+            .remedy("Check the disk. If corruption recurs, drain the broker and replace the disk.", command)
+    })
+}
+
+pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
+    let sync_time = |report: &BrokerReport| series::sync_time_ms(&report.recent_history);
+    let finding = |report: &BrokerReport| {
+        let id = report.broker_id;
+        let peers = snapshot.reports().filter(|peer| peer.broker_id != id).filter_map(sync_time);
+        let slower = sync_time(report).zip(series::median(peers));
+        let slower = slower.filter(|(own, peers)| *own >= SLOW_SYNC_MS && *own >= peers * SLOW_RATIO);
+        let slower = slower.map(|(own, peers)| {
+            format!("a sync takes {own:.0} ms there and {peers:.1} ms on the other brokers")
+        });
+        let hung = (report.sync_in_flight_ms >= HUNG_SYNC_MS).then(|| {
+            format!("a write or sync has been running for {}", format::duration(report.sync_in_flight_ms))
+        });
+        (slower.is_some() || hung.is_some()).then(|| {
+            Finding::new(FindingId::DiskSlow, format!("the disk of broker {id} is slow"))
+                .brokers([id])
+                .evidence(hung.into_iter().chain(slower))
+                .impact("writes with acks=all wait for this disk in every partition that has an in-sync replica on it")
+                .remedy(
+                    format!("Look for a failing disk, throttling or another program's I/O on that host. To move its replicas, run `cairn cluster drain {id}`."),
+                    "iostat -x 5",
+                )
+        })
+    };
+    snapshot.reports().filter_map(finding).collect()
+}
+
+pub(super) fn filling(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |report: &BrokerReport| {
+        let (id, disk) = (report.broker_id, report.disk.as_ref()?);
+        let forecast = series::disk_forecast(&report.recent_history, &report.long_history, disk.free_bytes)?;
+        let [remaining, basis] =
+            [forecast.remaining, forecast.basis].map(|span| format::duration(span.as_secs() * 1000));
+        let trend = format!(
+            "free space fell by {}/s over the last {basis}",
+            format::bytes(whole(forecast.bytes_per_second))
+        );
+        Some(
+            Finding::new(
+                FindingId::DiskFilling,
+                format!("the disk of broker {id} will be full in about {remaining}"),
+            )
+            .brokers([id])
+            .evidence([trend, usage(disk)])
+            .impact("the broker rejects writes when the disk is full")
+            .remedy(FREE_SPACE, show_space(disk)),
+        )
+    };
+    snapshot.reports().filter_map(finding).collect()
+}

@@ -1,0 +1,158 @@
+//! Rules for consumer groups: rebalance storms, stalled consumers, and unread records that retention is about to delete.
+
+use super::{
+    traffic::{RecentTraffic, recent_traffic},
+    transactions::blocked_partitions,
+};
+use crate::{
+    finding::{Finding, FindingId, operand},
+    series::float,
+    snapshot::Snapshot,
+};
+use cairn_proto::v1::{GroupPartitionReport, GroupReport, TopicReport};
+use cairn_values::format::{self, counted};
+use std::collections::BTreeMap;
+
+/// A storm has this many 5 s intervals with a rebalance in the last minute.
+const STORM_PER_MINUTE: usize = 5;
+/// A slower storm has this many in the last ten minutes, and one in the last two.
+const STORM_PER_TEN_MINUTES: usize = 12;
+/// At least as long as the traffic window, so that the unread records are known to be older than that window.
+const STALLED_MS_MIN: u64 = 45_000;
+/// Unread records are at risk when they have used this share of the topic's retention.
+const RETENTION_SHARE: f64 = 0.8;
+
+fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupReport> {
+    snapshot.reports().flat_map(|report| &report.groups)
+}
+
+fn describe_command(group: &GroupReport) -> String {
+    format!("cairn group describe {}", operand(&group.name))
+}
+
+fn unread(lag: &GroupPartitionReport) -> u64 {
+    u64::try_from(lag.high_watermark.saturating_sub(lag.committed.max(lag.log_start))).unwrap_or(0)
+}
+
+fn produced_recently(traffic: &RecentTraffic<'_>, lag: &GroupPartitionReport) -> u64 {
+    traffic
+        .get(lag.topic.as_str())
+        .and_then(|topic| topic.get(&lag.partition))
+        .map_or(0, |found| found.records)
+}
+
+pub(super) fn rebalance_storms(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |group: &GroupReport| {
+        let within = |age_ms: u64| group.rebalance_ages_ms.iter().filter(|age| **age <= age_ms).count();
+        let (minute, total) = (within(60_000), group.rebalance_ages_ms.len());
+        (minute >= STORM_PER_MINUTE || (total >= STORM_PER_TEN_MINUTES && within(120_000) > 0)).then(|| {
+            Finding::new(FindingId::RebalanceStorm, format!("group {:?} keeps rebalancing", group.name))
+                .group(&group.name)
+                .evidence([format!("it rebalanced at least {minute} times in the last minute and {total} times in ten minutes")])
+                .impact("its consumers pause at each rebalance and may process records twice")
+                .remedy(
+                    "Find the member that keeps leaving: it is restarting, or exceeds its session timeout or max.poll.interval.ms.",
+                    "cairn cluster events --since 10m",
+                )
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
+    // Consumers cannot commit while their partition of the offsets topic rejects writes.
+    let is_outage = snapshot.view.as_ref().is_some_and(|view| view.partitions_under_min_isr > 0);
+    if is_outage || !snapshot.has_all_reports() {
+        return Vec::new();
+    }
+    let traffic = recent_traffic(snapshot);
+    // A long transaction is reported as the cause instead.
+    let blocked = blocked_partitions(snapshot);
+    // An idle consumer also leaves its offset unchanged, so records that arrived a moment ago do not count.
+    let is_stalled = |lag: &&GroupPartitionReport| {
+        lag.stalled_ms >= STALLED_MS_MIN
+            && unread(lag) > produced_recently(&traffic, lag)
+            && !blocked.contains(&(lag.topic.as_str(), lag.partition))
+    };
+    let finding = |group: &GroupReport| {
+        let stalled: Vec<_> = group.lagging.iter().filter(is_stalled).collect();
+        let describe = |lag: &&GroupPartitionReport| {
+            let (age, records) = (format::duration(lag.stalled_ms), counted(unread(lag), "unread record"));
+            format!(
+                "{}/{} has been at offset {} for {age}, with {records}",
+                lag.topic, lag.partition, lag.committed
+            )
+        };
+        (group.members > 0 && !stalled.is_empty()).then(|| {
+            let summary = format!("group {:?} has stopped consuming {}", group.name, counted(stalled.len() as u64, "partition"));
+            Finding::new(FindingId::ConsumerStalled, summary)
+                .group(&group.name)
+                .evidence(stalled.iter().map(describe))
+                .impact(format!("{} waiting", counted(stalled.iter().map(|lag| unread(lag)).sum(), "record")))
+                .remedy(
+                    "Its members send heartbeats but do not commit. Check whether the application is blocked or fails on the record at that offset.",
+                    describe_command(group),
+                )
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
+    let traffic = recent_traffic(snapshot);
+    // The topics' settings, with the traffic of all brokers.
+    let mut topics: BTreeMap<&str, (&TopicReport, u64, u64)> = BTreeMap::new();
+    for topic in snapshot.reports().flat_map(|report| &report.topics) {
+        let (_, bytes, records) = topics.entry(&topic.name).or_insert((topic, 0, 0));
+        (*bytes, *records) = (*bytes + topic.produced_bytes, *records + topic.produced_records);
+    }
+    let risk = |lag: &GroupPartitionReport| {
+        let (topic, bytes, records) = topics.get(lag.topic.as_str())?;
+        // A group that reads faster than producers write is moving away from the oldest records.
+        if lag.consumed? > produced_recently(&traffic, lag) {
+            return None;
+        }
+        let reason = retention_risk(lag, topic, float(*bytes) / float((*records).max(1)))?;
+        Some(format!("{}/{}: {reason}", lag.topic, lag.partition))
+    };
+    let finding = |group: &GroupReport| {
+        let risks: Vec<String> = group.lagging.iter().filter_map(risk).collect();
+        (!risks.is_empty()).then(|| {
+            Finding::new(FindingId::RetentionRisk, format!("group {:?} is about to lose unread records to retention", group.name))
+                .group(&group.name)
+                .impact(format!("the group will skip records in {}", counted(risks.len() as u64, "partition")))
+                .evidence(risks)
+                .evidence([format!("it has {} and is not catching up", counted(group.members.into(), "member"))])
+                .remedy(
+                    "Raise the topic's retention, then start, fix or add consumers. Delete the group if it is no longer used.",
+                    describe_command(group),
+                )
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+/// Explains why retention is close to the unread records. `record_bytes` is the mean size of the topic's records.
+fn retention_risk(lag: &GroupPartitionReport, topic: &TopicReport, record_bytes: f64) -> Option<String> {
+    if topic.retention_ms.is_none() && topic.retention_bytes.is_none() {
+        return None;
+    }
+    let by_age = lag.oldest_unread_age_ms.zip(topic.retention_ms).and_then(|(age, limit)| {
+        let [age_text, limit_text] = [age, limit].map(format::duration);
+        (float(age) >= float(limit) * RETENTION_SHARE)
+            .then(|| format!("the oldest unread record is {age_text} old, and retention.ms is {limit_text}"))
+    });
+    let by_size = topic.retention_bytes.and_then(|limit| {
+        let share = float(unread(lag)) * record_bytes / float(limit.max(1));
+        (share >= RETENTION_SHARE).then(|| {
+            format!(
+                "the unread records take about {:.0}% of retention.bytes ({})",
+                share * 100.0,
+                format::bytes(limit)
+            )
+        })
+    });
+    let deleted = u64::try_from(lag.log_start.saturating_sub(lag.committed)).ok().filter(|count| *count > 0);
+    let loss = deleted.map(|count| format!("; {} already deleted", counted(count, "unread record")));
+    Some(by_age.or(by_size)? + &loss.unwrap_or_default())
+}

@@ -1,0 +1,202 @@
+//! The effect of a cause on partitions and the quorum, and findings for the effects that no cause explains.
+
+use crate::{
+    finding::{Finding, FindingId, Severity, broker_list, operand},
+    snapshot::Snapshot,
+};
+use cairn_proto::v1::{ReplicaShortage, StatusResponse};
+use cairn_values::format::counted;
+
+/// Whether this cause can keep the replicas on its brokers out of sync.
+pub(super) fn disrupts_replication(cause: &Finding) -> bool {
+    use FindingId as Id;
+    match cause.id {
+        Id::CrashLoop | Id::BrokerDown | Id::DiskFailed | Id::DiskFull | Id::DiskCorrupt => true,
+        Id::LinkDown | Id::DiskSlow | Id::LinkSlow => true,
+        // The warning is about a client address.
+        Id::AddressUnreachable => cause.severity == Severity::Critical,
+        _ => false,
+    }
+}
+
+fn shortages(snapshot: &Snapshot) -> &[ReplicaShortage] {
+    snapshot.newest_report().map_or(&[], |report| &report.shortages)
+}
+
+fn voters(view: &StatusResponse) -> Vec<u32> {
+    view.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.broker_id).collect()
+}
+
+fn count<'a>(shortages: impl IntoIterator<Item = &'a ReplicaShortage>) -> u64 {
+    shortages.into_iter().map(|shortage| shortage.partitions).sum()
+}
+
+/// Describes the partitions that lack a replica because of `brokers`, and the state of the quorum if one of them votes.
+pub(super) fn impact_of(snapshot: &Snapshot, brokers: &[u32]) -> String {
+    let involves = |shortage: &&ReplicaShortage| {
+        shortage.missing.iter().chain(&shortage.leader).any(|id| brokers.contains(id))
+    };
+    let is_missing = |shortage: &&ReplicaShortage| shortage.missing.iter().any(|id| brokers.contains(id));
+    // A leader that others cannot reach loses its followers, but a disk or a process affects only its own replicas.
+    let is_cut =
+        snapshot.probes().any(|(_, probe)| brokers.contains(&probe.broker_id) && !probe.error.is_empty());
+    let affected =
+        || shortages(snapshot).iter().filter(|found| is_missing(found) || (is_cut && involves(found)));
+    let offline = count(affected().filter(|shortage| shortage.leader.is_none()));
+    let rejecting = count(affected().filter(|shortage| shortage.leader.is_some() && shortage.under_min_isr));
+    let counts = [
+        (offline, "without a leader"),
+        (rejecting, "rejecting writes with acks=all"),
+        (count(affected()) - offline - rejecting, "available with fewer replicas"),
+    ];
+    let listed = counts.into_iter().filter(|(partitions, _)| *partitions > 0);
+    let mut parts: Vec<String> =
+        listed.map(|(partitions, state)| format!("{} {state}", counted(partitions, "partition"))).collect();
+    if parts.is_empty() {
+        let held = snapshot.registered().iter().filter(|broker| brokers.contains(&broker.broker_id));
+        parts.push(format!("{} affected", counted(held.map(|broker| broker.replicas).sum(), "replica")));
+    }
+    if snapshot
+        .view
+        .as_ref()
+        .is_some_and(|view| view.controller < 0 && voters(view).iter().any(|id| brokers.contains(id)))
+    {
+        parts.push("the metadata quorum has no leader, so no partition can fail over".into());
+    }
+    parts.join("; ")
+}
+
+/// Reports a quorum without a leader, unless the causes account for it.
+pub(super) fn quorum_lost(snapshot: &Snapshot, causes: &[Finding]) -> Option<Finding> {
+    let view = snapshot.view.as_ref().filter(|view| view.controller < 0)?;
+    let voters = voters(view);
+    let blamed = |ids: &[FindingId]| {
+        let causes =
+            causes.iter().filter(|cause| ids.contains(&cause.id) && cause.severity == Severity::Critical);
+        voters.iter().filter(|voter| causes.clone().any(|cause| cause.brokers.contains(voter))).count()
+    };
+    let down = blamed(&[FindingId::BrokerDown]);
+    // Until a broker reports the loss, the voters are only electing a successor.
+    let is_explained = down > 0 && (down * 2 >= voters.len() || view.quorum_loss.is_none());
+    if is_explained || blamed(&[FindingId::LinkDown, FindingId::AddressUnreachable]) > 0 {
+        return None;
+    }
+    let (reason, advice) = view.quorum_loss.as_ref().map_or(
+        (
+            "no voter reports that it leads",
+            "An election takes a few seconds. If this persists, check the voters' logs.",
+        ),
+        |loss| (loss.reason.as_str(), loss.advice.as_str()),
+    );
+    Some(
+        Finding::new(FindingId::QuorumLost, "the metadata quorum has no leader")
+            .evidence([reason.to_owned()])
+            .impact("no partition can fail over and no topic can change; partitions whose replicas all run keep working")
+            .remedy(advice, "cairn cluster status"),
+    )
+}
+
+/// Reports the offline and degraded partitions whose brokers no cause names.
+pub(super) fn unexplained(snapshot: &Snapshot, causes: &[Finding]) -> Vec<Finding> {
+    let blamed: Vec<u32> = causes
+        .iter()
+        .filter(|cause| disrupts_replication(cause))
+        .flat_map(|cause| cause.brokers.clone())
+        .collect();
+    let is_explained = |shortage: &ReplicaShortage| match shortage.leader {
+        None => shortage.missing.iter().any(|id| blamed.contains(id)),
+        Some(leader) => blamed.contains(&leader) || shortage.missing.iter().all(|id| blamed.contains(id)),
+    };
+    let (offline, degraded): (Vec<_>, Vec<_>) = shortages(snapshot)
+        .iter()
+        .filter(|shortage| !is_explained(shortage))
+        .partition(|shortage| shortage.leader.is_none());
+    let mut findings: Vec<Finding> =
+        offline_finding(&offline).into_iter().chain(degraded_finding(&degraded)).collect();
+    if findings.is_empty() && blamed.is_empty() {
+        findings.extend(snapshot.view.as_ref().and_then(from_status));
+    }
+    findings
+}
+
+fn describe(shortage: &&ReplicaShortage) -> String {
+    let (partitions, examples) = (counted(shortage.partitions, "partition"), shortage.examples.join(", "));
+    format!(
+        "{partitions} without an in-sync replica on {}, such as {examples}",
+        broker_list(&shortage.missing)
+    )
+}
+
+/// The command that describes the topic of a shortage's first partition.
+fn describe_command(shortage: &ReplicaShortage) -> String {
+    let topic =
+        shortage.examples.first().and_then(|name| name.rsplit_once('/')).map_or("TOPIC", |(topic, _)| topic);
+    format!("cairn topic describe {}", operand(topic))
+}
+
+fn offline_finding(offline: &[&ReplicaShortage]) -> Option<Finding> {
+    let first = offline.first()?;
+    let summary = format!("no leader for {}", counted(count(offline.iter().copied()), "partition"));
+    Some(
+        Finding::new(FindingId::PartitionsOffline, summary)
+            .evidence(offline.iter().map(describe))
+            .impact("these partitions can neither be written nor read")
+            .remedy(
+                "No running replica is known to have all acknowledged records. The topic's description says which replica to start or elect.",
+                describe_command(first),
+            ),
+    )
+}
+
+fn degraded_finding(degraded: &[&ReplicaShortage]) -> Option<Finding> {
+    let first = degraded.first()?;
+    let summary =
+        format!("replicas are out of sync in {}", counted(count(degraded.iter().copied()), "partition"));
+    let (severity, impact) = match count(degraded.iter().copied().filter(|shortage| shortage.under_min_isr)) {
+        0 => (Severity::Warning, "these partitions tolerate fewer failures".to_owned()),
+        rejecting => (
+            Severity::Critical,
+            format!("{} rejecting writes with acks=all", counted(rejecting, "partition")),
+        ),
+    };
+    Some(
+        Finding::new(FindingId::PartitionsDegraded, summary)
+            .severity(severity)
+            .brokers(degraded.iter().flat_map(|shortage| shortage.missing.clone()))
+            .evidence(degraded.iter().map(describe))
+            .impact(impact)
+            .remedy(
+                "Replicas catch up by themselves after a restart. If they do not, check the load on their brokers and --catch-up-bytes-per-second.",
+                describe_command(first),
+            ),
+    )
+}
+
+/// Reports what only the status shows: a blocked drain, a topic with too few replicas, or any degraded partition in a
+/// cluster whose brokers send no reports.
+fn from_status(view: &StatusResponse) -> Option<Finding> {
+    let first = view.degraded.first()?;
+    let (id, state, partitions, impact) = match view.partitions_without_leader {
+        0 => (
+            FindingId::PartitionsDegraded,
+            "degraded",
+            view.degraded_partitions,
+            "these partitions tolerate fewer failures",
+        ),
+        offline => (
+            FindingId::PartitionsOffline,
+            "without a leader",
+            offline,
+            "these partitions can neither be written nor read",
+        ),
+    };
+    let finding = Finding::new(id, format!("{} {state}", counted(partitions, "partition")))
+        .evidence(
+            view.degraded
+                .iter()
+                .map(|found| format!("{}/{}: {}", found.topic, found.partition, found.reason)),
+        )
+        .impact(impact)
+        .remedy(&first.advice, format!("cairn topic describe {}", operand(&first.topic)));
+    Some(if view.partitions_under_min_isr > 0 { finding.severity(Severity::Critical) } else { finding })
+}

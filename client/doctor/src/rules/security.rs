@@ -1,0 +1,71 @@
+//! Rules for listeners that anyone can use, and for certificates that expire soon.
+
+use crate::{
+    finding::{Finding, FindingId, Severity, broker_list},
+    snapshot::Snapshot,
+};
+use cairn_values::format::counted;
+use std::collections::BTreeSet;
+
+const DAY_SECONDS: i64 = 86_400;
+const WARNING_DAYS: i64 = 30;
+const CRITICAL_DAYS: i64 = 3;
+
+fn distinct(ids: impl Iterator<Item = u32>) -> Vec<u32> {
+    ids.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+pub(super) fn open_listeners(snapshot: &Snapshot) -> Vec<Finding> {
+    let open = snapshot
+        .reports()
+        .flat_map(|report| report.open_listeners.iter().map(|listener| (report.broker_id, listener)));
+    let brokers = distinct(open.clone().map(|(id, _)| id));
+    if brokers.is_empty() {
+        return Vec::new();
+    }
+    let finding = Finding::new(
+        FindingId::OpenListener,
+        format!("listeners of {} lack TLS or authentication", broker_list(&brokers)),
+    )
+    .brokers(brokers)
+    .evidence(open.map(|(id, listener)| format!("broker {id}: {listener}")))
+    .impact("anyone who can reach these addresses may be able to read, change or delete records")
+    .remedy(
+        "Secure the listeners as docs/security.md describes, then remove --insecure.",
+        "cairn security init --help",
+    );
+    vec![finding]
+}
+
+pub(super) fn expiring_certificates(snapshot: &Snapshot) -> Vec<Finding> {
+    let all =
+        snapshot.reports().flat_map(|report| report.certificates.iter().map(|file| (report.broker_id, file)));
+    let expiring = all.filter(|(_, file)| file.expires_in_seconds < WARNING_DAYS * DAY_SECONDS);
+    let Some(soonest) = expiring.clone().map(|(_, file)| file.expires_in_seconds).min() else {
+        return Vec::new();
+    };
+    let brokers = distinct(expiring.clone().map(|(id, _)| id));
+    let finding = Finding::new(
+        FindingId::CertificateExpiring,
+        format!("a certificate of {} {}", broker_list(&brokers), expiry(soonest)),
+    )
+    .severity(if soonest < CRITICAL_DAYS * DAY_SECONDS { Severity::Critical } else { Severity::Warning })
+    .brokers(brokers)
+    .evidence(
+        expiring.map(|(id, file)| format!("broker {id}: {} {}", file.path, expiry(file.expires_in_seconds))),
+    )
+    .impact("once it has expired, clients or other brokers cannot open new connections")
+    .remedy(
+        "Replace the files. Brokers load new ones within 10 s, without a restart.",
+        "cairn cluster events --since 10m",
+    );
+    vec![finding]
+}
+
+fn expiry(seconds: i64) -> String {
+    match seconds {
+        ..=0 => "has expired".into(),
+        1..DAY_SECONDS => "expires within a day".into(),
+        _ => format!("expires in {}", counted((seconds / DAY_SECONDS).unsigned_abs(), "day")),
+    }
+}

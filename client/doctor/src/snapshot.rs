@@ -1,0 +1,159 @@
+//! Everything that the doctor knows about a cluster at one moment. The rules read only this.
+
+use cairn_proto::v1::{
+    BrokerReport, BrokerStatus, OpenTransaction, PeerProbe, StatusResponse, TransactionDescription,
+};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The responses of all brokers.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Snapshot {
+    /// When the collection began, in Unix milliseconds.
+    pub time_ms: i64,
+    /// The most recent view of the cluster among the responses. `None` if no broker sent one.
+    pub view: Option<StatusResponse>,
+    /// The brokers that responded, by id.
+    pub brokers: BTreeMap<u32, Observation>,
+    /// The id of the broker that responded at each gRPC address.
+    pub responders: BTreeMap<String, u32>,
+    /// The error of each gRPC or Kafka address that failed.
+    pub errors: BTreeMap<String, String>,
+    /// The open transactions that the coordinators reported.
+    pub transactions: Vec<CoordinatedTransaction>,
+    /// The open transactions that the partition leaders reported, one entry per partition.
+    pub partition_transactions: Vec<PartitionTransaction>,
+}
+
+/// An open transaction, as its coordinator sees it.
+#[derive(Clone, Debug, Serialize)]
+#[expect(missing_docs, reason = "transactions.proto documents the fields")]
+pub struct CoordinatedTransaction {
+    pub transactional_id: String,
+    pub producer_id: i64,
+    pub open_ms: u64,
+    pub timeout_ms: u64,
+}
+
+/// A transaction that has records but no marker in one partition.
+#[derive(Clone, Debug, Serialize)]
+#[expect(missing_docs, reason = "transactions.proto documents the fields")]
+pub struct PartitionTransaction {
+    pub topic: String,
+    pub partition: u32,
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub high_watermark: i64,
+    pub open_ms: u64,
+}
+
+/// What one broker reported about itself.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Observation {
+    /// Its own entry in its status response, which brokers of every version send.
+    pub status: Option<BrokerStatus>,
+    /// Whether it is still starting and waits for the metadata quorum.
+    pub is_waiting: bool,
+    /// `None` from a broker that is waiting or predates the `Diagnostics` service.
+    pub report: Option<BrokerReport>,
+    /// `None` if the clock could not be read.
+    pub clock: Option<ClockOffset>,
+}
+
+/// How far a broker's clock is ahead of the clock of the machine that runs the doctor.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct ClockOffset {
+    /// Negative if the clock is behind.
+    pub offset_ms: i64,
+    /// The true offset is within this distance of `offset_ms`.
+    pub error_ms: i64,
+}
+
+impl CoordinatedTransaction {
+    /// Returns `None` if the transactional id has no open transaction.
+    pub fn if_open(found: TransactionDescription) -> Option<Self> {
+        found.started_ms.is_some().then(|| Self {
+            transactional_id: found.transactional_id,
+            producer_id: found.producer.unwrap_or_default().producer_id,
+            open_ms: found.open_ms,
+            timeout_ms: found.timeout_ms.into(),
+        })
+    }
+}
+
+impl From<OpenTransaction> for PartitionTransaction {
+    fn from(found: OpenTransaction) -> Self {
+        Self {
+            topic: found.topic,
+            partition: found.partition,
+            producer_id: found.producer.unwrap_or_default().producer_id,
+            first_offset: found.first_offset,
+            high_watermark: found.high_watermark,
+            open_ms: found.open_ms,
+        }
+    }
+}
+
+/// Orders views of the cluster: a broker in contact with a working quorum first, then by the age of its metadata.
+fn freshness(status: &StatusResponse) -> (bool, bool, u64, bool) {
+    let has_controller = status.controller >= 0;
+    (has_controller, !status.is_waiting, status.metadata_index, status.quorum_loss.is_some())
+}
+
+impl Snapshot {
+    /// Makes `status` the view of the cluster, unless the current view is at least as recent.
+    pub fn offer_view(&mut self, status: StatusResponse) {
+        if self.view.as_ref().is_none_or(|view| freshness(&status) > freshness(view)) {
+            self.view = Some(status);
+        }
+    }
+
+    /// The registered brokers, running or not.
+    pub fn registered(&self) -> &[BrokerStatus] {
+        self.view.as_ref().map_or(&[], |view| &view.brokers)
+    }
+
+    pub(super) fn reports(&self) -> impl Iterator<Item = &BrokerReport> + Clone {
+        self.brokers.values().filter_map(|broker| broker.report.as_ref())
+    }
+
+    /// The report with the newest metadata, for the facts that every broker knows.
+    pub(super) fn newest_report(&self) -> Option<&BrokerReport> {
+        self.reports().max_by_key(|report| report.metadata_index)
+    }
+
+    /// Whether every unfenced broker sent a report, so that sums over the reports cover the whole cluster.
+    pub(super) fn has_all_reports(&self) -> bool {
+        let has_report = |id| self.brokers.get(&id).is_some_and(|broker| broker.report.is_some());
+        self.registered().iter().all(|broker| broker.fenced || has_report(broker.broker_id))
+    }
+
+    /// Every probe, with the id of the broker that sent it.
+    pub(super) fn probes(&self) -> impl Iterator<Item = (u32, &PeerProbe)> {
+        self.reports().flat_map(|report| report.probes.iter().map(|probe| (report.broker_id, probe)))
+    }
+
+    /// The probes of other brokers to `target`.
+    pub(super) fn probes_to(&self, target: u32) -> impl Iterator<Item = (u32, &PeerProbe)> {
+        self.probes().filter(move |(_, probe)| probe.broker_id == target)
+    }
+
+    /// Replaces each probe with the same probe of an earlier snapshot, if that one succeeded and this one failed or was slower.
+    pub fn keep_better_probes(&mut self, earlier: &Self) {
+        for report in self.brokers.values_mut().filter_map(|broker| broker.report.as_mut()) {
+            for probe in &mut report.probes {
+                let same = earlier.probes_to(probe.broker_id).find(|(from, _)| *from == report.broker_id);
+                if let Some((_, before)) = same.filter(|(_, before)| before.error.is_empty())
+                    && (!probe.error.is_empty() || before.round_trip_us < probe.round_trip_us)
+                {
+                    probe.clone_from(before);
+                }
+            }
+        }
+    }
+
+    /// Whether the doctor or another broker got a response from this broker's process.
+    pub(super) fn is_running(&self, id: u32) -> bool {
+        self.brokers.contains_key(&id) || self.probes_to(id).any(|(_, probe)| probe.error.is_empty())
+    }
+}

@@ -1,0 +1,332 @@
+// Drives the console in Chromium against three real brokers with TLS, passwords and ACLs. The tests build on each other.
+// SCREENSHOTS names the directory for a picture of every page.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import axe from "axe-core";
+import { callAll } from "./grpc.js";
+import { Cluster, eventually, launchBrowser } from "./harness.js";
+
+const MARKUP = `"'><img src=x class=injected></td></code><script>alert(1)</script>`;
+const WIDE = { width: 1280, height: 800 };
+const screenshots = process.env.SCREENSHOTS ?? "target/console";
+// The catch-up rate keeps a reassignment in progress long enough to see it.
+const cluster = new Cluster({ secure: true, flags: ["--offsets-topic-partitions=3", "--catch-up-bytes-per-second=1MiB"] });
+const scriptErrors = [];
+let browser;
+let page;
+let load;
+let isLoaded = true;
+
+const button = (name, scope = page) => scope.getByRole("button", { name, exact: true });
+const row = (text) => page.getByRole("row").filter({ hasText: text });
+const open = (path, id = 1) => page.goto(`${cluster.url(id)}/console/${path}`);
+const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+const text = (value) => ({ text: value });
+
+async function newPage() {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: WIDE });
+  context.setDefaultTimeout(40_000);
+  page = await context.newPage();
+  page.on("pageerror", (error) => scriptErrors.push(error.message));
+  page.on("console", (message) => message.text().includes("Content Security Policy") && scriptErrors.push(message.text()));
+}
+
+async function logIn(user, password) {
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+/** Opens a dialog, fills its fields by their labels, and submits it. */
+async function submit(label, fields, scope = page) {
+  await button(label, scope).click();
+  const dialog = page.getByRole("dialog");
+  for (const [name, value] of Object.entries(fields)) {
+    const field = dialog.getByLabel(new RegExp(`^${name}`));
+    await ((await field.evaluate((element) => element.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
+  }
+  await button(label, dialog).click();
+}
+
+/** Checks the current page with axe in both colour schemes and in a narrow window, and saves pictures of it. */
+async function inspect(name) {
+  const variants = [
+    ["narrow", "light", { width: 390, height: 800 }],
+    ["dark", "dark", WIDE],
+    ["light", "light", WIDE],
+  ];
+  await page.evaluate(axe.source);
+  for (const [variant, colorScheme, viewport] of variants) {
+    await page.setViewportSize(viewport);
+    await page.emulateMedia({ colorScheme });
+    await page.screenshot({ path: join(screenshots, `${name}-${variant}.png`), caret: "initial" });
+    const { violations } = await page.evaluate(() => window.axe.run({ preload: false, resultTypes: ["violations"] }));
+    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+    assert.deepEqual(
+      serious.map(({ id, nodes }) => `${id}: ${nodes[0].html}`),
+      [],
+      `${name}, ${variant}`,
+    );
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} scrolls sideways, ${variant}`);
+  }
+  assert.equal(await page.locator(".injected").count(), 0, `${name} has injected markup`);
+  assert.deepEqual(scriptErrors, []);
+}
+
+/** Produces at a varying rate through all brokers, and lets a group follow in steps. */
+async function runLoad() {
+  for (let step = 0; isLoaded; step++) {
+    const order = (index) => ({ key: text(`customer-${index % 97}`), value: { json: { order: step * 1000 + index, total: 19.99 } } });
+    const records = Array.from({ length: Math.round(150 + 90 * Math.sin(step / 25)) }, (_, index) => order(index));
+    // A test kills a broker, so requests may fail.
+    await cluster.api("POST topics/payments/records", { records }, (step % 2) + 1).catch(() => {});
+    if (step % 60 === 0) await cluster.api("PUT groups/ledger/offsets", { reset: { to: "2s", topics: ["payments"] } }).catch(() => {});
+    await sleep(250);
+  }
+}
+
+before(async () => {
+  await cluster.startAll();
+  await cluster.api("POST topics", { name: "payments", partitions: 12 });
+  load = runLoad();
+  browser = await launchBrowser();
+  await newPage();
+});
+
+after(async () => {
+  isLoaded = false;
+  await load;
+  await browser?.close();
+  await cluster.stop();
+});
+
+test("a login leads to the requested page and works on every broker", async () => {
+  await open("groups");
+  await logIn("admin", "wrong");
+  await see("the user name or the password is wrong");
+  await inspect("login");
+  await logIn("admin", cluster.password);
+  await page.getByRole("heading", { name: "Groups" }).waitFor();
+  await open("reassignments", 3);
+  await see("through broker 3");
+  await see("No replica is moving.");
+});
+
+test("create, search and configure a topic", async () => {
+  await open("topics");
+  await submit("Create topic", { Name: MARKUP });
+  await page.getByRole("dialog").getByRole("alert").waitFor();
+  await inspect("create-topic");
+  await page.keyboard.press("Escape");
+  await submit("Create topic", { Name: "orders", Partitions: "3", Settings: "retention.ms=86400000" });
+  await page.waitForURL("**/topics/orders");
+  assert.equal(await page.locator(".map td .leader").count(), 3);
+  assert.equal(await page.locator(".map td .replica").count(), 9);
+  await page.getByRole("link", { name: "Settings" }).click();
+  await submit("Change", { Value: "7200000" }, page.getByRole("row").nth(1));
+  await row("7200000").waitFor();
+  await inspect("settings");
+  await open("topics");
+  await inspect("topics");
+  await page.getByRole("searchbox").fill("ORD");
+  await row("payments").waitFor({ state: "detached" });
+  assert.match(page.url(), /search=ORD/);
+  await row("orders").waitFor();
+});
+
+test("produce, seek, filter and tail records", async () => {
+  await open("topics/orders/records");
+  await see("No records at this position.");
+  const value = '{"id":18446744073709551617,"items":[{"sku":"box","count":2}]}';
+  await submit("Produce", { Key: "first", Partition: "0", Value: value, Format: "JSON", Headers: "source=console" });
+  await page.locator(".record", { hasText: "first" }).locator("summary").click();
+  assert.match(await page.locator("pre.value").textContent(), /^\{\n {2}"id": 18446744073709551617,\n/);
+  await see("source");
+
+  await button("Live tail").click();
+  const records = [
+    { partition: 0, key: text("binary"), value: { base64: "AAH/Q2Fpcm4=" } },
+    { partition: 0, key: text(MARKUP), value: text(MARKUP), headers: [{ key: MARKUP, value: text(MARKUP) }] },
+  ];
+  await cluster.api("POST topics/orders/records", { records }, 2);
+  for (const index of [1, 2]) await page.locator(".record summary").nth(index).click();
+  assert.match(await page.locator("pre.value").nth(1).textContent(), /^0000 {2}00 01 ff 43 .* \.\.\.Cairn/);
+  const hostile = await page.locator(".record").nth(2).locator("code").allTextContents();
+  assert.deepEqual(hostile, Array(6).fill(MARKUP));
+  await page.evaluate(() => scrollTo(0, 0));
+  await inspect("records");
+
+  const keys = async (fields) => {
+    await open("topics/orders/records");
+    for (const [name, value] of Object.entries(fields)) await page.getByLabel(name, { exact: true }).fill(value);
+    await Promise.all([page.waitForURL("**/records?*"), button("Show").click()]);
+    return page.locator("pre.key").allTextContents();
+  };
+  assert.deepEqual(await keys({ From: "1", Partitions: "0" }), ["binary", MARKUP]);
+  assert.deepEqual(await keys({ From: "1h" }), ["first", "binary", MARKUP]);
+  assert.deepEqual(await keys({ From: "2200-01-01" }), []);
+  assert.deepEqual(await keys({ Filter: "CONSOLE" }), ["first"]);
+  await open("topics/payments/records?from=beginning&partitions=0");
+  await page.getByRole("link", { name: "Continue" }).click();
+  await page.waitForURL("**cursor=*");
+  assert.match(await page.locator(".record summary").first().textContent(), /offset 50/);
+});
+
+test("reset a group after a preview", async () => {
+  const committed = async () => (await cluster.api("GET groups/billing/offsets"))[0].committed;
+  await cluster.api("PUT groups/billing/offsets", { reset: { to: "end", topics: ["orders"] } });
+  await open("groups");
+  await page.getByRole("link", { name: "billing" }).click();
+  await page.getByLabel("Reset to").fill("beginning");
+  await button("Preview").click();
+  await see("reads 3 again");
+  await inspect("group");
+  assert.equal(await committed(), 3);
+  await button("Apply reset").click();
+  await see("The offsets were reset.");
+  assert.equal(await committed(), 0);
+  await open("groups");
+  const cells = await row("billing").getByRole("cell").allTextContents();
+  assert.match(cells.join("|"), /^billing\|Empty\|0\|3\|(\d+m )?[1-9]?\ds\|/);
+});
+
+test("markup in names and client ids stays text", async () => {
+  await cluster.api(`PUT groups/${encodeURIComponent(MARKUP)}/offsets`, { reset: { to: "0", topics: ["orders"] } });
+  await callAll(cluster, "Groups/Heartbeat", { 1: MARKUP, 2: MARKUP, 6: 600_000, 7: 600_000, 8: "orders" }, MARKUP);
+  await open("groups");
+  await inspect("groups");
+  await page.getByRole("link", { name: MARKUP }).click();
+  assert.equal(await page.locator("h1").textContent(), MARKUP);
+  assert.equal(await page.locator("#members td").first().textContent(), MARKUP + MARKUP);
+  await inspect("group-with-markup");
+  await callAll(cluster, "Groups/Leave", { 1: MARKUP, 2: MARKUP });
+  await submit("Delete group", { Type: "something else" });
+  await see("The text does not match.");
+  await page.keyboard.press("Escape");
+  await submit("Delete group", { Type: MARKUP });
+  await see("The group was deleted.");
+
+  await callAll(cluster, "Transactions/FindCoordinator", { 1: MARKUP });
+  await eventually("the transactional id exists", async () => {
+    await callAll(cluster, "Transactions/InitProducer", { 1: MARKUP, 2: 60_000 });
+    return (await cluster.api("GET transactions")).total === 1;
+  });
+  for (const [name, path] of [
+    ["transactions", "transactions"],
+    ["events", "events"],
+    ["not-found", `topics/${encodeURIComponent(MARKUP)}`],
+  ]) {
+    await open(path);
+    await see(name === "not-found" ? "<img src=x" : MARKUP);
+    await inspect(name);
+  }
+});
+
+test("another origin cannot use the browser's login", async () => {
+  // Another broker's port is a foreign origin, and the browser sends it the same cookie.
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, bypassCSP: true, storageState: await page.context().storageState() });
+  const foreign = await context.newPage();
+  await foreign.goto(`${cluster.url(2)}/livez`);
+  const target = `${cluster.url(1)}/api/v1/cluster/elections`;
+  const [response] = await Promise.all([
+    foreign.waitForResponse(target),
+    foreign.evaluate(
+      (action) => document.body.appendChild(Object.assign(document.createElement("form"), { method: "post", action })).submit(),
+      target,
+    ),
+  ]);
+  assert.equal(response.status(), 403);
+  await context.close();
+});
+
+test("a reassignment shows its progress and can be cancelled", async () => {
+  await cluster.api("POST topics", { name: "archive", replication_factor: 1 });
+  const records = [{ value: text("x".repeat(900_000)) }];
+  for (let count = 0; count < 45; count++) await cluster.api("POST topics/archive/records", { records });
+  const [source] = (await cluster.api("GET topics/archive")).partitions[0].replicas;
+  await open("reassignments");
+  await submit("Move partition", { Topic: "archive", Partition: "0", Target: String((source % 3) + 1) });
+  await row(/ [1-9]\d? %/).waitFor();
+  await inspect("reassignments");
+  await button("Cancel", row("archive")).click();
+  await see("No replica is moving.");
+  await open("topics/archive");
+  await submit("Delete topic", { Type: "archive" });
+  await page.waitForURL("**/console/topics");
+  assert.equal(await row("archive").count(), 0);
+});
+
+test("create a user with an ACL and a quota", async () => {
+  await open("users");
+  await submit("Create user", { Name: "viewer", Password: "a long password" });
+  await row("viewer").waitFor();
+  await inspect("users");
+  await open("acls");
+  for (const [type, name] of [
+    ["topic", "orders"],
+    ["group", "billing"],
+  ]) {
+    await submit("Create ACL", { Principal: "User:viewer", Operation: "read", "Resource type": type, "Resource name": name });
+    await row(name).waitFor();
+  }
+  await inspect("acls");
+  await open("quotas");
+  await submit("Set quota", { Name: "viewer", Quota: "consumer_byte_rate", Value: "1000000" });
+  await row("consumer_byte_rate 1,000,000").waitFor();
+  await inspect("quotas");
+});
+
+test("a killed broker appears as a finding, which clears after its restart", async () => {
+  await open("");
+  await see("The cluster is healthy");
+  assert.equal(await page.locator(".chart svg").count(), 3);
+  assert.notEqual(await page.locator(".chart strong").first().textContent(), "0");
+  await inspect("overview");
+  await cluster.kill(3);
+  // The page is not reloaded.
+  await page.locator(".finding", { hasText: "broker 3 is down" }).waitFor();
+  await see("2 of 3");
+  await inspect("overview-finding");
+  const overview = page;
+  page = await page.context().newPage();
+  await open("topics/payments");
+  await page.locator(".map td .behind").first().waitFor();
+  await inspect("topic");
+  await open("brokers");
+  await row("fenced").waitFor();
+  await inspect("brokers");
+  await page.close();
+  page = overview;
+  cluster.start(3);
+  await page.locator(".finding", { hasText: "broker-down" }).waitFor({ state: "detached" });
+  await see("The cluster is healthy");
+});
+
+test("a user with limited rights sees and does only what they allow", async () => {
+  await newPage();
+  await open("", 2);
+  await logIn("viewer", "a long password");
+  await page.getByRole("heading", { name: "Access denied" }).waitFor();
+  await inspect("forbidden");
+  for (const [list, only] of [
+    ["topics", "orders"],
+    ["groups", "billing"],
+  ]) {
+    await open(list, 2);
+    assert.deepEqual(await page.locator("td:first-child").allTextContents(), [only]);
+  }
+  await open("topics/orders/records", 2);
+  assert.equal(await page.locator(".record").count(), 3);
+  await submit("Produce", { Value: "denied" });
+  await see("no ACL allows User:viewer the operation write");
+  for (const path of ["topics/payments/records", "group?name=ledger", "events", "brokers", "users", "acls", "quotas"]) {
+    assert.equal((await open(path, 2)).status(), 403, path);
+  }
+  await button("Log out").click();
+  await page.waitForURL("**/console/login");
+  await open("topics", 2);
+  await page.getByRole("heading", { name: "Log in" }).waitFor();
+});
