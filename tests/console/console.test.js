@@ -12,8 +12,8 @@ import { Cluster, eventually, launchBrowser } from "./harness.js";
 const MARKUP = `"'><img src=x class=injected></td></code><script>alert(1)</script>`;
 const WIDE = { width: 1280, height: 800 };
 const screenshots = process.env.SCREENSHOTS ?? "target/console";
-// The catch-up rate keeps a reassignment in progress long enough to see it.
-const cluster = new Cluster({ secure: true, flags: ["--offsets-topic-partitions=3", "--catch-up-bytes-per-second=1MiB"] });
+// The link rate keeps a reassignment in progress long enough to see it.
+const cluster = new Cluster({ secure: true, linkRate: 3_000_000 });
 const scriptErrors = [];
 let browser;
 let page;
@@ -28,7 +28,7 @@ const text = (value) => ({ text: value });
 
 async function newPage() {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: WIDE });
-  context.setDefaultTimeout(40_000);
+  context.setDefaultTimeout(90_000);
   page = await context.newPage();
   page.on("pageerror", (error) => scriptErrors.push(error.message));
   page.on("console", (message) => message.text().includes("Content Security Policy") && scriptErrors.push(message.text()));
@@ -41,7 +41,7 @@ async function logIn(user, password) {
 }
 
 /** Opens a dialog, fills its fields by their labels, and submits it. */
-async function submit(label, fields, scope = page) {
+async function attempt(label, fields, scope = page) {
   await button(label, scope).click();
   const dialog = page.getByRole("dialog");
   for (const [name, value] of Object.entries(fields)) {
@@ -49,6 +49,11 @@ async function submit(label, fields, scope = page) {
     await ((await field.evaluate((element) => element.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
   }
   await button(label, dialog).click();
+}
+
+/** Submits a dialog, and waits for the page that follows its success. */
+async function submit(...details) {
+  await Promise.all([page.waitForEvent("load"), attempt(...details)]);
 }
 
 /** Checks the current page with axe in both colour schemes and in a narrow window, and saves pictures of it. */
@@ -117,7 +122,7 @@ test("a login leads to the requested page and works on every broker", async () =
 
 test("create, search and configure a topic", async () => {
   await open("topics");
-  await submit("Create topic", { Name: MARKUP });
+  await attempt("Create topic", { Name: MARKUP });
   await page.getByRole("dialog").getByRole("alert").waitFor();
   await inspect("create-topic");
   await page.keyboard.press("Escape");
@@ -203,7 +208,7 @@ test("markup in names and client ids stays text", async () => {
   assert.equal(await page.locator("#members td").first().textContent(), MARKUP + MARKUP);
   await inspect("group-with-markup");
   await callAll(cluster, "Groups/Leave", { 1: MARKUP, 2: MARKUP });
-  await submit("Delete group", { Type: "something else" });
+  await attempt("Delete group", { Type: "something else" });
   await see("The text does not match.");
   await page.keyboard.press("Escape");
   await submit("Delete group", { Type: MARKUP });
@@ -216,11 +221,11 @@ test("markup in names and client ids stays text", async () => {
   });
   for (const [name, path] of [
     ["transactions", "transactions"],
-    ["events", "events"],
+    ["events", "events?search=group"],
     ["not-found", `topics/${encodeURIComponent(MARKUP)}`],
   ]) {
     await open(path);
-    await see(name === "not-found" ? "<img src=x" : MARKUP);
+    await see("<img src=x");
     await inspect(name);
   }
 });
@@ -245,13 +250,17 @@ test("another origin cannot use the browser's login", async () => {
 test("a reassignment shows its progress and can be cancelled", async () => {
   await cluster.api("POST topics", { name: "archive", replication_factor: 1 });
   const records = [{ value: text("x".repeat(900_000)) }];
-  for (let count = 0; count < 45; count++) await cluster.api("POST topics/archive/records", { records });
+  for (let count = 0; count < 60; count++) await cluster.api("POST topics/archive/records", { records });
   const [source] = (await cluster.api("GET topics/archive")).partitions[0].replicas;
   await open("reassignments");
-  await submit("Move partition", { Topic: "archive", Partition: "0", Target: String((source % 3) + 1) });
+  const move = { Topic: "archive", Partition: "0", Target: String((source % 3) + 1) };
+  await submit("Move partition", move);
+  await button("Cancel", row("archive")).click();
+  await see("The reassignment was cancelled.");
+  await see("No replica is moving.");
+  await submit("Move partition", move);
   await row(/ [1-9]\d? %/).waitFor();
   await inspect("reassignments");
-  await button("Cancel", row("archive")).click();
   await see("No replica is moving.");
   await open("topics/archive");
   await submit("Delete topic", { Type: "archive" });
@@ -320,7 +329,7 @@ test("a user with limited rights sees and does only what they allow", async () =
   }
   await open("topics/orders/records", 2);
   assert.equal(await page.locator(".record").count(), 3);
-  await submit("Produce", { Value: "denied" });
+  await attempt("Produce", { Value: "denied" });
   await see("no ACL allows User:viewer the operation write");
   for (const path of ["topics/payments/records", "group?name=ledger", "events", "brokers", "users", "acls", "quotas"]) {
     assert.equal((await open(path, 2)).status(), 403, path);

@@ -3,13 +3,15 @@
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import { pipeline } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium, request } from "playwright-core";
 
 const programs = resolve(process.env.CAIRN_BIN ?? "target/debug");
-const PORTS = { grpc: 0, http: 10, internal: 20, kafka: 30 };
+const PORTS = { grpc: 0, http: 10, internal: 20, kafka: 30, relay: 40 };
 
 /**
  * Repeats a check until it neither fails nor returns false.
@@ -35,6 +37,27 @@ export function launchBrowser() {
   return chromium.launch({ executablePath });
 }
 
+/**
+ * Passes connections from one loopback port to another, and limits the rate of each one's responses.
+ * @param {number} port
+ * @param {number} target
+ * @param {number} bytesPerSecond
+ */
+function relay(port, target, bytesPerSecond) {
+  /** @param {AsyncIterable<Buffer>} chunks */
+  async function* throttle(chunks) {
+    for await (const chunk of chunks) {
+      yield chunk;
+      if (chunk.length > 10_000) await sleep((1000 * chunk.length) / bytesPerSecond);
+    }
+  }
+  return createServer({ noDelay: true }, (client) => {
+    const broker = connect({ port: target, host: "127.0.0.1", noDelay: true });
+    pipeline(client, broker, () => client.destroy());
+    pipeline(broker, throttle, client, () => client.destroy());
+  }).listen(port, "127.0.0.1");
+}
+
 /** Brokers on loopback, each in its own rack. */
 export class Cluster {
   directory = mkdtempSync(join(tmpdir(), "cairn-console-"));
@@ -44,11 +67,13 @@ export class Cluster {
   processes = new Map();
   password = "";
 
-  /** @param {{brokers?: number, secure?: boolean, flags?: string[]}} options */
-  constructor({ brokers = 3, secure = false, flags = [] }) {
+  /** @param {{brokers?: number, secure?: boolean, linkRate?: number}} options `linkRate` limits each connection between brokers, in bytes/s. */
+  constructor({ brokers = 3, secure = false, linkRate = 0 }) {
     this.ids = Array.from({ length: brokers }, (_, index) => index + 1);
     this.secure = secure;
-    this.flags = flags;
+    this.relays = linkRate
+      ? this.ids.map((id) => relay(this.basePort + PORTS.relay + id, this.basePort + PORTS.internal + id, linkRate))
+      : [];
     if (!secure) return;
     const security = join(this.directory, "security");
     execFileSync(join(programs, "cairn"), ["security", "init", security, "--hosts", this.ids.map(() => "127.0.0.1").join()]);
@@ -70,17 +95,18 @@ export class Cluster {
 
   /** @param {number} id */
   start(id) {
-    const listeners = /** @type {(keyof typeof PORTS)[]} */ (Object.keys(PORTS));
+    const listeners = /** @type {const} */ (["grpc", "http", "internal", "kafka"]);
+    const peers = this.relays.length > 0 ? "relay" : "internal";
     const flags = [
       ...listeners.map((listener) => `--listen-${listener}=${this.address(listener, id)}`),
       `--broker-id=${id}`,
       `--rack=zone-${"abcde"[id - 1]}`,
       `--data-dir=${join(this.directory, `data-${id}`)}`,
-      `--quorum=${this.ids.map((voter) => `${voter}@${this.address("internal", voter)}`).join()}`,
+      `--quorum=${this.ids.map((voter) => `${voter}@${this.address(peers, voter)}`).join()}`,
+      `--advertise-internal=${this.address(peers, id)}`,
       ...(this.secure ? [`--security-dir=${join(this.directory, `security/broker-${id}`)}`] : []),
       // No broker outlives this process.
       "--stop-with-stdin",
-      ...this.flags,
     ];
     const log = openSync(join(this.directory, `broker-${id}.log`), "a");
     const child = spawn(join(programs, "cairn-broker"), flags, { stdio: ["pipe", log, log], env: { PATH: process.env.PATH } });
@@ -120,6 +146,7 @@ export class Cluster {
   async stop() {
     await this.client?.dispose();
     for (const id of this.ids) await this.kill(id);
+    for (const server of this.relays) server.close();
     rmSync(this.directory, { recursive: true });
   }
 }

@@ -1,6 +1,9 @@
 //! Lists, drains and removes brokers, and changes their log level.
 
-use super::{cluster::voters, non_empty, present};
+use super::{
+    cluster::{require_describe, voters},
+    non_empty, present,
+};
 use crate::{
     body::JsonBody,
     caller::Caller,
@@ -99,14 +102,16 @@ pub(crate) async fn list_brokers(
     caller: Caller,
     Query(query): Query<ListQuery>,
 ) -> Result<Json<Page<Broker>>> {
-    let (cluster, local) = (caller.status().await?, caller.backend.topology()?.local);
+    let (mut gathered, local) =
+        (caller.call_all(STATUS, v1::StatusRequest {}).await?, caller.backend.topology()?.local);
+    let own = gathered.responses.iter().position(|(id, _)| *id == local);
+    let cluster = match own {
+        Some(index) => require_describe(gathered.responses.swap_remove(index).1)?,
+        None => caller.status().await?,
+    };
     let text =
         |broker: &v1::BrokerStatus| format!("{} {} {}", broker.broker_id, broker.rack, broker.grpc_address);
     let mut page = query.page(cluster.brokers.clone(), text)?;
-    let others = page.items.iter().filter(|broker| !broker.fenced && broker.broker_id != local);
-    let gathered = caller
-        .gather(STATUS, others.map(|broker| (broker.broker_id, v1::StatusRequest {})).collect())
-        .await?;
     for (id, status) in gathered.responses {
         let own = status.brokers.into_iter().find(|broker| broker.broker_id == id);
         if let Some((listed, own)) = page.items.iter_mut().find(|broker| broker.broker_id == id).zip(own) {

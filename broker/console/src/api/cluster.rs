@@ -103,11 +103,15 @@ pub(crate) fn voters(status: &v1::StatusResponse) -> Vec<u32> {
 impl Caller {
     /// Returns the hosting broker's view of the cluster. Fails unless the caller may describe the cluster.
     pub(crate) async fn status(&self) -> Result<v1::StatusResponse> {
-        let status = self.call(STATUS, v1::StatusRequest {}).await?;
-        match status.problems.iter().find(|problem| problem.starts_with(NOT_AUTHORIZED)) {
-            Some(denial) => Err(Problem::forbidden(denial)),
-            None => Ok(status),
-        }
+        require_describe(self.call(STATUS, v1::StatusRequest {}).await?)
+    }
+}
+
+/// Rejects the reduced status that a caller gets without the permission to describe the cluster.
+pub(super) fn require_describe(status: v1::StatusResponse) -> Result<v1::StatusResponse> {
+    match status.problems.iter().find(|problem| problem.starts_with(NOT_AUTHORIZED)) {
+        Some(denial) => Err(Problem::forbidden(denial)),
+        None => Ok(status),
     }
 }
 

@@ -17,6 +17,9 @@ use crate::{
 use axum::extract::Query;
 use maud::{Markup, html};
 
+/// The fields that a row shows before it is opened.
+const LEADING_FIELDS: [&str; 7] =
+    ["operation", "cause", "broker", "group", "topic", "partition", "principal"];
 const PERIODS: [(&str, &str); 4] =
     [("", "All time"), ("15m", "Last 15 minutes"), ("1h", "Last hour"), ("1d", "Last day")];
 
@@ -46,10 +49,13 @@ fn row(event: &Event) -> Markup {
     html! {
         td.whole.muted { (date_time(event.time_ms)) }
         td { (badge(tone, event.level.to_lowercase())) }
-        td.wide {
-            (event.message)
-            p.fields { code { (event.kind) } @for (name, value) in &event.fields { span { (name) "=" (value) } } }
-        }
+        td.wide { details.event data-key={ (event.time_ms) (event.kind) (event.broker) } {
+            summary {
+                (event.message)
+                @for name in LEADING_FIELDS { @if let Some(value) = event.fields.get(name) { " " code { (name) "=" (value) } } }
+            }
+            dl { dt { "event" } dd { (event.kind) } @for (name, value) in &event.fields { dt { (name) } dd { (value) } } }
+        } }
         td.number { (event.broker) }
     }
 }

@@ -127,7 +127,7 @@ fn members(group: &Group) -> Markup {
     let rows = html! {
         @for member in &group.members { tr {
             td.wide { (member.client_id) p.muted { (member.instance_id.as_ref().unwrap_or(&member.member_id)) } }
-            td.whole { (member.client_host) }
+            td.whole { (member.client_host.trim_start_matches('/')) }
             td { (partitions(&member.assignment)) }
         } }
     };
