@@ -1,6 +1,6 @@
 //! The flags of `cairn-broker`. They are generated from the key table, so every key has a flag.
 
-use super::exit_code;
+use super::{exit_code, health_check::Probe};
 use crate::config::{KEYS, Key, Kind, LISTENERS_KEY, Unit, sections};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 use std::ffi::OsString;
@@ -10,6 +10,7 @@ use std::ffi::OsString;
 pub(super) struct Arguments {
     pub(super) config_file: Option<String>,
     pub(super) print_config: bool,
+    pub(super) health_check: Option<Probe>,
     pub(super) flags: Vec<(String, String)>,
 }
 
@@ -20,6 +21,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
     Ok(Arguments {
         config_file: matches.get_one::<String>("config").cloned(),
         print_config: matches.get_flag("print-config"),
+        health_check: matches.get_one::<Probe>("health-check").copied(),
         flags,
     })
 }
@@ -53,6 +55,15 @@ fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .value_parser(cairn_values::boolean)
                 .help("Print every key with its value and source, as a TOML file, and exit"),
+        )
+        .arg(
+            Arg::new("health-check")
+                .long("health-check")
+                .value_name("PROBE")
+                .num_args(0..=1)
+                .default_missing_value("ready")
+                .value_parser(clap::value_parser!(Probe))
+                .help("Probe the running broker that has this configuration, and exit with 0 if it is ready (or live), otherwise with 1"),
         )
         .arg(
             Arg::new("help")

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 pub enum Exit {
     /// Shut down cleanly, or had nothing to do.
     Clean = 0,
-    /// Failed while running, was stopped before it was ready, or received a second stop signal.
+    /// Failed while running, was stopped before it was ready, received a second stop signal, or failed a health check.
     Runtime = 1,
     /// Invalid flag, environment variable or configuration file.
     Usage = 2,
@@ -26,7 +26,7 @@ pub enum Exit {
 pub(super) const HELP: &str = "\
 Exit codes:
   0  shut down cleanly
-  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown
+  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown; or --health-check failed
   2  wrong flag, environment variable or configuration file
   3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
   4  the metadata journal failed; acknowledged data is safe, but check the disk before restarting

@@ -6,7 +6,9 @@ mod banner;
 mod descriptors;
 mod early_format;
 mod exit_code;
+mod health_check;
 mod paths;
+mod service_manager;
 mod signals;
 
 pub use exit_code::Exit;
@@ -20,6 +22,7 @@ use crate::{
     },
 };
 use cairn_disk::{OsDisk, SharedDisk};
+use service_manager::ServiceManager;
 use signals::Signals;
 use std::{ffi::OsString, process::ExitCode};
 
@@ -63,7 +66,23 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         banner::print(&resolved.to_toml());
         return Exit::Clean.into();
     }
-    serve(&resolved, &warnings).into()
+    match parsed.health_check {
+        Some(probe) => check_health(&resolved.config, probe).into(),
+        None => serve(&resolved, &warnings).into(),
+    }
+}
+
+fn check_health(config: &Config, probe: health_check::Probe) -> Exit {
+    match health_check::run(config, probe) {
+        Ok(response) => {
+            banner::print(&response);
+            Exit::Clean
+        }
+        Err(problem) => {
+            banner::print_error(&problem);
+            Exit::Runtime
+        }
+    }
 }
 
 /// Reads the configuration file, if there is one, and merges all sources.
@@ -142,6 +161,8 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
     let disk = disk().map_err(|problem| (Exit::Usage, problem))?;
     let mut signals =
         Signals::install(resolved.config.stop_with_stdin).map_err(|error| (Exit::Runtime, error))?;
+    let manager = ServiceManager::from_environment();
+    manager.report_starting();
     let mut node = tokio::select! {
         started = Node::start_on(disk, resolved.config.clone()) => {
             started.map_err(|error| (Exit::from_start_error(&error), error.to_string()))?
@@ -151,6 +172,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
     };
     banner::print(&banner::ready(&node, printer(&resolved.config)));
     tokio::select! {
+        never = manager.report_readiness(node.broker().clone()) => match never {},
         name = signals.next() => tracing::info!(signal = %name, "shutting down"),
         failure = node.failed() => match failure {
             NodeFailure::Metadata(problem) => return Err((Exit::Metadata, problem)),
@@ -158,6 +180,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
             NodeFailure::Replaced(problem) => return Err((Exit::Replaced, problem)),
         },
     }
+    manager.report_stopping();
     tokio::select! {
         outcome = node.shutdown() => outcome.map_err(|error| (Exit::Runtime, error.to_string())),
         name = signals.next() => Err((Exit::Runtime, format!("{name} again: stopped at once, without a clean shutdown"))),

@@ -52,7 +52,7 @@ const GIB: u64 = 1 << 30;
 pub const KEYS: &[Key] = &[
     key("data-dir", Kind::Path, "./cairn-data", "Directory for the metadata and the partitions; only one broker can use it at a time"),
     key("extra-data-dirs", Kind::Text, "", "More directories for partitions, one for each further disk, with commas between them"),
-    key("broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's id in its cluster; it is recorded in the data directory"),
+    key("broker-id", Kind::Number(0, i32::MAX as u64), "1", "This broker's id in its cluster; it is recorded in the data directory. hostname: the number at the end of the host name, such as 2 for cairn-2.example.com"),
     key("listen-grpc", Kind::Listen, "127.0.0.1:9095", "Address for gRPC clients, or off"),
     key("listen-kafka", Kind::Listen, "127.0.0.1:9092", "Address for Kafka clients, or off"),
     key("listen-internal", Kind::Listen, "127.0.0.1:9096", "Address for other brokers, or off"),

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod error;
+mod host_name;
 mod kafka_properties;
 mod keys;
 mod listeners;

@@ -1,7 +1,7 @@
 //! Parses the value of a key. Flags, environment variables and the file all use these parsers.
 
 use super::{
-    addresses,
+    addresses, host_name,
     keys::{Key, Kind},
     listeners, topic_defaults,
 };
@@ -95,6 +95,9 @@ impl Key {
             Kind::Name => "a name without white space".into(),
             Kind::Switch => "true or false".into(),
             Kind::OneOf(words) => words.join(" or "),
+            Kind::Number(min, max) if self.name == host_name::KEY => {
+                format!("{}, or {}", self.unit().describe_range(min, max), host_name::VALUE)
+            }
             Kind::Number(min, max) => self.unit().describe_range(min, max),
         }
     }
@@ -142,6 +145,11 @@ impl Key {
             Kind::Switch => cairn_values::boolean(text).ok().map(Value::from),
             Kind::OneOf(words) => {
                 words.iter().find(|word| word.eq_ignore_ascii_case(trimmed)).map(|word| (*word).into())
+            }
+            Kind::Number(..)
+                if self.name == host_name::KEY && trimmed.eq_ignore_ascii_case(host_name::VALUE) =>
+            {
+                Some(host_name::broker_id().map_err(Rejection::Because)?.into())
             }
             Kind::Number(min, max) => {
                 let amount = trimmed.strip_suffix("/s").filter(|_| self.name.ends_with("-per-second"));
