@@ -1,0 +1,136 @@
+# shellcheck shell=bash
+# Adds to integration.sh what the checks of the deployment files share. They need root.
+#
+# A check installs its tools and then calls `isolate`, which runs the check again in namespaces of its own. Nothing that it
+# starts there can be reached from the host, or outlive the check.
+# shellcheck source=.ci/lib/integration.sh
+source .ci/lib/integration.sh
+export PYTHONDONTWRITEBYTECODE=1
+umask 022
+: >"$work/last-attempt.log" # After a failure, clean_up expects a log.
+
+# conda_packages NAME PACKAGE...: installs packages from conda-forge into $tools/NAME, and adds their programs to PATH.
+conda_packages() {
+  PATH=$tools/$1/bin:$PATH
+  [ ! -e "$tools/$1/installed" ] || return 0
+  command -v micromamba >/dev/null || fail "this check installs ${*:2} with micromamba: install micromamba first"
+  micromamba create -y -q -p "$tools/$1" -c conda-forge "${@:2}"
+  touch "$tools/$1/installed"
+}
+
+# Sets $bin to the directory of the two programs.
+find_programs() {
+  if [ -z "${CAIRN_BIN:-}" ]; then
+    cargo build --locked -p cairn-broker -p cairn-cli
+    CAIRN_BIN=${CARGO_TARGET_DIR:-target}/debug
+  fi
+  bin=$(realpath "$CAIRN_BIN")
+  unset CAIRN_BIN
+}
+
+# isolate: continues the check in new network, mount and process namespaces, which have a bridge at 10.77.0.1.
+isolate() {
+  if [ -z "${IS_ISOLATED:-}" ]; then
+    [ "$(id -u)" = 0 ] || fail "this check creates namespaces, and must run as root"
+    command -v ip >/dev/null || need ip iproute2
+    IS_ISOLATED=1 TOOLS_DIR=$tools CAIRN_BIN=${bin:-} unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
+    exit
+  fi
+  unset CAIRN_BIN
+  export no_proxy='*'
+  mount -t tmpfs tmpfs /run
+  ip link set lo up
+  # A bridge without a fixed address changes it when ports come and go.
+  ip link add bridge0 address 02:00:00:00:00:01 up type bridge
+  ip address add 10.77.0.1/24 dev bridge0
+  echo '127.0.0.1 localhost' | tee "$work/hosts" >"$work/outside-hosts"
+  mount --bind "$work/outside-hosts" /etc/hosts
+}
+
+# make_root DIRECTORY PROGRAM...: creates a root directory with the image's files, the programs and their shared libraries.
+make_root() {
+  local program
+  install -d "$1/usr/local/bin"
+  cp -r --no-preserve=mode deploy/image/etc "$1"
+  for program in "${@:2}"; do
+    install "$program" "$1/usr/local/bin"
+    { ldd "$program" || true; } | { grep -o '/[^ ]*' || true; } | xargs -r cp --dereference --parents -t "$1"
+  done
+}
+
+# expect DESCRIPTION ACTUAL EXPECTED
+expect() {
+  [ "$2" = "$3" ] || fail "expected that $1, but got:"$'\n'"$2"$'\n'"instead of:"$'\n'"$3"
+  echo "ok: $1 ($SECONDS s)"
+}
+
+# expect_failure TEXT COMMAND...: the command must fail, and print the text.
+expect_failure() {
+  local output
+  ! output=$("${@:2}" 2>&1) || fail "${*:2} succeeded, but should fail with: $1"
+  [[ $output == *"$1"* ]] || fail "${*:2} should fail with \"$1\", but printed: $output"
+  echo "ok: rejected with \"$1\" ($SECONDS s)"
+}
+
+# has_printed NAME LINE: succeeds once a program of `start` has printed the line. Fails the check if the program has exited.
+has_printed() {
+  grep -qx "$2" "$work/$1.log" || { kill -0 "${pid[$1]}" || fail "$1 exited"; false; }
+}
+
+# start_load COMMAND...: runs `verify cluster` with this `cairn` command until `check_load`. The runs overlap, to leave no gap.
+start_load() {
+  rm -f "$work"/load-*
+  start load repeat_load "$@"
+}
+
+repeat_load() {
+  local child children=()
+  until [ -e "$work/load-ends" ]; do
+    "$@" --output json verify cluster --duration 15s --replication-factor 3 --partitions 3 --producers 2 --members 2 --rate 50 \
+      >"$work/load-${#children[@]}.json" &
+    children+=("$!")
+    for _ in {1..12}; do [ -e "$work/load-ends" ] || sleep 1; done
+  done
+  for child in "${children[@]}"; do wait "$child" || return; done
+}
+
+check_load() {
+  touch "$work/load-ends"
+  wait "${pid[load]}" || { cat "$work"/load-*.json >&2; fail "a run of the load failed"; }
+  pid[load]=
+  jq -se 'length > 0 and all(.acknowledged > 0 and (.produce_errors + .consume_errors | length) == 0)' "$work"/load-*.json >/dev/null ||
+    { cat "$work"/load-*.json >&2; fail "a client got an error"; }
+  echo "ok: the load's $(jq -s 'map(.acknowledged) | add' "$work"/load-*.json) records arrived once and in order ($SECONDS s)"
+}
+
+# start_engine PROJECT_JSON [NODE...]: runs a Compose project or a stack, and waits until its containers are healthy.
+start_engine() {
+  : >"$work/engine.log"
+  start engine python3 .ci/lib/containers/compose_engine.py "$work" "$@"
+  wait_for "the containers are healthy" has_printed engine up
+}
+
+stop_engine() {
+  stop engine
+  ip -all netns delete
+  ip -oneline link show master bridge0 | grep -o 'veth[0-9]*' | xargs -r -n 1 ip link delete 2>/dev/null || true
+}
+
+# Replaces the containers one at a time.
+update_containers() {
+  kill -HUP "${pid[engine]}"
+  wait_for "each container stopped cleanly and became healthy again" has_printed engine updated
+}
+
+# inside COMMAND...: runs a client on the containers' network, where their names resolve and published ports do not exist.
+inside() {
+  # shellcheck disable=SC2016 # The inner shell expands the arguments.
+  nsenter --net=/run/netns/container-10 unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$work/hosts" "$@"
+}
+
+# Sets $kcat to the command of a Kafka client.
+unpack_kcat() {
+  unpack kcat kcat
+  # shellcheck disable=SC2034 # The checks use it.
+  kcat=(timeout 60 env "LD_LIBRARY_PATH=$root/usr/lib/$(uname -m)-linux-gnu" "$root/usr/bin/kcat")
+}

@@ -1,0 +1,109 @@
+"""Runs the services of a Compose file or a Swarm stack, as `docker-compose config --format json` prints it.
+
+Usage: compose_engine.py WORK PROJECT_JSON [NODE...]
+
+With nodes, each service runs once on each of them, as in Swarm's global mode. The program prints `up` when all containers are
+healthy. On SIGHUP it replaces them one at a time, and prints `updated`. The namespace container-10 is free for clients.
+"""
+
+import json
+import os
+import shutil
+import signal
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from container_runtime import Container, Image, Mount, Network, forward, make_directory
+
+Json = dict[str, Any]
+
+
+class Task:
+    """One container of a service."""
+
+    def __init__(self, work: Path, network: Network, project: Json, service_name: str, node: str) -> None:
+        service = json.loads(json.dumps(project["services"][service_name]).replace("{{.Node.Hostname}}", node))
+        self.name = node or service_name
+        self.log = work / f"{self.name}.log"
+        self.depends_on: list[str] = list(service.get("depends_on", {}))
+        image = Image(work / "root")
+        if service["image"].startswith("prom/prometheus:"):
+            image.root, image.entrypoint, image.health_check = work / "prometheus-root", ["prometheus"], []
+        self.command = (service.get("entrypoint") or image.entrypoint) + (service.get("command") or [])
+        self.health_check = [] if service.get("healthcheck", {}).get("disable") else image.health_check
+
+        mounts = [Mount(network.hosts, "/etc/hosts", True)]
+        for volume in service.get("volumes", []):
+            source = Path(volume["source"])
+            if volume["type"] == "volume":
+                source = make_directory(work / "volumes" / project["name"] / node / source, image.user)
+            mounts.append(Mount(source, volume["target"], volume.get("read_only", False)))
+        for secret in service.get("secrets", []):
+            copy = work / f"secret-{self.name}-{secret['source']}"
+            shutil.copyfile(project["secrets"][secret["source"]]["file"], copy)
+            os.chown(copy, int(secret.get("uid", 0)), 0)
+            copy.chmod(int(secret["mode"], 8))
+            mounts.append(Mount(copy, f"/run/secrets/{secret['target']}", True))
+
+        endpoint = network.attach()
+        environment = image.environment | service.get("environment", {})
+        self.container = Container(image.root, endpoint, service.get("hostname", "unnamed"), image.user, environment, mounts)
+        for port in service.get("ports", []):
+            self.publish(port)
+
+    def publish(self, port: Json) -> None:
+        forward((port["host_ip"], int(port["published"])), lambda: (self.container.endpoint.address, port["target"]))
+
+    def start(self) -> None:
+        self.process = self.container.start(self.command, self.log)
+
+    def wait_until_healthy(self) -> None:
+        while self.health_check and self.container.start(self.health_check, self.log).wait() != 0:
+            if self.process.poll() is not None:
+                sys.exit(f"{self.name} exited with {self.process.returncode}")
+            time.sleep(0.5)
+
+    def stop(self) -> None:
+        self.process.terminate()
+        if self.process.wait(60) != 0:
+            sys.exit(f"{self.name} exited with {self.process.returncode} after SIGTERM")
+
+
+def main() -> None:
+    work, project, nodes = Path(sys.argv[1]), json.loads(Path(sys.argv[2]).read_text()), sys.argv[3:]
+    network = Network(work / "hosts")
+    network.attach()
+    # Grafana is not available as a package.
+    services = [name for name in project["services"] if name != "grafana"]
+    tasks = {task.name: task for task in (Task(work, network, project, name, node) for name in services for node in nodes or [""])}
+    network.publish([(task.container.endpoint.address, name) for name, task in tasks.items()])
+
+    for task in sorted(tasks.values(), key=lambda task: len(task.depends_on)):
+        for name in task.depends_on:
+            tasks[name].wait_until_healthy()
+        task.start()
+    for task in tasks.values():
+        task.wait_until_healthy()
+
+    received: list[int] = []
+    for number in (signal.SIGHUP, signal.SIGTERM):
+        signal.signal(number, lambda number, _: received.append(number))
+    print("up", flush=True)
+    while signal.SIGTERM not in received:
+        if signal.SIGHUP in received:
+            received.remove(signal.SIGHUP)
+            for task in tasks.values():
+                task.stop()
+                task.start()
+                task.wait_until_healthy()
+            print("updated", flush=True)
+        time.sleep(0.1)
+    for task in tasks.values():
+        task.process.kill()
+        task.process.wait()
+
+
+if __name__ == "__main__":
+    main()

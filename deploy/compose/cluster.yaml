@@ -1,0 +1,109 @@
+# Three brokers with a canary, Prometheus and Grafana, for development, without authentication. All ports are published
+# on the host's loopback address only.
+#
+#     docker compose -f deploy/compose/cluster.yaml up --wait
+#
+# broker N              Kafka              gRPC               HTTP
+# from the host         localhost:N9092    localhost:N9095    localhost:N9644
+# from a container      broker-N:9092      broker-N:9095      broker-N:9644
+#
+# Prometheus is at localhost:9090, and Grafana at localhost:3000.
+name: cairn-cluster
+
+x-broker: &broker
+  image: ${CAIRN_IMAGE:-localhost/cairn:0.1.0}
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  stop_grace_period: 1m
+
+x-environment: &environment
+  CAIRN_BROKER_ID: hostname
+  CAIRN_QUORUM: 1@broker-1,2@broker-2,3@broker-3
+  CAIRN_LISTEN_INTERNAL: ":9096"
+  CAIRN_INSECURE: "true"
+
+services:
+  broker-1:
+    <<: *broker
+    hostname: broker-1
+    environment:
+      <<: *environment
+      CAIRN_ADVERTISE_KAFKA: broker-1
+      CAIRN_ADVERTISE_GRPC: broker-1
+      CAIRN_ADVERTISE_INTERNAL: broker-1
+      CAIRN_LISTENERS: >-
+        kafka://:19092?name=outside&advertise=localhost
+        grpc://:19095?name=outside&advertise=localhost
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:19095:19095", "127.0.0.1:19644:9644"]
+    volumes: ["data-1:/var/lib/cairn"]
+
+  broker-2:
+    <<: *broker
+    hostname: broker-2
+    environment:
+      <<: *environment
+      CAIRN_ADVERTISE_KAFKA: broker-2
+      CAIRN_ADVERTISE_GRPC: broker-2
+      CAIRN_ADVERTISE_INTERNAL: broker-2
+      CAIRN_LISTENERS: >-
+        kafka://:29092?name=outside&advertise=localhost
+        grpc://:29095?name=outside&advertise=localhost
+    ports: ["127.0.0.1:29092:29092", "127.0.0.1:29095:29095", "127.0.0.1:29644:9644"]
+    volumes: ["data-2:/var/lib/cairn"]
+
+  broker-3:
+    <<: *broker
+    hostname: broker-3
+    environment:
+      <<: *environment
+      CAIRN_ADVERTISE_KAFKA: broker-3
+      CAIRN_ADVERTISE_GRPC: broker-3
+      CAIRN_ADVERTISE_INTERNAL: broker-3
+      CAIRN_LISTENERS: >-
+        kafka://:39092?name=outside&advertise=localhost
+        grpc://:39095?name=outside&advertise=localhost
+    ports: ["127.0.0.1:39092:39092", "127.0.0.1:39095:39095", "127.0.0.1:39644:9644"]
+    volumes: ["data-3:/var/lib/cairn"]
+
+  canary:
+    <<: *broker
+    entrypoint: [cairn, canary, --listen, "0.0.0.0:9645"]
+    environment:
+      CAIRN_BROKER: broker-1,broker-2,broker-3
+    healthcheck:
+      disable: true
+    depends_on:
+      broker-1: {condition: service_healthy}
+      broker-2: {condition: service_healthy}
+      broker-3: {condition: service_healthy}
+
+  prometheus:
+    image: prom/prometheus:v2.42.0
+    command: [--config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus]
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ../prometheus:/etc/prometheus:ro
+      - prometheus:/prometheus
+    restart: unless-stopped
+
+  grafana:
+    image: grafana/grafana:11.6.0
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/cluster.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes:
+      - ./grafana/datasources.yaml:/etc/grafana/provisioning/datasources/cairn.yaml:ro
+      - ./grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/cairn.yaml:ro
+      - ../grafana:/etc/grafana/dashboards:ro
+      - grafana:/var/lib/grafana
+    restart: unless-stopped
+
+volumes:
+  data-1:
+  data-2:
+  data-3:
+  prometheus:
+  grafana:

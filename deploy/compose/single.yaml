@@ -1,0 +1,33 @@
+# One broker for development, without authentication. Its ports are published on the host's loopback address only.
+#
+#     docker compose -f deploy/compose/single.yaml up --wait
+#
+#                       Kafka             gRPC              HTTP
+# from the host         localhost:9092    localhost:9095    localhost:9644
+# from a container      broker:29092      broker:29095      broker:9644
+name: cairn
+
+services:
+  broker:
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.1.0}
+    environment:
+      CAIRN_INSECURE: "true"
+      CAIRN_LISTENERS: >-
+        kafka://:29092?name=inside&advertise=broker
+        grpc://:29095?name=inside&advertise=broker
+      CAIRN_API: "on" # Set it to auto before you publish port 9644 beyond loopback.
+      CAIRN_HTTP_HOSTS: broker
+    ports:
+      - 127.0.0.1:9092:9092
+      - 127.0.0.1:9095:9095
+      - 127.0.0.1:9644:9644
+    volumes:
+      - data:/var/lib/cairn
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
+    stop_grace_period: 1m
+
+volumes:
+  data:

@@ -1,0 +1,76 @@
+{{/* The name of the StatefulSet, and the prefix of all other names. */}}
+{{- define "cairn.name" -}}
+{{ contains "cairn" .Release.Name | ternary .Release.Name (printf "%s-cairn" .Release.Name) }}
+{{- end }}
+
+{{- define "cairn.selector" -}}
+app.kubernetes.io/name: cairn
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: broker
+{{- end }}
+
+{{- define "cairn.labels" -}}
+app.kubernetes.io/name: cairn
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* The DNS domain of the brokers' pods. */}}
+{{- define "cairn.domain" -}}
+{{ include "cairn.name" . }}-brokers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The DNS name of the Service through which clients find the brokers. */}}
+{{- define "cairn.bootstrap" -}}
+{{ include "cairn.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "cairn.quorum" -}}
+{{- range $id := until (int .Values.voters) -}}
+{{ if $id }},{{ end }}{{ $id }}@{{ include "cairn.name" $ }}-{{ $id }}.{{ include "cairn.domain" $ }}:9096
+{{- end }}
+{{- end }}
+
+{{/* The number of brokers before this upgrade. It is 0 at installation and in `helm template`. */}}
+{{- define "cairn.currentReplicas" -}}
+{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "cairn.name" .) | dig "spec" "replicas" 0 }}
+{{- end }}
+
+{{- define "cairn.replicas" -}}
+{{ max .Values.replicas (.Values.autoscaled | ternary (include "cairn.currentReplicas" .) 0) }}
+{{- end }}
+
+{{/* Not empty if brokers differ in more than their names, so that each needs its own configuration file. */}}
+{{- define "cairn.hasBrokerFiles" -}}
+{{ if or .Values.external.enabled .Values.placement.racks }}true{{ end }}
+{{- end }}
+
+{{/* The fields that the pods of brokers and jobs share. */}}
+{{- define "cairn.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.placement.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.placement.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "cairn.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}

@@ -1,0 +1,61 @@
+{{/* Rejects combinations of values that values.schema.json cannot explain. */}}
+{{- define "cairn.validate" -}}
+{{- $security := .Values.security }}
+{{- $external := .Values.external }}
+{{- $replicas := int .Values.replicas }}
+{{- if not .Values.image.repository }}
+  {{- fail "set image.repository to where you pushed the image of deploy/build-image" }}
+{{- end }}
+{{- if gt (len (include "cairn.name" .)) 45 }}
+  {{- fail "the release name is too long for the names of pods and jobs: use at most 39 characters" }}
+{{- end }}
+{{- if lt $replicas (int .Values.voters) }}
+  {{- fail (printf "replicas is %d, but the quorum has %d voters: raise replicas, or install with voters=1" $replicas (int .Values.voters)) }}
+{{- end }}
+{{- $current := include "cairn.currentReplicas" . | int }}
+{{- range untilStep $current $replicas 1 }}
+  {{- $claim := printf "data-%s-%d" (include "cairn.name" $) . }}
+  {{- if and $current (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+    {{- fail (printf "a decommissioned broker cannot use its volume again: run `kubectl delete pvc %s`; if broker %d is still in `cairn cluster status`, start it with `kubectl scale` instead" $claim .) }}
+  {{- end }}
+{{- end }}
+
+{{- if $security.insecure }}
+  {{- if or $security.brokerSecret $security.adminSecret $security.tlsSecret .Values.users }}
+    {{- fail "security.insecure turns off TLS and authentication: unset it, or unset users and the Secrets under security" }}
+  {{- end }}
+{{- else if not (and $security.brokerSecret $security.adminSecret) }}
+  {{- fail "set security.brokerSecret and security.adminSecret (see docs/kubernetes.md), or security.insecure=true for a trial" }}
+{{- else if and .Values.monitoring.podMonitor (not .Values.monitoring.secret) }}
+  {{- fail "on a secure cluster, monitoring.podMonitor needs monitoring.secret, with the login of a user that may describe the cluster" }}
+{{- end }}
+{{- range .Values.users }}
+  {{- if eq .name "admin" }}
+    {{- fail "users must not contain admin, whose password the chart's jobs take from security.adminSecret" }}
+  {{- end }}
+{{- end }}
+
+{{- range $key, $_ := .Values.config }}
+  {{- if regexMatch "^(broker-id|data-dir|quorum|rack|insecure|security-dir|tls-cert|tls-key|listeners|listen-.*|advertise-.*)$" $key }}
+    {{- fail (printf "the chart sets config.%s itself: use the values under security, external or placement" $key) }}
+  {{- end }}
+{{- end }}
+
+{{- if and .Values.autoscaled (include "cairn.hasBrokerFiles" .) }}
+  {{- fail "autoscaled excludes external.enabled and placement.racks, because a new broker would lack its Service and its configuration" }}
+{{- end }}
+{{- if and .Values.placement.racks (lt (len .Values.placement.racks) $replicas) }}
+  {{- fail (printf "placement.racks needs a rack for each of the %d brokers" $replicas) }}
+{{- end }}
+{{- if $external.enabled }}
+  {{- if not $external.host }}
+    {{- fail "set external.host to the name at which outside clients reach a broker, such as cairn-{id}.example.com" }}
+  {{- else if and (eq $external.type "LoadBalancer") (not (contains "{id}" $external.host)) }}
+    {{- fail "each broker has its own load balancer, so external.host must contain {id}" }}
+  {{- end }}
+  {{- $gap := sub $external.firstNodePorts.kafka $external.firstNodePorts.grpc }}
+  {{- if and (eq $external.type "NodePort") (lt (max $gap (sub 0 $gap)) $replicas) }}
+    {{- fail (printf "external.firstNodePorts must be at least %d apart, one port for each broker" $replicas) }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,41 @@
+{{- /* The brokers that this upgrade removes. */}}
+{{- $surplus := untilStep (include "cairn.replicas" . | int) (include "cairn.currentReplicas" . | int) 1 }}
+
+{{- /* Before an upgrade: check the cluster's health, and decommission the surplus brokers. */}}
+{{- $steps := list }}
+{{- if .Values.upgrade.requireHealthy }}
+  {{- $steps = append $steps (dict "args" (list "cluster" "health" "--wait" .Values.upgrade.healthTimeout)) }}
+{{- end }}
+{{- range reverse $surplus }}
+  {{- $steps = append $steps (dict "args" (list "cluster" "decommission" (toString .))) }}
+{{- end }}
+{{- if $steps }}
+---
+{{ include "cairn.job" (dict "root" . "name" "prepare" "hook" "pre-upgrade" "retries" 0 "steps" $steps) }}
+{{- end }}
+
+{{- /* After an installation or upgrade: store the users and their ACLs. */}}
+{{- if .Values.users }}
+  {{- $steps = list (dict "args" (list "cluster" "health" "--wait" "30m")) }}
+  {{- range $user := .Values.users }}
+    {{- $create := list "user" "create" .name "--or-update" "--from-file" "/etc/cairn/user/password" }}
+    {{- $steps = append $steps (dict "args" $create "secret" .secret) }}
+    {{- range $acl := .allow }}
+      {{- $args := list "acl" "allow" (printf "User:%s" $user.name) (printf "--operation=%s" (join "," .operations)) }}
+      {{- range $key, $value := omit $acl "operations" }}
+        {{- if kindIs "string" $value }}
+          {{- $args = append $args (printf "--%s=%s" (kebabcase $key) $value) }}
+        {{- else if $value }}
+          {{- $args = append $args (printf "--%s" $key) }}
+        {{- end }}
+      {{- end }}
+      {{- $steps = append $steps (dict "args" $args) }}
+    {{- end }}
+  {{- end }}
+---
+{{ include "cairn.job" (dict "root" . "name" "users" "hook" "post-install,post-upgrade" "retries" 3 "steps" $steps) }}
+{{- end }}
+
+{{- /* For `helm test`. */}}
+---
+{{ include "cairn.job" (dict "root" . "name" "test" "hook" "test" "retries" 0 "steps" (list (dict "args" (list "verify" "cluster" "--duration" "5s" "--rate" "100")))) }}

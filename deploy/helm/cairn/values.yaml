@@ -1,0 +1,107 @@
+# docs/kubernetes.md describes how to install, secure, upgrade and scale a cluster.
+
+image:
+  # Required: where you pushed the image of deploy/build-image.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of brokers. Lowering it decommissions the surplus brokers first.
+replicas: 3
+# Brokers 0 to voters - 1 form the metadata quorum of a new cluster: 1, 3 or 5.
+voters: 3
+# Set it while an autoscaler adds brokers. An upgrade then never lowers their number.
+autoscaled: false
+# Installs a ValidatingAdmissionPolicy that rejects scaling down by other means than `helm upgrade`.
+# Installing it needs cluster-wide permissions.
+scaleDownGuard: true
+
+# Broker configuration keys (docs/configuration.md), such as `default-partitions: 6`.
+config:
+  log-format: json
+# More environment variables of the brokers, in Kubernetes's format.
+extraEnv: []
+
+# Set either brokerSecret and adminSecret, or insecure.
+security:
+  # A Secret with the files of one broker's folder from `cairn security init`.
+  brokerSecret: ""
+  # A Secret with ca.pem and admin.password, for the chart's jobs.
+  adminSecret: ""
+  # Optional: a kubernetes.io/tls Secret that replaces the certificate of the client listeners.
+  tlsSecret: ""
+  # Runs without TLS and authentication.
+  insecure: false
+
+# Users that each install and upgrade creates or updates. The Secret has the key `password`.
+#   - name: shop
+#     secret: shop-login
+#     allow:
+#       - {operations: [read, write], topic: orders}
+#       - {operations: [read], group: shop-, prefixed: true}
+users: []
+
+storage:
+  size: 100Gi
+  # Empty for the default storage class.
+  className: ""
+
+# The broker derives its thread counts and buffer sizes from the limits.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 2Gi}
+
+placement:
+  # required: never two brokers on one node. preferred: two may share a node if there is no other.
+  oneBrokerPerNode: required
+  # required: keep the zones even, and use only nodes that have a zone. preferred: do so where possible.
+  spreadOverZones: preferred
+  # The rack of each broker, by id. If this is empty, the rack is the pod's label topology.kubernetes.io/zone.
+  racks: []
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+
+# Access from outside Kubernetes, through one Service for each broker.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The name at which clients reach a broker. {id} stands for its id, and is required with LoadBalancer.
+  host: ""
+  # With NodePort, broker N has these ports plus N.
+  firstNodePorts: {kafka: 31100, grpc: 31200}
+  # Annotations of each Service. {id} is replaced here too.
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+monitoring:
+  # A PodMonitor and a PrometheusRule, for the Prometheus operator.
+  podMonitor: false
+  rules: false
+  # A ConfigMap with the label grafana_dashboard, for Grafana's sidecar.
+  dashboards: false
+  # Labels by which Prometheus and Grafana select these resources.
+  labels: {}
+  # On a secure cluster: a Secret with the `username` and `password` of a user that may describe the cluster.
+  secret: ""
+
+upgrade:
+  # An upgrade fails, and changes nothing, unless the cluster is healthy or becomes so within healthTimeout.
+  requireHealthy: true
+  healthTimeout: 2m
+
+podAnnotations: {}
+podLabels: {}
+# On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+terminationGracePeriodSeconds: 60
+clusterDomain: cluster.local
