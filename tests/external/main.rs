@@ -10,6 +10,7 @@ mod hosts;
 mod interop;
 mod kafka_oracle;
 mod nemesis;
+mod regions;
 mod sync_trace;
 mod terminal;
 

@@ -9,6 +9,7 @@ pub mod fixture;
 pub mod kafka;
 pub mod kafka_load;
 pub mod ledger;
+pub mod mirror;
 pub mod nemesis;
 pub mod process;
 mod process_output;

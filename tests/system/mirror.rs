@@ -1,1 +1,57 @@
-//! `cairn mirror` between clusters of real brokers.
+//! `cairn mirror` between real clusters: what it copies, crashes, group offsets, losses and credentials.
+
+mod copying;
+mod crashes;
+mod groups;
+mod losses;
+mod security;
+
+use anyhow::Result;
+use cairn_client::{Client, NewTopic};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    fixture::Fixture,
+    mirror::MirrorProcess,
+};
+
+const CAIRN: &str = env!("CARGO_BIN_EXE_test-cairn");
+
+/// One cluster with a client.
+struct Site {
+    cluster: Cluster,
+    client: Client,
+    _fixture: Fixture,
+}
+
+impl Site {
+    async fn start(brokers: u8) -> Result<Self> {
+        let fixture = crate::fixture()?;
+        let options =
+            ClusterOptions::of(brokers).argument("--offsets-topic-partitions", "1").expecting_warnings();
+        let cluster = Cluster::start(&fixture, &options)?;
+        Ok(Self { client: cluster.client().await?, cluster, _fixture: fixture })
+    }
+
+    /// Starts two single brokers. The first has the topic `t`.
+    async fn pair(partitions: u32) -> Result<(Self, Self)> {
+        let (source, target) = (Self::start(1).await?, Self::start(1).await?);
+        source.client.admin().create_topic(NewTopic::named("t").partitions(partitions)).await?;
+        Ok((source, target))
+    }
+
+    fn mirror_to(&self, target: &Self, arguments: &str) -> Result<MirrorProcess> {
+        let arguments = format!("--refresh-interval 100ms --commit-interval 10ms {arguments}");
+        MirrorProcess::start(CAIRN, &self.cluster.addresses(), &target.cluster.addresses(), &arguments)
+    }
+
+    /// Runs a mirror with `--exit-at-end`, and expects this exit code.
+    async fn copy_to(&self, target: &Self, arguments: &str, code: i32) -> Result<MirrorProcess> {
+        let mut mirror = self.mirror_to(target, &format!("--exit-at-end {arguments}"))?;
+        assert_eq!(mirror.exit_code(false).await?, Some(code), "{}", mirror.output());
+        Ok(mirror)
+    }
+
+    fn topic<'a>(&'a self, name: &'a str) -> (&'a Client, &'a str) {
+        (&self.client, name)
+    }
+}

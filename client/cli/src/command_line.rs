@@ -11,6 +11,7 @@ use crate::{
     doctor::DoctorArgs,
     exit,
     group::GroupCommand,
+    mirror::{self, MirrorArgs},
     output::OutputFormat,
     produce::ProduceArgs,
     profile::{self, ProfileCommand},
@@ -127,6 +128,9 @@ pub(crate) enum Command {
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
+    /// Copy topics and consumer group offsets to another cluster, exactly once
+    #[command(after_help = mirror::EXAMPLES)]
+    Mirror(Box<MirrorArgs>),
     /// Create, list and delete users, and set their passwords
     #[command(subcommand, arg_required_else_help = true, alias = "users")]
     User(UserCommand),

@@ -24,6 +24,7 @@ mod in_flight;
 mod interrupt;
 mod kafka_port;
 mod lines;
+mod mirror;
 mod output;
 mod position;
 mod produce;
@@ -104,6 +105,11 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Security(command) => security::run(command, output),
         Command::Profile(command) => profile::run(command, line),
         Command::Cluster(ClusterCommand::Up(_)) => with_runtime(line),
+        Command::Mirror(args) => {
+            let args = args.clone();
+            let clusters = args.clusters(line)?;
+            block_on(Box::pin(mirror::run(&args, &clusters, output)))
+        }
         Command::Consume(args) => args.check(output).and_then(|()| with_profile(line)),
         Command::Produce(args) => args.check().and_then(|()| with_profile(line)),
         _ => with_profile(line),
@@ -126,9 +132,13 @@ fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
 }
 
 fn with_runtime(line: &CommandLine) -> Result<(), Failure> {
+    block_on(Box::pin(run_async(line)))
+}
+
+fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))?;
-    let done = runtime.block_on(run_async(line));
+    let done = runtime.block_on(command);
     // Do not wait for threads: one may be blocked indefinitely reading standard input.
     runtime.shutdown_background();
     done
@@ -190,6 +200,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         | Command::Security(_)
         | Command::Doctor(_)
         | Command::Canary(_)
+        | Command::Mirror(_)
         | Command::Chaos(_) => Ok(()),
     }
 }

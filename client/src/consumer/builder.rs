@@ -21,6 +21,8 @@ pub struct ConsumerBuilder {
     client: Arc<Handle>,
     /// The assigned partitions per topic. `None` means all partitions.
     topics: BTreeMap<String, Option<BTreeSet<u32>>>,
+    /// The partitions that have their own start offset, with the leader epoch of the preceding record.
+    resumed: BTreeMap<(String, u32), (i64, Option<i32>)>,
     start: StartAt,
     read_options: ReadOptions,
 }
@@ -30,6 +32,7 @@ impl ConsumerBuilder {
         Self {
             client,
             topics: BTreeMap::new(),
+            resumed: BTreeMap::new(),
             start: StartAt::default(),
             read_options: ReadOptions {
                 buffer_bytes: FETCH_BUFFER_BYTES_DEFAULT,
@@ -57,6 +60,23 @@ impl ConsumerBuilder {
     /// Assigns all partitions that the topic has when `build` is called.
     pub fn assign_all(mut self, topic: impl Into<String>) -> Self {
         self.topics.insert(topic.into(), None);
+        self
+    }
+
+    /// Assigns one partition and starts it at `offset`, whatever [`from`](Self::from) sets. Use it for positions that the
+    /// application stores itself.
+    ///
+    /// `leader_epoch` is that of the record before `offset`, from [`RecordRun::leader_epochs`](crate::RecordRun::leader_epochs).
+    /// With it, the consumer detects a log that was truncated below `offset` and has grown again. `build` does not contact
+    /// the partition's leader, so its end offset and high watermark are -1 until the broker first reports them.
+    pub fn assign_at(
+        mut self,
+        topic: impl Into<String>,
+        partition: u32,
+        offset: i64,
+        leader_epoch: Option<i32>,
+    ) -> Self {
+        self.resumed.insert((topic.into(), partition), (offset, leader_epoch));
         self
     }
 
@@ -104,10 +124,11 @@ impl ConsumerBuilder {
         let mut partitions = Vec::new();
         for (topic, chosen) in &self.topics {
             let route = core.route(topic).await.map_err(|error| route_error(topic, error))?;
-            let chosen: Vec<u32> = match chosen {
+            let mut chosen: Vec<u32> = match chosen {
                 Some(chosen) => chosen.iter().copied().collect(),
                 None => (0..route.partition_count()).collect(),
             };
+            chosen.retain(|partition| !self.resumed.contains_key(&(topic.clone(), *partition)));
             let starts = resolve_start(core, topic, &chosen, self.start, self.read_options.isolation).await?;
             let assigned = chosen.iter().zip(starts);
             partitions.extend(
@@ -116,12 +137,38 @@ impl ConsumerBuilder {
                 }),
             );
         }
+        for ((topic, partition), position) in &self.resumed {
+            partitions.push(resume_at(core, topic, *partition, *position).await?);
+        }
         if partitions.is_empty() {
             let text = "no partition is assigned: call `assign` or `assign_all`".to_owned();
             return Err(ConsumeError::InvalidOptions(text));
         }
         Ok(Consumer::start(self.client, partitions, self.read_options))
     }
+}
+
+/// Returns the state of a partition that starts at a stored position.
+async fn resume_at(
+    core: &Core,
+    topic: &str,
+    partition: u32,
+    (offset, leader_epoch): (i64, Option<i32>),
+) -> Result<AssignedPartition, ConsumeError> {
+    if offset < 0 {
+        return Err(negative_offset(offset));
+    }
+    let route = core.route_to(topic, Some(partition)).await.map_err(|error| route_error(topic, error))?;
+    if route.partition(partition).is_none() {
+        let (topic, partitions) = (topic.to_owned(), route.partition_count());
+        return Err(ConsumeError::UnknownPartition { topic, partition, partitions });
+    }
+    let assigned = AssignedPartition::new(&route, partition, offset, LogEnd::UNKNOWN);
+    Ok(assigned.with_last_epoch(leader_epoch.unwrap_or(-1)))
+}
+
+fn negative_offset(offset: i64) -> ConsumeError {
+    ConsumeError::InvalidOptions(format!("offset {offset} is negative: it must be 0 or greater"))
 }
 
 /// Returns the offset to start at and the log end of each partition.
@@ -149,11 +196,7 @@ pub(super) async fn resolve_start(
     let ends: Vec<LogEnd> = ends.as_chunks().0.iter().map(log_end).collect();
     let starts: Vec<i64> = match start {
         StartAt::End => ends.iter().map(|end| end.readable(isolation)).collect(),
-        StartAt::Offset(offset) if offset < 0 => {
-            return Err(ConsumeError::InvalidOptions(format!(
-                "offset {offset} is negative: it must be 0 or greater"
-            )));
-        }
+        StartAt::Offset(offset) if offset < 0 => return Err(negative_offset(offset)),
         StartAt::Offset(offset) => vec![offset; ends.len()],
         StartAt::Beginning => {
             lookup(vec![OffsetAt::Earliest.into()]).await?.into_iter().map(|at| at.unwrap_or(0)).collect()

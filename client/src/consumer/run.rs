@@ -47,6 +47,7 @@ pub struct RecordRun {
     visible_end: i64,
     next_offset: i64,
     batch_bytes: usize,
+    leader_epochs: Vec<(i64, i32)>,
 }
 
 impl RecordRun {
@@ -58,6 +59,12 @@ impl RecordRun {
         (position, next_offset): (i64, i64),
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
+        let mut leader_epochs = Vec::new();
+        for header in batches.iter().map(Batch::header) {
+            if leader_epochs.last().is_none_or(|(_, epoch)| *epoch != header.leader_epoch) {
+                leader_epochs.push((header.base_offset, header.leader_epoch));
+            }
+        }
         retain_visible(&mut batches, aborted);
         let visible_end = batches.last().map_or(position, |batch| batch.header().next_offset());
         let batches = batches.into_iter();
@@ -71,6 +78,7 @@ impl RecordRun {
             visible_end,
             next_offset,
             batch_bytes,
+            leader_epochs,
         }
     }
 
@@ -96,6 +104,13 @@ impl RecordRun {
     #[must_use]
     pub fn batch_bytes(&self) -> usize {
         self.batch_bytes
+    }
+
+    /// Returns the leader epochs of the run's batches, including markers and aborted records. Each entry is the base
+    /// offset of the epoch's first batch in the run, and the epoch.
+    #[must_use]
+    pub fn leader_epochs(&self) -> &[(i64, i32)] {
+        &self.leader_epochs
     }
 
     /// Returns the offset of the next record, or [`next_offset`](Self::next_offset) after the last one.

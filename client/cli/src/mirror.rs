@@ -1,0 +1,146 @@
+//! `cairn mirror`: connects to two clusters, runs `cairn_mirror`, and prints its events.
+
+mod args;
+mod metrics;
+
+pub(crate) use args::{Clusters, EXAMPLES, MirrorArgs};
+
+use crate::{
+    command_line::GlobalArgs,
+    exit::Exit,
+    failure::Failure,
+    interrupt::Interrupt,
+    output::Output,
+    session,
+    table::{bytes, counted, printable},
+    values::{format_timestamp, now_ms},
+    warnings,
+};
+use cairn_client::Client;
+use cairn_mirror::{Event, Mirror, MirrorError, Side, Status};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::{
+    net::TcpListener,
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+    task::JoinSet,
+    time::sleep,
+};
+
+const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Copies until SIGINT or SIGTERM, or until the end with `--exit-at-end`.
+pub(crate) async fn run(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
+    let (options, status) = (args.options()?, Status::default());
+    let mut terminate = signal(SignalKind::terminate())
+        .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
+    warnings::show(output);
+    let mut tasks = JoinSet::new();
+    let interrupt = Interrupt::listen(&mut tasks);
+    let (request_stop, mut stop) = watch::channel(false);
+    tasks.spawn(async move {
+        tokio::select! {
+            () = interrupt.pressed() => {}
+            _ = terminate.recv() => {}
+        }
+        request_stop.send_replace(true);
+    });
+    if let Some(address) = args.listen {
+        let cannot_listen = |error| {
+            Failure::failed(format!("cannot listen on {address}: {error}"))
+                .advise("choose another address with --listen IP:PORT")
+        };
+        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+        let address = listener.local_addr().map_err(cannot_listen)?;
+        let event = json!({ "event": "listening", "metrics_address": address });
+        print(output, event, false, &format!("metrics at http://{address}/metrics"));
+        tasks.spawn(metrics::serve(listener, status.clone()));
+    }
+    let waits = !options.exit_at_end;
+    let source = connect(&clusters.source, Side::Source, waits, output);
+    let target = connect(&clusters.target, Side::Target, waits, output);
+    let clients = tokio::select! {
+        clients = Box::pin(async { tokio::try_join!(source, target) }) => Some(clients?),
+        _ = stop.wait_for(|stop| *stop) => None,
+    };
+    if let Some((source, target)) = clients {
+        let report = Box::new(move |event| print_event(output, &event));
+        Box::pin(
+            Mirror { source, target, options, status: status.clone(), report, stop: stop.clone() }.run(),
+        )
+        .await?;
+    }
+    let totals = status.snapshot().totals;
+    let summary = format!(
+        "stopped after copying {} ({}); losses: {}",
+        counted(totals.records, "record"),
+        bytes(totals.bytes),
+        totals.losses
+    );
+    print(output, json!({ "event": "stopped", "totals": totals }), false, &summary);
+    // A script must not take an interrupted copy for a complete one.
+    if !waits && *stop.borrow() { Err(Failure::interrupted()) } else { Ok(()) }
+}
+
+/// Connects to one cluster. With `waits`, an unreachable cluster is not an error, because the link may be down.
+async fn connect(global: &GlobalArgs, side: Side, waits: bool, output: Output) -> Result<Client, Failure> {
+    let mut last_reason = String::new();
+    loop {
+        let failure = match Box::pin(session::connect(global)).await {
+            Ok(client) => return Ok(client),
+            Err(failure) => Failure { message: format!("{side}: {}", failure.message), ..failure },
+        };
+        if !waits || failure.exit != Exit::Unreachable {
+            return Err(failure);
+        }
+        if failure.message != last_reason {
+            print_event(output, &Event::Retrying { activity: "connecting", reason: failure.message.clone() });
+            last_reason = failure.message;
+        }
+        sleep(CONNECT_INTERVAL).await;
+    }
+}
+
+fn print_event(output: Output, event: &Event) {
+    print(output, json!(event), event.is_warning(), &event.to_string());
+}
+
+/// Prints one line. In text form, a warning goes to standard error.
+fn print(output: Output, mut event: Value, is_warning: bool, text: &str) {
+    let (now, text) = (now_ms(), printable(text));
+    if is_warning && !output.is_json() {
+        return output.print_note(&format!("{} warning: {text}", format_timestamp(now)));
+    }
+    if let Some(fields) = event.as_object_mut() {
+        fields.insert("timestamp_ms".into(), now.into());
+        fields.insert("message".into(), text.as_str().into());
+    }
+    // A closed log must not stop the copy. The state topic keeps each loss.
+    drop(output.print(&event, || format!("{} {text}\n", format_timestamp(now))));
+}
+
+impl From<MirrorError> for Failure {
+    fn from(error: MirrorError) -> Self {
+        let failure = Self::failed(printable(&error.to_string()));
+        match error {
+            MirrorError::Fenced => failure.detail("fenced", true).advise(
+                "run one instance of each mirror, and give different mirrors of one source their own --name",
+            ),
+            MirrorError::UnknownTopic(topic) => Self { exit: Exit::NotFound, ..failure }
+                .detail("topic", topic)
+                .advise("create it, or select topics that may not exist yet with --regex"),
+            MirrorError::SameCluster => {
+                failure.advise("check both addresses, or rename the copies with --prefix")
+            }
+            MirrorError::NameInUse { .. } => failure
+                .advise("correct the options, or choose another --name, which copies all records again"),
+            MirrorError::Loss(loss) => failure
+                .detail("loss", json!(loss))
+                .advise("to accept this and continue, run the mirror without --stop-on-loss"),
+            _ => {
+                failure.advise("correct the cause and start the mirror again; it continues where it stopped")
+            }
+        }
+    }
+}

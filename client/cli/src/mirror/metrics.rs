@@ -1,0 +1,64 @@
+//! Serves a mirror's progress as Prometheus metrics.
+
+use axum::{
+    Router,
+    extract::State,
+    http::{StatusCode, header::CONTENT_TYPE},
+    response::IntoResponse,
+    routing::get,
+};
+use cairn_mirror::{Snapshot, Status};
+use prometheus_client::{
+    encoding::text::encode,
+    metrics::{
+        counter::ConstCounter,
+        family::Family,
+        gauge::{ConstGauge, Gauge},
+    },
+    registry::Registry,
+};
+use tokio::net::TcpListener;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Serves `/metrics` until the future is dropped.
+pub(super) async fn serve(listener: TcpListener, status: Status) {
+    // The server retries a failed `accept`, so it never returns.
+    drop(axum::serve(listener, Router::new().route("/metrics", get(scrape)).with_state(status)).await);
+}
+
+async fn scrape(State(status): State<Status>) -> Result<impl IntoResponse, StatusCode> {
+    let mut text = String::new();
+    encode(&mut text, &registry(&status.snapshot())).or(Err(StatusCode::INTERNAL_SERVER_ERROR))?;
+    Ok(([(CONTENT_TYPE, OPEN_METRICS)], text))
+}
+
+fn registry(snapshot: &Snapshot) -> Registry {
+    let mut registry = Registry::with_prefix("cairn_mirror");
+    let totals = &snapshot.totals;
+    for (name, help, count) in [
+        ("records", "Records copied in committed transactions", totals.records),
+        ("bytes", "Size of the copied records before compression", totals.bytes),
+        ("returned_records", "Records not copied because they came from the target", totals.returned_records),
+        ("losses", "Reported ranges of deleted, corrupt or truncated records", totals.losses),
+        ("retries", "Failures that the mirror retried", totals.retries),
+    ] {
+        registry.register(name, help, ConstCounter::new(count));
+    }
+    for (name, help, time) in [
+        ("caught_up", "All records that the source had at this time have been copied", snapshot.caught_up_at),
+        ("committed", "Time of the last commit on the target", snapshot.committed_at),
+        ("groups_synced", "Time of the last translation of all groups' offsets", snapshot.groups_synced_at),
+    ] {
+        // Zero until the first time, so that an alert on the age also fires for a mirror that never gets there.
+        let seconds = time.unwrap_or_default().as_secs_f64();
+        registry.register(format!("{name}_timestamp_seconds"), help, ConstGauge::new(seconds));
+    }
+    let lag = Family::<Vec<(&'static str, String)>, Gauge>::default();
+    for entry in &snapshot.lag {
+        let labels = vec![("topic", entry.topic.to_string()), ("partition", entry.partition.to_string())];
+        lag.get_or_create(&labels).set(entry.offsets);
+    }
+    registry.register("lag_offsets", "Source offsets that were not yet copied at the last refresh", lag);
+    registry
+}

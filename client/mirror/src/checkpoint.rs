@@ -1,0 +1,188 @@
+//! How far one partition has been copied, and how that changes with copied and lost records. Does no I/O.
+
+use crate::offset_map::{OffsetMap, Span};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The most leader epochs that a checkpoint remembers.
+const EPOCHS_MAX: usize = 16;
+
+/// The progress of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// The next source offset to copy.
+    pub(crate) position: i64,
+    /// The source's leader epochs, each with its first offset that was read. The last ones may start after `position`.
+    epochs: Vec<(i64, i32)>,
+    /// The target offset after the last copied record, or 0 if there is none.
+    pub(crate) target_end: i64,
+    /// No record of another producer precedes this target offset. `None` if the mirror has seen no such record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) shared_from: Option<i64>,
+    /// Is stored separately and less often, because of its size.
+    #[serde(skip)]
+    pub(crate) map: OffsetMap,
+    #[serde(skip)]
+    pub(crate) stored_map: StoredMap,
+}
+
+/// How the stored offset map compares to the one in memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StoredMap {
+    #[default]
+    Current,
+    /// It lacks recent spans, which is safe.
+    Incomplete,
+    /// It must be replaced in the same transaction as the position.
+    Invalid,
+}
+
+impl Checkpoint {
+    /// Returns a checkpoint for a target partition that has been created again.
+    pub(crate) fn restarted() -> Self {
+        Self { stored_map: StoredMap::Invalid, ..Self::default() }
+    }
+
+    /// Returns the leader epoch of the record before the position.
+    pub(crate) fn last_epoch(&self) -> Option<i32> {
+        self.epochs.iter().rev().find(|(start, _)| *start < self.position).map(|(_, epoch)| *epoch)
+    }
+
+    /// Records the leader epochs of the run that contains or follows the position.
+    pub(crate) fn add_epochs(&mut self, epochs: &[(i64, i32)]) {
+        let position = self.position;
+        self.epochs.retain(|(start, _)| *start < position);
+        for (start, epoch) in epochs {
+            if self.epochs.last().is_none_or(|(_, last)| last < epoch) {
+                self.epochs.push((*start, *epoch));
+            }
+        }
+        self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX));
+    }
+
+    /// Returns the first offset that the source no longer has as it was read, given that the source's latest epoch up to
+    /// [`last_epoch`](Self::last_epoch) is `epoch` and ends at `end`. Returns `None` if the remembered epochs do not
+    /// reach back that far.
+    pub(crate) fn divergence(&self, epoch: i32, end: i64) -> Option<i64> {
+        let shared = self.epochs.partition_point(|(_, read)| *read <= epoch);
+        if shared == 0 && self.epochs.len() == EPOCHS_MAX {
+            return None;
+        }
+        let first_lost = self.epochs.get(shared).map_or(self.position, |(start, _)| *start);
+        Some(first_lost.min(end).min(self.position))
+    }
+
+    /// Moves the position forward over records that cannot be read.
+    pub(crate) fn skip_to(&mut self, position: i64) {
+        // The epoch of the record before the new position is unknown.
+        self.epochs.clear();
+        self.position = position;
+    }
+
+    /// Moves the position back, because the source has other records from there on.
+    pub(crate) fn rewind_to(&mut self, position: i64) {
+        self.epochs.retain(|(start, _)| *start < position);
+        self.position = position;
+        self.map.truncate(position);
+        self.stored_map = StoredMap::Invalid;
+    }
+
+    /// Forgets where records were copied to, because the target has lost them.
+    pub(crate) fn forget_target(&mut self) {
+        (self.map, self.stored_map) = (OffsetMap::default(), StoredMap::Invalid);
+        // Any earlier record may now be one that a group has not read.
+        self.target_end = 0;
+    }
+
+    /// Returns the target offsets that may hold another producer's records, if a transaction's first record has offset
+    /// `first`. The previous transaction's marker accounts for one offset.
+    pub(crate) fn unexplained_before(&self, first: i64) -> Option<Range<i64>> {
+        let expected = if self.target_end == 0 { 0 } else { self.target_end + 1 };
+        (self.shared_from.is_none() && first > expected).then_some(self.target_end..first)
+    }
+
+    /// Records that another producer's records may follow the last copied one.
+    pub(crate) fn mark_shared(&mut self) {
+        self.shared_from.get_or_insert(self.target_end);
+    }
+
+    /// Records a copy of consecutive source records, whose first and last ones got these target offsets.
+    pub(crate) fn add_copy(&mut self, source: Range<i64>, first: i64, last: i64) {
+        let needed = if self.map.last().is_none() { StoredMap::Invalid } else { StoredMap::Incomplete };
+        self.stored_map = self.stored_map.max(needed);
+        let count = source.end - source.start;
+        if last - first + 1 == count {
+            self.map.push(Span { source: source.start, target: first, count });
+        } else {
+            self.shared_from.get_or_insert(first + 1);
+            self.map.push(Span { source: source.start, target: first, count: 1 });
+            self.map.push(Span { source: source.end - 1, target: last, count: 1 });
+        }
+        self.target_end = last + 1;
+    }
+
+    /// Translates a group's committed offset, so that the group skips no record of the target partition.
+    pub(crate) fn translate(&self, offset: i64, leader_epoch: Option<i32>) -> Option<i64> {
+        // A group that committed before a truncation has not read the records of later epochs, whatever their offsets.
+        let later =
+            leader_epoch.and_then(|committed| self.epochs.iter().find(|(_, epoch)| *epoch > committed));
+        let translated = self.map.translate(later.map_or(offset, |(start, _)| offset.min(*start)))?;
+        Some(self.shared_from.map_or(translated, |shared_from| translated.min(shared_from)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Has read offsets 30 to 79, in epochs 4, 6 and 7.
+    fn checkpoint() -> Checkpoint {
+        let mut checkpoint = Checkpoint::default();
+        checkpoint.add_epochs(&[(30, 4), (50, 6), (60, 7), (90, 8)]);
+        checkpoint.add_copy(30..80, 0, 49);
+        checkpoint.position = 80;
+        checkpoint
+    }
+
+    #[test]
+    fn divergence_is_the_first_copied_offset_that_the_source_lacks() {
+        let checkpoint = checkpoint();
+        assert_eq!(checkpoint.last_epoch(), Some(7), "epoch 8 starts after the position");
+        let cases = [(7, 90), (7, 70), (6, 55), (4, 75), (3, 90)];
+        assert_eq!(
+            cases.map(|(epoch, end)| checkpoint.divergence(epoch, end).unwrap()),
+            [80, 70, 55, 50, 30]
+        );
+    }
+
+    #[test]
+    fn divergence_before_the_remembered_epochs_is_unknown() {
+        let mut checkpoint = Checkpoint::default();
+        checkpoint.add_epochs(&(0..40).map(|epoch| (i64::from(epoch) * 10, epoch)).collect::<Vec<_>>());
+        checkpoint.position = 400;
+        assert_eq!([checkpoint.divergence(3, 999), checkpoint.divergence(30, 999)], [None, Some(310)]);
+    }
+
+    #[test]
+    fn offset_committed_before_a_truncation_does_not_skip_the_new_records() {
+        let mut checkpoint = checkpoint();
+        checkpoint.rewind_to(70);
+        checkpoint.add_epochs(&[(70, 9)]);
+        checkpoint.add_copy(70..100, 51, 80);
+        assert_eq!(
+            [checkpoint.translate(80, Some(7)), checkpoint.translate(80, Some(9))],
+            [Some(51), Some(61)]
+        );
+    }
+
+    #[test]
+    fn translation_stops_before_the_records_of_another_producer() {
+        let mut checkpoint = checkpoint();
+        assert_eq!(
+            [checkpoint.unexplained_before(51), checkpoint.unexplained_before(52)],
+            [None, Some(50..52)]
+        );
+        checkpoint.add_copy(80..90, 51, 65);
+        assert_eq!([checkpoint.translate(40, None), checkpoint.translate(90, None)], [Some(10), Some(52)]);
+    }
+}

@@ -1,0 +1,79 @@
+//! Turns a source record into its copy, and recognizes records that came from the target. Does no I/O.
+//!
+//! Each copy gets a header that names the topic that it was read from, by a part of the topic's id. A mirror omits a
+//! record that has such a header for its target topic. A cluster's id would not do: applications pass headers on to the
+//! records that they derive, and the mirror must copy those.
+
+use bytes::Bytes;
+use cairn_client::{ConsumedRecord, Record};
+use std::sync::Arc;
+
+const HEADER: &str = "cairn-via";
+/// The last 16 hexadecimal digits of a random UUID have 62 random bits.
+const TAG_DIGITS: usize = 16;
+
+/// Where the records of one source topic go.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) target_topic: Arc<str>,
+    pub(crate) target_id: String,
+    pub(crate) partitions: u32,
+    /// The target's `max.message.bytes`.
+    pub(crate) message_bytes_max: usize,
+    header: Option<(Arc<str>, Bytes)>,
+    target_tag: Bytes,
+}
+
+fn tag(topic_id: &str) -> Bytes {
+    let digits: Vec<u8> = topic_id.bytes().filter(u8::is_ascii_hexdigit).collect();
+    Bytes::from(digits.rchunks(TAG_DIGITS).next().unwrap_or_default().to_vec())
+}
+
+impl Route {
+    /// `source_id` is `None` if copies get no header.
+    pub(crate) fn new(
+        source_id: Option<&str>,
+        (target_topic, target_id): (&str, &str),
+        partitions: u32,
+        message_bytes_max: usize,
+    ) -> Self {
+        Self {
+            target_topic: target_topic.into(),
+            target_id: target_id.to_owned(),
+            partitions,
+            message_bytes_max,
+            header: source_id.map(|id| (HEADER.into(), tag(id))),
+            target_tag: tag(target_id),
+        }
+    }
+
+    /// Returns the copy of a record, or `None` if the record came from the target topic. The flag is set if a header's
+    /// key was not UTF-8.
+    pub(crate) fn copy(&self, record: ConsumedRecord) -> Option<(Record, bool)> {
+        let mut copy = Record::to(Arc::clone(&self.target_topic))
+            .partition(record.partition)
+            .timestamp_ms(record.timestamp_ms);
+        let mut is_key_replaced = false;
+        for header in &record.headers {
+            if header.key == HEADER.as_bytes() && header.value.as_ref() == Some(&self.target_tag) {
+                return None;
+            }
+            let key = String::from_utf8_lossy(&header.key);
+            is_key_replaced |= key.as_bytes() != header.key;
+            copy = match header.value {
+                Some(value) => copy.header(key, value),
+                None => copy.null_header(key),
+            };
+        }
+        if let Some((key, value)) = &self.header {
+            copy = copy.header(Arc::clone(key), value.clone());
+        }
+        if let Some(key) = record.key {
+            copy = copy.key(key);
+        }
+        if let Some(value) = record.value {
+            copy = copy.value(value);
+        }
+        Some((copy, is_key_replaced))
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads the source from the committed positions, and turns gaps and truncations into losses.
+
+use crate::{
+    Loss, LossCause,
+    Side::Source,
+    checkpoint::Checkpoint,
+    context::Context,
+    error::{ClientError as _, Interruption, OnSide as _},
+    state::{Changes, PartitionKey, State},
+    target::Routes,
+};
+use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
+use std::sync::Arc;
+
+/// A run of records, or the error of one partition.
+pub(crate) type Item = Result<RecordRun, ConsumeError>;
+
+/// A `read_committed` consumer of all copied partitions.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    /// `None` if no topic is selected.
+    consumer: Option<Consumer>,
+}
+
+impl Reader {
+    /// Starts at the committed positions.
+    pub(crate) async fn start(
+        context: &Context,
+        state: &State,
+        routes: &Routes,
+    ) -> Result<Self, Interruption> {
+        if routes.is_empty() {
+            return Ok(Self { consumer: None });
+        }
+        let mut builder = context.source.consumer().buffer_bytes(context.options.buffer_bytes.div_ceil(2));
+        for (topic, route) in routes {
+            for partition in 0..route.partitions {
+                let key = (Arc::clone(topic), partition);
+                let epoch = state.checkpoints.get(&key).and_then(|checkpoint| checkpoint.last_epoch());
+                builder = builder.assign_at(&**topic, partition, state.position(&key), epoch);
+            }
+        }
+        let consumer = builder.build().await.on(Source)?;
+        // The consumer finds topics by name, so it would apply the positions to a topic that has just been recreated.
+        for listed in context.source.admin().list_topics().await.on(Source)? {
+            let known = state.topics.get(&listed.name).filter(|_| routes.contains_key(listed.name.as_str()));
+            if known.is_some_and(|known| known.source_id != listed.topic_id) {
+                return Err(Interruption::Retry(format!("source: {} has just been recreated", listed.name)));
+            }
+        }
+        Ok(Self { consumer: Some(consumer) })
+    }
+
+    /// Waits for the next item. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Item {
+        match &mut self.consumer {
+            Some(consumer) => consumer.next_batch().await.unwrap_or(Err(ConsumeError::Closed)),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Adds the loss that `error` stands for to `changes`. Returns whether this reader can continue.
+    pub(crate) async fn recover(
+        &mut self,
+        context: &Context,
+        error: ConsumeError,
+        (state, changes): (&State, &mut Changes),
+    ) -> Result<bool, Interruption> {
+        let (topic, partition, skipped) = match &error {
+            ConsumeError::OffsetOutOfRange { topic, partition, offset, log_start, .. }
+                if offset < log_start =>
+            {
+                (topic, *partition, Some((LossCause::Deleted, *log_start)))
+            }
+            ConsumeError::Damaged { topic, partition, damaged_to, .. } => {
+                (topic, *partition, Some((LossCause::Corrupt, *damaged_to)))
+            }
+            ConsumeError::OffsetOutOfRange { topic, partition, .. }
+            | ConsumeError::LogTruncated { topic, partition, .. } => (topic, *partition, None),
+            _ => return Err(error.on(Source)),
+        };
+        let key: PartitionKey = (topic.as_str().into(), partition);
+        let checkpoint = changes.checkpoint(state, &key);
+        let (loss, can_continue) = match (skipped, &mut self.consumer) {
+            (Some((cause, to)), Some(consumer)) if to > checkpoint.position => {
+                let loss =
+                    Loss { topic: topic.clone(), partition, cause, from: checkpoint.position, to: Some(to) };
+                let loss = context.accept(loss)?;
+                checkpoint.skip_to(to);
+                consumer.seek(topic, partition, StartAt::Offset(to)).await.on(Source)?;
+                (Some(loss), true)
+            }
+            _ => (rewind_if_truncated(context, &key, checkpoint).await?, false),
+        };
+        changes.losses.push(loss.ok_or_else(|| error.on(Source))?);
+        Ok(can_continue)
+    }
+}
+
+/// Moves the checkpoint back to where the source's log diverges from what the mirror has read, if it does.
+pub(crate) async fn rewind_if_truncated(
+    context: &Context,
+    (topic, partition): &PartitionKey,
+    checkpoint: &mut Checkpoint,
+) -> Result<Option<Loss>, Interruption> {
+    let look_up = async |at| {
+        let found = context.source.admin().list_offsets(topic, &[*partition], at).await.on(Source)?;
+        Ok::<_, Interruption>(found.first().map_or((None, None), |found| (found.leader_epoch, found.offset)))
+    };
+    let divergence = match checkpoint.last_epoch() {
+        Some(last_epoch) => match look_up(OffsetAt::EpochEnd(last_epoch)).await? {
+            (Some(epoch), Some(end)) => checkpoint.divergence(epoch, end),
+            _ => None,
+        },
+        None => look_up(OffsetAt::Latest).await?.1,
+    };
+    let from = match divergence {
+        Some(offset) => offset,
+        // Copying records twice is better than skipping some.
+        None => look_up(OffsetAt::Earliest).await?.1.unwrap_or(0),
+    };
+    if from >= checkpoint.position {
+        return Ok(None);
+    }
+    let (topic, partition, to) = (topic.to_string(), *partition, Some(checkpoint.position));
+    let loss = context.accept(Loss { topic, partition, cause: LossCause::SourceTruncated, from, to })?;
+    checkpoint.rewind_to(from);
+    Ok(Some(loss))
+}

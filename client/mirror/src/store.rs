@@ -1,0 +1,251 @@
+//! The state topic and the transactional producer: fences earlier instances, loads the state, and commits changes.
+
+use crate::{
+    Event, MirrorError, STATE_TOPIC_PREFIX,
+    Side::{Source, Target},
+    context::{Context, unix_time},
+    error::{Interruption, OnSide as _},
+    state::{Changes, Entry, FORMAT, Identity, State},
+    target::READ_TIMEOUT,
+};
+use cairn_client::{
+    AdminError, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError, TransactionalProducer,
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// The target aborts a transaction of the mirror after this time. Until then it blocks `read_committed` consumers.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Small segments let compaction keep the topic short, because a mirror reads all of it at startup.
+const STATE_SETTINGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "compact"),
+    ("deletion.protection", "true"),
+    ("durability", "fsync"),
+    ("min.compaction.lag.ms", "0"),
+    ("segment.bytes", "1048576"),
+    ("unclean.leader.election.enable", "false"),
+];
+/// Bytes that an entry takes on the link in addition to its key and value, with a share of the requests.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
+
+/// The names under which a mirror runs.
+#[derive(Debug)]
+pub(crate) struct Names {
+    name: String,
+    /// The name of the state topic, and the transactional id.
+    pub(crate) state_topic: Arc<str>,
+    target_cluster: String,
+    identity: Identity,
+}
+
+impl Names {
+    /// Looks up both clusters' ids, and checks the options against the clusters.
+    pub(crate) async fn resolve(context: &Context) -> Result<Self, Interruption> {
+        let (source, options) = (context.source.admin(), &context.options);
+        let source_cluster = source.cluster_status().await.on(Source)?.cluster_id;
+        let target_cluster = context.target.admin().cluster_status().await.on(Target)?.cluster_id;
+        if source_cluster.is_empty() || target_cluster.is_empty() {
+            return Err(Interruption::Retry("a cluster has not formed its quorum yet".to_owned()));
+        }
+        if source_cluster == target_cluster && options.prefix.is_empty() {
+            return Err(MirrorError::SameCluster.into());
+        }
+        let listed = source.list_topics().await.on(Source)?;
+        let exists = |name: &String| listed.iter().any(|topic| topic.name == *name && !topic.internal);
+        if let Some(missing) = options.topics.iter().find(|name| !exists(name)) {
+            return Err(MirrorError::UnknownTopic(missing.clone()).into());
+        }
+        let name = options.name.clone().unwrap_or_else(|| source_cluster.clone());
+        let identity = Identity { format: FORMAT, source_cluster, prefix: options.prefix.clone() };
+        Ok(Self { state_topic: format!("{STATE_TOPIC_PREFIX}{name}").into(), name, target_cluster, identity })
+    }
+
+    fn invalid_state(&self, reason: String) -> Interruption {
+        MirrorError::InvalidState { topic: self.state_topic.to_string(), reason }.into()
+    }
+
+    /// Fails if the stored state is that of a different mirror.
+    fn check(&self, state: &State) -> Result<(), Interruption> {
+        match state.identity.clone().filter(|stored| *stored != self.identity) {
+            None => Ok(()),
+            Some(Identity { format: FORMAT, source_cluster, prefix }) => {
+                Err(MirrorError::NameInUse { name: self.name.clone(), source_cluster, prefix }.into())
+            }
+            Some(Identity { format, .. }) => {
+                Err(self
+                    .invalid_state(format!("it has format {format}, which needs a newer version of cairn")))
+            }
+        }
+    }
+
+    /// Creates the state topic if necessary, and takes over the transactional id.
+    pub(crate) async fn fence(&self, context: &Context) -> Result<TransactionalProducer, Interruption> {
+        let (admin, topic) = (context.target.admin(), &*self.state_topic);
+        match admin.describe_topic(topic).await {
+            Err(AdminError::UnknownTopic { .. }) => {
+                let new = NewTopic::named(topic).partitions(1);
+                let new = STATE_SETTINGS.iter().fold(new, |new, (key, value)| new.config(*key, *value));
+                admin.create_topic(new).await.on(Target)?;
+            }
+            described => {
+                described.on(Target)?;
+                // A mirror that was given another's name by mistake must not stop that one.
+                self.check(&self.read(context, Extent::Committed).await?)?;
+            }
+        }
+        let producer = context.target.producer().compression(context.options.compression);
+        let producer = producer.delivery_timeout(TRANSACTION_TIMEOUT).transactional(topic);
+        producer.transaction_timeout(TRANSACTION_TIMEOUT).build().await.on(Target)
+    }
+
+    /// Loads the state. Call it after [`fence`](Self::fence).
+    pub(crate) async fn load(&self, context: &Context) -> Result<State, Interruption> {
+        let state = self.read(context, Extent::All).await?;
+        self.check(&state)?;
+        context.report(Event::Started {
+            name: self.name.clone(),
+            source_cluster: self.identity.source_cluster.clone(),
+            target_cluster: self.target_cluster.clone(),
+        });
+        Ok(state)
+    }
+
+    async fn read(&self, context: &Context, extent: Extent) -> Result<State, Interruption> {
+        let topic = &*self.state_topic;
+        let consumer = context.target.consumer().assign(topic, [0]).from(StartAt::Beginning);
+        let mut consumer = consumer.buffer_bytes(1 << 20).build().await.on(Target)?;
+        let end = match extent {
+            Extent::Committed => consumer.end_offset(topic, 0),
+            Extent::All => consumer.high_watermark(topic, 0),
+        };
+        let mut entries = BTreeMap::new();
+        while consumer.position(topic, 0) < end {
+            let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
+                return Err(Interruption::Retry(format!("target: timed out reading {topic}")));
+            };
+            for record in run.on(Target)? {
+                let record = record.on(Target)?;
+                let entry: Entry =
+                    serde_json::from_slice(&record.value.unwrap_or_default()).map_err(|error| {
+                        self.invalid_state(format!(
+                            "offset {} is not a mirror's entry: {error}",
+                            record.offset
+                        ))
+                    })?;
+                entries.insert(entry.key(), entry);
+            }
+        }
+        Ok(State::from_entries(entries.into_values()))
+    }
+}
+
+/// How much of the state topic to read.
+enum Extent {
+    /// Up to the last stable offset.
+    Committed,
+    /// Up to the high watermark. This waits for the marker of the previous instance's last transaction, which may have
+    /// committed without being visible yet.
+    All,
+}
+
+/// The committed state, and the changes of a commit whose result is not known yet.
+#[derive(Debug)]
+pub(crate) struct Store<'a> {
+    names: &'a Names,
+    pub(crate) state: State,
+    in_flight: Option<Changes>,
+}
+
+impl<'a> Store<'a> {
+    pub(crate) fn new(names: &'a Names, state: State) -> Self {
+        Self { names, state, in_flight: None }
+    }
+
+    /// Adds `changes` to the transaction and commits it. Returns the size of the entries. A transaction without changes
+    /// is a heartbeat, which shows whether the mirror has been fenced.
+    pub(crate) async fn commit(
+        &mut self,
+        context: &Context,
+        mut transaction: Transaction<'_>,
+        mut changes: Changes,
+    ) -> Result<usize, Interruption> {
+        let mut entries = changes.entries(u64::try_from(unix_time().as_millis()).unwrap_or(0));
+        if entries.is_empty() || self.state.identity.is_none() {
+            entries.push(Entry::Mirror(self.names.identity.clone()));
+        }
+        let mut bytes = 0;
+        for entry in entries {
+            let value =
+                serde_json::to_vec(&entry).map_err(|error| self.names.invalid_state(error.to_string()))?;
+            let record =
+                Record::to(Arc::clone(&self.names.state_topic)).partition(0).key(entry.key()).value(value);
+            bytes += record.payload_bytes() + ENTRY_OVERHEAD_BYTES;
+            let sent = transaction.send(record).await;
+            self.check_result(sent)?;
+        }
+        self.in_flight = Some(changes);
+        let result = transaction.commit().await;
+        self.complete(context, result).map(|()| bytes)
+    }
+
+    /// Determines the result of an interrupted commit, if there is one.
+    pub(crate) async fn resolve(
+        &mut self,
+        context: &Context,
+        producer: &mut TransactionalProducer,
+    ) -> Result<(), Interruption> {
+        if self.in_flight.is_none() {
+            return Ok(());
+        }
+        let result = producer.retry_commit().await;
+        self.complete(context, result)
+    }
+
+    fn complete(
+        &mut self,
+        context: &Context,
+        result: Result<(), TransactionError>,
+    ) -> Result<(), Interruption> {
+        let is_known = !result.as_ref().is_err_and(TransactionError::may_have_committed);
+        let changes = self.in_flight.take_if(|_| is_known);
+        self.check_result(result)?;
+        let Some(mut changes) = changes else { return Ok(()) };
+        context.status.count(|totals| {
+            totals.records += changes.records;
+            totals.bytes += changes.bytes;
+            totals.returned_records += changes.returned_records;
+            totals.losses += u64::try_from(changes.losses.len()).unwrap_or(0);
+        });
+        changes.losses.drain(..).for_each(|loss| context.report(Event::Loss(loss)));
+        for (key, checkpoint) in &changes.checkpoints {
+            let was_shared = self.state.checkpoints.get(key).is_some_and(|known| known.shared_from.is_some());
+            if let Some(target_offset) = checkpoint.shared_from
+                && !was_shared
+                && context.options.groups.is_some()
+            {
+                context.report(Event::PartitionShared {
+                    topic: key.0.to_string(),
+                    partition: key.1,
+                    target_offset,
+                });
+            }
+        }
+        self.state.identity.get_or_insert_with(|| self.names.identity.clone());
+        self.state.apply(changes);
+        context.status.on_commit(self.state.checkpoints.clone(), unix_time());
+        Ok(())
+    }
+
+    fn check_result(&self, result: Result<(), TransactionError>) -> Result<(), Interruption> {
+        match result {
+            Err(TransactionError::Produce(ProduceError::UnknownTopic { topic }))
+                if *topic == *self.names.state_topic =>
+            {
+                Err(self
+                    .names
+                    .invalid_state("it was deleted, so a restart copies all records again".to_owned()))
+            }
+            result => result.on(Target),
+        }
+    }
+}

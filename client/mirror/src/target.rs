@@ -1,0 +1,180 @@
+//! Creates and alters the target's topics, and inspects target offsets that the mirror did not write.
+
+use crate::{
+    Event, Loss, LossCause,
+    Side::Target,
+    checkpoint::Checkpoint,
+    context::Context,
+    error::{Interruption, OnSide as _},
+    origin::Route,
+    settings::{self, MESSAGE_BYTES_MAX},
+    source::{CONCURRENT_REQUESTS, SourceTopic},
+    state::{Changes, State, TopicState},
+};
+use cairn_client::{NewTopic, OffsetAt, StartAt, TopicAlteration, TopicDescription};
+use futures_util::{StreamExt as _, stream};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::timeout;
+
+/// How long a consumer of the target may receive nothing before the mirror starts over.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The route of each source topic that is being copied.
+pub(crate) type Routes = BTreeMap<Arc<str>, Route>;
+
+/// Prepares the target for these topics. Returns their routes, and the changes to commit before copying.
+pub(crate) async fn reconcile(
+    context: &Context,
+    state: &State,
+    topics: &[SourceTopic],
+) -> Result<(Routes, Changes), Interruption> {
+    let listed = context.target.admin().list_topics().await.on(Target)?;
+    let existing: &BTreeSet<String> = &listed.into_iter().map(|topic| topic.name).collect();
+    let (mut copied, mut skipped) = (Vec::new(), BTreeSet::new());
+    for topic in topics {
+        let Some(original) = context.options.returned_copy_of(&topic.name, |name| existing.contains(name))
+        else {
+            copied.push(topic);
+            continue;
+        };
+        if !context.is_skipped(&topic.name) {
+            context
+                .report(Event::TopicSkipped { topic: topic.name.to_string(), copy_of: original.to_owned() });
+        }
+        skipped.insert(Arc::clone(&topic.name));
+    }
+    *context.skipped.lock() = skipped;
+    let prepared = stream::iter(copied).map(|topic| async move {
+        let exists = existing.contains(&context.options.target_name(&topic.name));
+        (topic, prepare(context, topic, state.topics.get(&*topic.name), exists).await)
+    });
+    let mut prepared = prepared.buffered(CONCURRENT_REQUESTS);
+    let (mut routes, mut changes) = (Routes::new(), Changes::default());
+    while let Some((topic, route)) = prepared.next().await {
+        let route = route?;
+        record_topic(state, topic, &route.target_id, &mut changes);
+        routes.insert(Arc::clone(&topic.name), route);
+    }
+    changes.losses = changes.losses.into_iter().map(|loss| context.accept(loss)).collect::<Result<_, _>>()?;
+    Ok((routes, changes))
+}
+
+/// Creates or alters one target topic.
+async fn prepare(
+    context: &Context,
+    topic: &SourceTopic,
+    known: Option<&TopicState>,
+    exists: bool,
+) -> Result<Route, Interruption> {
+    let (admin, options) = (context.target.admin(), &context.options);
+    let name = options.target_name(&topic.name);
+    if !exists {
+        let new = NewTopic::named(&name).partitions(topic.partitions);
+        let settings = settings::initial(&topic.settings, &options.settings).into_iter();
+        admin
+            .create_topic(settings.fold(new, |new, (key, value)| new.config(key, value)))
+            .await
+            .on(Target)?;
+    }
+    let mut target = admin.describe_topic(&name).await.on(Target)?;
+    // A topic that the mirror has not seen before keeps its settings: the source's retention could delete its records.
+    let known = known.filter(|known| known.target_id == target.summary.topic_id);
+    let previous = known.map_or(&topic.settings, |known| &known.settings);
+    let settings = settings::changes((previous, &topic.settings), &options.settings, &target.configs);
+    if target.summary.partitions < topic.partitions {
+        admin.alter_topic(TopicAlteration::of(&name).partitions(topic.partitions)).await.on(Target)?;
+    }
+    if !settings.is_empty() {
+        change_settings(context, &topic.name, settings).await?;
+        target = admin.describe_topic(&name).await.on(Target)?;
+    }
+    let source_id = options.origin_header.then_some(topic.id.as_str());
+    Ok(Route::new(source_id, (&name, &target.summary.topic_id), topic.partitions, message_bytes_max(&target)))
+}
+
+fn message_bytes_max(topic: &TopicDescription) -> usize {
+    let entry = topic.configs.iter().find(|entry| entry.name == MESSAGE_BYTES_MAX);
+    entry.and_then(|entry| entry.value.trim().parse().ok()).unwrap_or(usize::MAX)
+}
+
+/// Changes settings of a source topic's copy, and reports that.
+pub(crate) async fn change_settings(
+    context: &Context,
+    topic: &str,
+    settings: BTreeMap<String, Option<String>>,
+) -> Result<(), Interruption> {
+    let mut alteration = TopicAlteration::of(context.options.target_name(topic));
+    for (key, value) in &settings {
+        alteration = match value {
+            Some(value) => alteration.config(key, value),
+            None => alteration.reset_config(key),
+        };
+    }
+    context.target.admin().alter_topic(alteration).await.on(Target)?;
+    context.report(Event::SettingsChanged { topic: topic.to_owned(), settings });
+    Ok(())
+}
+
+/// Adds a topic's current state to `changes`. If either side was created again, the copy restarts at offset 0.
+fn record_topic(state: &State, topic: &SourceTopic, target_id: &str, changes: &mut Changes) {
+    let current = TopicState {
+        source_id: topic.id.clone(),
+        target_id: target_id.to_owned(),
+        partitions: topic.partitions,
+        settings: topic.settings.clone(),
+    };
+    let known = state.topics.get(&*topic.name);
+    for partition in 0..known.map_or(0, |known| known.partitions) {
+        let key = (Arc::clone(&topic.name), partition);
+        let position = state.position(&key);
+        let loss = |cause, from, to| Loss { topic: topic.name.to_string(), partition, cause, from, to };
+        if known.is_some_and(|known| known.source_id != current.source_id) {
+            changes.losses.push(loss(LossCause::SourceRecreated, position, None));
+            changes.checkpoint(state, &key).rewind_to(0);
+        }
+        if known.is_some_and(|known| known.target_id != current.target_id) && position > 0 {
+            changes.losses.push(loss(LossCause::TargetRecreated, 0, Some(position)));
+        }
+        if known.is_some_and(|known| known.target_id != current.target_id) {
+            changes.checkpoints.insert(key, Checkpoint::restarted());
+        }
+    }
+    if known != Some(&current) {
+        changes.topics.insert(topic.name.to_string(), current);
+    }
+}
+
+/// Returns whether these offsets of a target partition hold a committed record or an open transaction. If not, they
+/// hold only markers and aborted records, as an interrupted transaction of the mirror leaves them.
+pub(crate) async fn has_records(
+    context: &Context,
+    (topic, partition): (&str, u32),
+    offsets: Range<i64>,
+) -> Result<bool, Interruption> {
+    let earliest =
+        context.target.admin().list_offsets(topic, &[partition], OffsetAt::Earliest).await.on(Target)?;
+    let start = offsets.start.max(earliest.first().and_then(|found| found.offset).unwrap_or(0));
+    if start >= offsets.end {
+        return Ok(false);
+    }
+    let consumer = context.target.consumer().assign(topic, [partition]).from(StartAt::Offset(start));
+    let mut consumer = consumer.buffer_bytes(1).build().await.on(Target)?;
+    if consumer.end_offset(topic, partition) < Some(offsets.end) {
+        return Ok(true);
+    }
+    while consumer.position(topic, partition) < Some(offsets.end) {
+        let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
+            return Err(Interruption::Retry(format!("target: timed out reading {topic}/{partition}")));
+        };
+        // Corrupt offsets may hold anything.
+        if run.map_or(true, |mut run| run.next().is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,141 @@
+//! Records that were deleted or lost on either side are reported with their offsets, and nothing else is skipped.
+
+use super::Site;
+use anyhow::{Context as _, Result, ensure};
+use cairn_client::{LossyElection, NewTopic, OffsetAt, TopicAlteration};
+use cairn_tests::{
+    mirror::{MirrorProcess, numbers, write},
+    reading::read_all,
+    waiting::eventually,
+};
+use serde_json::{Value, json};
+use std::ops::Range;
+
+fn losses(mirror: &MirrorProcess) -> Value {
+    mirror.events("loss").iter().map(|loss| json!([loss["cause"], loss["from"], loss["to"]])).collect()
+}
+
+async fn expect_numbers(target: &Site, ranges: &[Range<u64>]) -> Result<()> {
+    let expected: Vec<u64> = ranges.iter().cloned().flatten().collect();
+    let equal = async || {
+        let found = numbers(&read_all(&target.client, "t").await?);
+        ensure!(found == expected, "the target has {found:?}");
+        Ok(Some(()))
+    };
+    eventually("the expected records", equal).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_retention_removed_are_reported_once_and_stored() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    let admin = source.client.admin();
+    admin.alter_topic(TopicAlteration::of("t").config("segment.bytes", "65536")).await?;
+    write(&source.client, "t", 0..10, 1000).await?;
+    let arguments = "t --config retention.bytes=-1";
+    source.copy_to(&target, arguments, 0).await?;
+    write(&source.client, "t", 10..300, 1000).await?;
+    admin.alter_topic(TopicAlteration::of("t").config("retention.bytes", "100000")).await?;
+    let earliest = async || Ok(admin.list_offsets("t", &[0], OffsetAt::Earliest).await?[0].offset);
+    let start = eventually("retention", async || Ok(earliest().await?.filter(|start| *start > 100))).await?;
+
+    let stopped = source.copy_to(&target, &format!("{arguments} --stop-on-loss"), 1).await?;
+    let text = format!("t/0: offsets 10 to {} were deleted on the source before they were copied", start - 1);
+    ensure!(stopped.output().contains(&text), "{}", stopped.output());
+    assert_eq!(losses(&source.copy_to(&target, arguments, 0).await?), json!([["deleted", 10, start]]));
+    expect_numbers(&target, &[0..10, start.try_into()?..300]).await?;
+    assert_eq!(losses(&source.copy_to(&target, arguments, 0).await?), json!([]));
+
+    let name = admin.cluster_status().await?.cluster_id;
+    let entries = read_all(&target.client, &format!("cairn-mirror-{name}")).await?;
+    let is_loss = |key: &bytes::Bytes| key.starts_with(b"loss/t/0/10/");
+    assert_eq!(entries.iter().filter(|entry| entry.key.as_ref().is_some_and(is_loss)).count(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_topic_on_either_side_is_reported_and_copied_from_its_start() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..10, 10).await?;
+    let mirror = source.mirror_to(&target, "t")?;
+    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    source.client.admin().delete_topic("t").await?;
+    mirror.wait_for("topic_deleted", 1).await?;
+    source.client.admin().create_topic(NewTopic::named("t")).await?;
+    write(&source.client, "t", 10..30, 10).await?;
+    expect_numbers(&target, &[0..10, 10..30]).await.with_context(|| mirror.output())?;
+
+    target.client.admin().delete_topic("t").await?;
+    target.client.admin().create_topic(NewTopic::named("t")).await?;
+    write(&source.client, "t", 30..40, 10).await?;
+    assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 30);
+    assert_eq!(losses(&mirror), json!([["source_recreated", 10, null], ["target_recreated", 0, 20]]));
+    Ok(())
+}
+
+/// Creates `t` with two replicas. Returns the leader and the follower.
+async fn create_replicated(site: &Site) -> Result<(u8, u8)> {
+    let admin = site.client.admin();
+    admin.create_topic(NewTopic::named("t").replication_factor(2).config("min.insync.replicas", "1")).await?;
+    let replicas = &admin.describe_topic("t").await?.partitions[0].replicas;
+    Ok((replicas[0].try_into()?, replicas[1].try_into()?))
+}
+
+/// Replaces the leader with the follower, which has been down.
+async fn elect_unclean(site: &mut Site, (leader, follower): (u8, u8)) -> Result<()> {
+    site.cluster.kill(leader)?;
+    site.cluster.start_one(follower)?;
+    let admin = site.client.admin();
+    let elected = async || {
+        let partition = admin.describe_topic("t").await?.partitions.remove(0);
+        let (replica, partition_epoch) = (follower.into(), partition.partition_epoch);
+        if partition.leader.is_none() {
+            let election = LossyElection { topic: "t".into(), partition: 0, replica, partition_epoch };
+            admin.elect_leader_and_accept_loss(&election).await?;
+        }
+        Ok(partition.leader.filter(|leader| *leader == replica))
+    };
+    eventually("the follower's election", elected).await?;
+    site.cluster.start_one(leader)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_divergence() -> Result<()> {
+    let (mut source, target) = (Site::start(3).await?, Site::start(1).await?);
+    let replicas = create_replicated(&source).await?;
+    write(&source.client, "t", 0..100, 10).await?;
+    source.cluster.kill(replicas.1)?;
+    write(&source.client, "t", 100..200, 10).await?;
+    source.copy_to(&target, "t", 0).await?;
+    source.copy_to(&target, "t --name at-end --prefix at-end.", 0).await?;
+    elect_unclean(&mut source, replicas).await?;
+
+    // The log ends at the mirror's position again, so only the leader epochs show the truncation.
+    write(&source.client, "t", 200..300, 10).await?;
+    let at_end = source.copy_to(&target, "t --name at-end --prefix at-end.", 0).await?;
+    assert_eq!(numbers(&read_all(&target.client, "at-end.t").await?), Vec::from_iter(0..300));
+    write(&source.client, "t", 300..350, 10).await?;
+    let running = source.mirror_to(&target, "t")?;
+    expect_numbers(&target, &[0..200, 200..350]).await.with_context(|| running.output())?;
+    for mirror in [at_end, running] {
+        assert_eq!(losses(&mirror), json!([["source_truncated", 100, 200]]));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn target_that_lost_copied_records_is_reported() -> Result<()> {
+    let (source, mut target) = (Site::start(1).await?, Site::start(3).await?);
+    source.client.admin().create_topic(NewTopic::named("t")).await?;
+    let replicas = create_replicated(&target).await?;
+    write(&source.client, "t", 0..100, 10).await?;
+    source.copy_to(&target, "t", 0).await?;
+    read_all(&target.client, "t").await?;
+    target.cluster.kill(replicas.1)?;
+    write(&source.client, "t", 100..200, 10).await?;
+    source.copy_to(&target, "t", 0).await?;
+    read_all(&target.client, "t").await?;
+    elect_unclean(&mut target, replicas).await?;
+    write(&source.client, "t", 200..210, 10).await?;
+    assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["target_truncated", 100, 200]]));
+    expect_numbers(&target, &[0..100, 200..210]).await
+}
