@@ -71,6 +71,7 @@ pub use admin::{
     QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault, TopicDefaultSource,
     TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
+pub use admin::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use any_error::Error;
 pub use cairn_access::{
     Acl, AclFilter, AclMode, EntityName, Operation, Pattern, PatternType, Permission, QuotaEntity, QuotaKey,

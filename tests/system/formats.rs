@@ -117,6 +117,17 @@ fn the_kept_directory_of_format_1_reads_back() -> Result<()> {
     check_directory(&fixture)
 }
 
+#[test]
+fn continuous_balancing_is_off_after_an_upgrade() -> Result<()> {
+    let fixture = fixture()?;
+    restore(&fixture_directory(), &fixture.data())?;
+    let running = broker(&fixture).start()?;
+    let status =
+        fixture.cairn(&running).run(["--output", "json", "cluster", "balancer"])?.expect_code(0)?.json()?;
+    ensure!(status["continuous"] == false && status["paused"].is_null(), "{status}");
+    stop_cleanly(running)
+}
+
 /// Copies a directory without the zeros at the ends of its files.
 fn store(directory: &Path, to: &Path) -> Result<()> {
     let mut lengths = String::new();

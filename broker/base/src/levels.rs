@@ -36,6 +36,8 @@ pub enum Feature {
     Transactions,
     /// Group records with members of Kafka's protocols (KIP-848), and group settings in commands and snapshots.
     ConsumerGroups,
+    /// The balancer's state and decommissioned brokers in commands and snapshots, and the internal `Balancing` service.
+    Balancer,
 }
 
 impl Feature {
@@ -50,7 +52,8 @@ impl Feature {
             | Self::TopicDefaults
             | Self::Security
             | Self::Transactions
-            | Self::ConsumerGroups => 2,
+            | Self::ConsumerGroups
+            | Self::Balancer => 2,
         })
     }
 }

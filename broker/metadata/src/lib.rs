@@ -20,6 +20,7 @@ pub use controller::liveness::{DiskLoad, Heartbeat, Liveness, LivenessOptions, S
 pub use controller::plan;
 pub use controller::slow_brokers::SpeedChange;
 pub use model::acls::{Acls, Subject};
+pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};
 pub use model::broker_set::BrokerSet;
 pub use model::command::{Command, CommandDecodeError, Rules};
 pub use model::leaderless::{Leaderless, LogEnd, ReplicaHealth, ReportedLogEnd};

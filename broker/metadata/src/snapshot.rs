@@ -11,12 +11,13 @@
 //! position in the quorum's log and the membership at that position. Format 3 is written from feature level 2 on.
 
 use crate::{
-    BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic, group_config,
+    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic,
+    group_config,
     model::{command::format_at, topic_name},
     topic_config::{TopicDefaults, Values, check_defaults},
 };
 use cairn_base::{
-    ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId},
+    ids::{BrokerId, ClusterId, DirectoryId, LogId, MetadataIndex, ProducerId},
     levels::FeatureLevel,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -52,6 +53,10 @@ struct SnapshotRef<'a, P> {
     group_configs: BTreeMap<&'a String, &'a Values>,
     #[serde(skip_serializing_if = "SecurityState::is_unused")]
     security: &'a SecurityState,
+    #[serde(skip_serializing_if = "BalancerState::is_unused")]
+    balancer: BalancerState,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    decommissioned: BTreeMap<BrokerId, &'a Vec<DirectoryId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<&'a P>,
 }
@@ -75,6 +80,10 @@ struct SnapshotBody<P> {
     group_configs: BTreeMap<String, Values>,
     #[serde(default)]
     security: SecurityState,
+    #[serde(default)]
+    balancer: BalancerState,
+    #[serde(default)]
+    decommissioned: BTreeMap<BrokerId, Vec<DirectoryId>>,
     log: Option<P>,
 }
 
@@ -107,6 +116,8 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         reported_defaults: state.reported_defaults.iter().map(|(id, values)| (*id, values)).collect(),
         group_configs: state.group_configs.iter().collect(),
         security: &state.security,
+        balancer: state.balancer,
+        decommissioned: state.decommissioned.iter().map(|(id, directories)| (*id, directories)).collect(),
         log,
     };
     let mut json = Vec::new();
@@ -201,6 +212,8 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         reported_defaults,
         group_configs,
         security,
+        balancer,
+        decommissioned,
         log: _,
     } = body;
     if next_log.get() > NUMBER_MAX || index.get() > NUMBER_MAX || next_producer.get() < 0 {
@@ -226,6 +239,8 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         reported_defaults: reported_defaults.into_iter().collect(),
         group_configs: group_configs.into_iter().collect(),
         security: Arc::new(security),
+        balancer,
+        decommissioned: decommissioned.into_iter().collect(),
         ..ClusterState::new()
     };
     for mut topic in topics {

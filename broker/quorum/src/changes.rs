@@ -83,7 +83,8 @@ impl Changes {
     /// Adds the events of an accepted command. Takes time in proportion to the partitions that the command can change.
     pub(crate) fn add(&mut self, before: &ClusterState, command: &Command, after: &ClusterState) {
         let change = describe(before, command, after);
-        self.0.extend(change.map(|change| Change { index: after.index, ..change }));
+        let changes = change.into_iter().chain(rebalance_changed(before, after));
+        self.0.extend(changes.map(|change| Change { index: after.index, ..change }));
         partitions::add(&mut self.0, before, command, after);
     }
 
@@ -102,7 +103,8 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
         | Command::BeginShutdown { broker, .. }
         | Command::ReportDisk { broker, .. }
         | Command::RetireBroker { broker, .. } => broker_changed(*broker, before, after),
-        Command::RemoveBroker { broker } => {
+        Command::RemoveBroker { broker } | Command::DecommissionBroker { broker } => {
+            before.broker(*broker)?;
             Some(Change::of_broker("broker_removed", *broker, "broker removed from the cluster"))
         }
         Command::CreateTopic { topic, .. } => {
@@ -128,6 +130,7 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
             };
             with_differences(change, &values(before), &values(after))
         }
+        Command::AlterBalancer { .. } => balancer_altered(before, after),
         Command::RaiseLevel { .. } => Some(Change {
             before: Some(before.feature_level.to_string()),
             after: Some(after.feature_level.to_string()),
@@ -211,6 +214,31 @@ fn defaults_altered(before: &ClusterState, after: &ClusterState) -> Option<Chang
     };
     let change = Change::new("topic_defaults_altered", "the cluster's defaults for topic settings changed");
     with_differences(change, &values(before), &values(after))
+}
+
+fn balancer_altered(before: &ClusterState, after: &ClusterState) -> Option<Change> {
+    let values = |state: &ClusterState| {
+        Values::from([
+            ("continuous".into(), state.balances_continuously().to_string()),
+            ("broker_bytes_per_second".into(), state.broker_bytes_per_second().to_string()),
+        ])
+    };
+    let change = Change::new("balancer_altered", "the balancer's settings changed");
+    with_differences(change, &values(before), &values(after))
+}
+
+fn rebalance_changed(before: &ClusterState, after: &ClusterState) -> Option<Change> {
+    match (before.balancer.rebalance, after.balancer.rebalance) {
+        (None, Some(rebalance)) => Some(Change {
+            cause: Some(if rebalance.automatic { "imbalance" } else { "requested" }),
+            ..Change::new("rebalance_started", "rebalance started")
+        }),
+        (Some(_), None) if after.balancer.cancelled => {
+            Some(Change::new("rebalance_cancelled", "rebalance cancelled"))
+        }
+        (Some(_), None) => Some(Change::new("rebalance_finished", "rebalance finished")),
+        _ => None,
+    }
 }
 
 /// Adds the values that differ to `change`. Returns `None` if there are none.

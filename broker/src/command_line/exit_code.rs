@@ -48,6 +48,7 @@ impl Exit {
             | StartError::Open(_)
             | StartError::Metadata(_) => Self::DataDirectory,
             StartError::Register(error) if error.is_duplicate_broker_id() => Self::Replaced,
+            StartError::Register(error) if error.is_decommissioned() => Self::Replaced,
             StartError::Register(_) => Self::Metadata,
             StartError::Process(_) => Self::Runtime,
         }

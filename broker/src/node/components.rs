@@ -89,6 +89,8 @@ pub(super) fn broker(
             tracing::warn!("traces are off: {problem}");
             None
         });
+    // A transport of its own, so that a large query shares no connection with the quorum.
+    let queries = GrpcTransport::new(setup.security.certificates().clone());
     let broker = Broker::new(BrokerParts {
         id: meta.broker,
         admission: Admission::new(limits(setup.config), Arc::clone(&setup.clock), setup.security.clone()),
@@ -103,8 +105,8 @@ pub(super) fn broker(
         readiness: setup.readiness,
         metrics: setup.metrics,
         tracer,
-        // A transport of its own, so that a large lag query shares no connection with the quorum.
-        lag_source: Box::new(GrpcTransport::new(setup.security.certificates().clone())),
+        lag_source: Box::new(queries.clone()),
+        balancer_peers: Box::new(queries),
         directories: setup.directories,
         settings: broker_settings::from_config(setup.config),
     });

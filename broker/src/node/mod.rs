@@ -206,6 +206,7 @@ impl Node {
         coordinators.spawn(&mut tasks, &broker, [&stop, &stop_tasks]);
         tasks.spawn(broker.clone().watch_catch_up(stop_tasks.clone()));
         tasks.spawn(broker.clone().adapt_catch_up(stop_tasks.clone()));
+        tasks.spawn(broker.clone().run_balancer(stop_tasks.clone()));
         tasks.spawn(broker.clone().count_partition_changes(stop_tasks.clone()));
         tasks.spawn(broker.clone().report_disk_load(heartbeats.clone(), stop_tasks.clone()));
         cluster_tasks.set_broker(&broker, &config);

@@ -4,7 +4,7 @@
 
 use super::{StartError, extra_directories::ExtraDirectory, stores::Stores};
 use crate::service::{Phase, Readiness};
-use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId, IncarnationId, LogId};
+use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
 use cairn_disk::{DataDirectory, DirectoryError, LastShutdown};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{ClusterState, Endpoints, Registration, Rejection};
@@ -143,7 +143,7 @@ async fn join(
     readiness: &Readiness,
     session_timeout: Duration,
 ) -> Result<Joined, StartError> {
-    let (known, new) = (directory.meta().cluster, ClusterId(Uuid::new_v4()));
+    let (known, new) = (directory.meta().cluster, cairn_metadata::new_cluster_id(Uuid::new_v4()));
     // One call takes this long if another process holds the broker id.
     let mut waited = WAIT_LOG_INTERVAL * 2;
     loop {

@@ -1,8 +1,8 @@
 //! Carries metadata messages over gRPC. Distinguishes a message that was certainly not delivered from one that may have
 //! been, because the outcome that a proposal reports to its client depends on that.
 
+mod balancing;
 mod lag;
-
 mod probe;
 mod transactions;
 

@@ -3,6 +3,7 @@
 
 pub(super) mod admin;
 mod admission;
+mod balancer;
 mod consumer_groups;
 pub(crate) mod diagnostics;
 mod fetch;
@@ -30,6 +31,7 @@ pub use admin::topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, Top
 pub use admission::{
     Admission, AdmissionError, Context, Limits, ListenerKind, MemoryPermit, MemoryPool, Principal,
 };
+pub use balancer::{BalancerPeers, BalancerProgress, LoadReport};
 pub use fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
 pub use fetch::once::FetchOnce;
 pub use fetch::{FetchSession, Push, Subscription};
@@ -102,6 +104,8 @@ pub struct BrokerParts {
     pub tracer: Option<Tracer>,
     /// Queries other brokers for the lag of this broker's groups.
     pub lag_source: Box<dyn LagSource>,
+    /// Queries other brokers for the balancer.
+    pub balancer_peers: Box<dyn BalancerPeers>,
     /// The data directories, for status reports.
     pub directories: Directories,
     /// The effective configuration, for describing it to clients.
@@ -122,6 +126,7 @@ struct Inner {
     requests: RequestMeters,
     partition_changes: parking_lot::Mutex<PartitionChanges>,
     lag: LagTracker,
+    balancer: balancer::BalancerShared,
     producer_ids: ProducerIds,
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
@@ -146,6 +151,7 @@ impl Broker {
                 requests: RequestMeters::new(),
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
+                balancer: balancer::BalancerShared::new(started),
                 topic_patterns: topic_patterns::TopicPatterns::default(),
                 parts,
                 started,

@@ -1,11 +1,14 @@
 //! `cairn cluster`: shows the cluster's brokers, disks and problems, and dispatches the other cluster subcommands.
 
+mod balancer;
 mod config;
+mod decommission;
 mod drain;
 pub(crate) mod events;
 mod feature_level;
 pub(crate) mod health;
 mod log_level;
+mod rebalance;
 pub(crate) mod recover;
 mod remove;
 pub(crate) mod up;
@@ -38,6 +41,16 @@ pub(crate) enum ClusterCommand {
     Config(config::ConfigArgs),
     /// Show or change the log level of running brokers
     LogLevel(log_level::LogLevelArgs),
+    /// Move replicas and leadership until the brokers' disk use and traffic are even
+    Rebalance(rebalance::RebalanceArgs),
+    /// Show the balancer's state and the recommended number of brokers, or turn continuous balancing on or off
+    Balancer(balancer::BalancerArgs),
+    /// Drain a broker, transfer its vote and remove it, which stops it; run it again to resume after an interruption
+    Decommission {
+        /// ID of the broker to decommission
+        #[arg(value_name = "BROKER")]
+        number: u32,
+    },
     /// Move all replicas off a broker so that it can be removed
     Drain(drain::DrainArgs),
     /// Remove a permanently stopped broker; it must be drained and must not be a voter
@@ -71,6 +84,9 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::Events(args) => events::run(args, session).await,
         ClusterCommand::Config(args) => config::run(args, session).await,
         ClusterCommand::LogLevel(args) => log_level::run(args, session).await,
+        ClusterCommand::Rebalance(args) => rebalance::run(args, session).await,
+        ClusterCommand::Balancer(args) => balancer::run(args, session).await,
+        ClusterCommand::Decommission { number } => Box::pin(decommission::run(*number, session)).await,
         ClusterCommand::Drain(args) => drain::run(args, session).await,
         ClusterCommand::RemoveBroker { number } => remove::run(*number, session).await,
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,

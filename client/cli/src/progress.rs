@@ -22,6 +22,11 @@ impl Progress {
         Self::visible(|| ProgressBar::new(total), "{bar:30} {pos} of {len} partitions  {elapsed}")
     }
 
+    /// Counts the moves of a rebalance, whose total is not known yet.
+    pub(crate) fn moves() -> Self {
+        Self::visible(|| ProgressBar::new(0), "{bar:30} {pos} of {len} moves  {elapsed}  {wide_msg}")
+    }
+
     /// Counts bytes up to `total`, or shows a spinner if the total is unknown.
     pub(crate) fn bytes(total: Option<u64>) -> Self {
         match total {

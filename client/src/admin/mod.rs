@@ -1,6 +1,7 @@
 //! Administers topics, groups, offsets and the cluster through unary calls, each with a timeout. A call that changes
 //! state is sent only once; if its response is lost, it fails with `AdminError::OutcomeUnknown`.
 
+mod balancer;
 mod cluster;
 mod convert;
 mod feature_level;
@@ -15,6 +16,7 @@ mod topic_defaults;
 mod transactions;
 mod types;
 
+pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;

@@ -246,8 +246,17 @@ impl Cluster {
     /// # Errors
     /// A broker does not become ready. The error includes its output.
     pub fn start_all(&mut self) -> anyhow::Result<()> {
+        self.start_some(&self.ids())
+    }
+
+    /// Starts those of `ids` that are stopped, concurrently.
+    ///
+    /// # Errors
+    /// A broker does not become ready. The error includes its output.
+    pub fn start_some(&mut self, ids: &[u8]) -> anyhow::Result<()> {
         std::thread::scope(|scope| {
-            let stopped = self.members.iter_mut().filter(|member| member.process.is_none());
+            let stopped =
+                self.members.iter_mut().filter(|member| member.process.is_none() && ids.contains(&member.id));
             let starts: Vec<_> = stopped.map(|member| scope.spawn(|| member.start())).collect();
             starts.into_iter().try_for_each(|start| start.join().ok().context("a start panicked")?)
         })

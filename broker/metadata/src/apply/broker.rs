@@ -15,6 +15,11 @@ use cairn_base::ids::{BrokerEpoch, BrokerId, LogId};
 impl ClusterState {
     pub(crate) fn register_broker(&mut self, registration: &Registration) -> Result<Outcome, Rejection> {
         let broker = registration.broker;
+        // A supervisor may restart a decommissioned broker before the operator has shut its host down.
+        let barred = self.decommissioned.remove(&broker).unwrap_or_default();
+        if registration.directories.iter().any(|directory| barred.contains(directory)) {
+            return Err(Rejection::Decommissioned { broker });
+        }
         let previous = self.brokers.get(&broker).cloned();
         if let Some(previous) =
             previous.as_ref().filter(|previous| previous.incarnation == registration.incarnation)
@@ -132,6 +137,25 @@ impl ClusterState {
                 "broker {broker} is running: stop it first, and do not restart it"
             )));
         }
+        self.unregister(broker)
+    }
+
+    pub(crate) fn decommission_broker(&mut self, broker: BrokerId) -> Result<Outcome, Rejection> {
+        if self.decommissioned.contains_key(&broker) {
+            return Ok(Outcome::Done);
+        }
+        let record = self.brokers.get(&broker).ok_or(Rejection::UnknownBroker { broker })?;
+        if !record.retiring {
+            return Err(Rejection::Invalid(format!(
+                "broker {broker} is not draining: drain it first (cairn cluster drain {broker})"
+            )));
+        }
+        self.decommissioned.insert(broker, record.directories.clone());
+        self.unregister(broker)
+    }
+
+    /// Removes a broker that holds no replicas. Topic deletions no longer wait for it.
+    fn unregister(&mut self, broker: BrokerId) -> Result<Outcome, Rejection> {
         let records = self.topics.values().flat_map(|topic| topic.partitions.iter());
         let replica_count = records.filter(|partition| partition.replicas.contains(broker)).count();
         if replica_count > 0 {

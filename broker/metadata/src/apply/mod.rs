@@ -1,5 +1,6 @@
 //! The cluster state and the rules that apply each command to it.
 
+mod balancer;
 pub(crate) mod broker;
 pub(crate) mod election;
 mod group_config;

@@ -4,12 +4,13 @@
 pub(crate) mod feature_level;
 
 use crate::{
-    BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SecurityState, Topic,
+    BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SecurityState,
+    Topic,
     model::{command::Rules, topic_name},
     topic_config::{TopicDefaults, Values},
 };
 use cairn_base::{
-    ids::{BrokerId, ClusterId, LogId, MetadataIndex, ProducerId, TopicId, TopicPartition},
+    ids::{BrokerId, ClusterId, DirectoryId, LogId, MetadataIndex, ProducerId, TopicId, TopicPartition},
     levels::FeatureLevel,
 };
 use imbl::OrdMap;
@@ -49,6 +50,10 @@ pub struct ClusterState {
     pub group_configs: OrdMap<String, Values>,
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityState>,
+    /// The balancer's settings, and the rebalance in progress.
+    pub balancer: BalancerState,
+    /// The data directories of each decommissioned broker, until a new broker registers with its id.
+    pub decommissioned: OrdMap<BrokerId, Vec<DirectoryId>>,
     /// The number of partitions in all topics.
     pub partition_count: usize,
     /// Topics by their name as it appears in metrics, which must be unique.
@@ -83,6 +88,8 @@ impl ClusterState {
             reported_defaults: OrdMap::new(),
             group_configs: OrdMap::new(),
             security: Arc::default(),
+            balancer: BalancerState::default(),
+            decommissioned: OrdMap::new(),
             partition_count: 0,
             collisions: OrdMap::new(),
             rules: Rules::default(),
@@ -189,6 +196,13 @@ impl ClusterState {
             Command::ReportDisk { broker, epoch, disk } => self.report_disk(*broker, *epoch, *disk),
             Command::RetireBroker { broker, retiring } => self.set_draining(*broker, *retiring),
             Command::RemoveBroker { broker } => self.remove_broker(*broker),
+            Command::DecommissionBroker { broker } => self.decommission_broker(*broker),
+            Command::AlterBalancer { continuous, broker_bytes_per_second } => {
+                self.alter_balancer(*continuous, *broker_bytes_per_second)
+            }
+            Command::StartRebalance { automatic } => self.start_rebalance(*automatic),
+            Command::FinishRebalance { since } => Ok(self.finish_rebalance(*since)),
+            Command::CancelRebalance => Ok(self.cancel_rebalance()),
             Command::ResignLeadership { .. } => self.resign_leadership(command),
             Command::ReportFitness { .. } => self.report_fitness(command),
             Command::MoveLeader { partition, partition_epoch, to } => {

@@ -5,7 +5,10 @@ use crate::{
     BrokerSet, DiskCondition, Durability, LogEnd, NamedEndpoints, Registration, ReplicaHealth, SecurityChange,
 };
 use cairn_base::{
-    ids::{BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, PartitionEpoch, TopicId, TopicPartition},
+    ids::{
+        BrokerEpoch, BrokerId, ClusterId, LeaderEpoch, LogId, MetadataIndex, PartitionEpoch, TopicId,
+        TopicPartition,
+    },
     levels::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize};
@@ -291,6 +294,30 @@ pub enum Command {
         epoch: BrokerEpoch,
         /// All of its named listeners.
         named: BTreeMap<String, NamedEndpoints>,
+    },
+    /// Changes the balancer's settings. Turning continuous balancing off cancels a rebalance that it started.
+    AlterBalancer {
+        /// Whether the controller starts rebalances by itself; `None` keeps the setting.
+        continuous: Option<bool>,
+        /// The traffic that one broker can carry; `None` keeps the setting.
+        broker_bytes_per_second: Option<u64>,
+    },
+    /// Starts a rebalance, unless one is in progress.
+    StartRebalance {
+        /// Whether the controller proposed it. Rejected if continuous balancing is off.
+        automatic: bool,
+    },
+    /// The controller has completed a rebalance. Ignored if that rebalance has already ended.
+    FinishRebalance {
+        /// The index of the command that started it.
+        since: MetadataIndex,
+    },
+    /// Cancels the rebalance in progress, if any. Its reassignments in flight continue.
+    CancelRebalance,
+    /// Removes a drained broker, even if it is running, and rejects later registrations with its data directory.
+    DecommissionBroker {
+        /// The broker to remove.
+        broker: BrokerId,
     },
     /// Raises the cluster's feature level.
     RaiseLevel {

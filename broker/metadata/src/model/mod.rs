@@ -1,6 +1,7 @@
 //! The metadata's value types: records, commands, outcomes and topic settings.
 
 pub(crate) mod acls;
+pub(crate) mod balancer;
 pub(crate) mod broker_set;
 pub(crate) mod command;
 pub(crate) mod eligibility;

@@ -84,6 +84,11 @@ impl ProposeError {
         matches!(self, Self::Busy { .. } | Self::NoSpace(_) | Self::NoLeader)
     }
 
+    /// Whether this broker was decommissioned, so that restarting it cannot succeed.
+    pub fn is_decommissioned(&self) -> bool {
+        matches!(self, Self::Rejected(Rejection::Decommissioned { .. }))
+    }
+
     /// Whether another process uses this broker's id.
     pub fn is_duplicate_broker_id(&self) -> bool {
         match self {

@@ -101,6 +101,12 @@ pub enum Rejection {
         /// The affected broker.
         broker: BrokerId,
     },
+    /// The registration has the data directory of a decommissioned broker.
+    #[error("broker {broker} was decommissioned: to add it again, start it with an empty data directory")]
+    Decommissioned {
+        /// The affected broker.
+        broker: BrokerId,
+    },
     /// The broker has registered again since the incarnation that this registration follows.
     #[error("broker {broker} registered again meanwhile, with epoch {epoch}")]
     RegisteredMeanwhile {

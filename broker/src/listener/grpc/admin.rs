@@ -1,5 +1,6 @@
 //! The `Admin` service: topics and their configuration. Submodules handle reassignments, elections and voters.
 
+mod balancer;
 mod elections;
 mod quorum;
 mod reassignments;

@@ -199,6 +199,7 @@ fn rejection_code(rejection: &Rejection) -> ErrorCode {
         | Rejection::LossNotAccepted { .. } => ErrorCode::InvalidRequest,
         Rejection::AlreadyFormed
         | Rejection::SessionActive { .. }
+        | Rejection::Decommissioned { .. }
         | Rejection::RegisteredMeanwhile { .. }
         | Rejection::NotFormed
         | Rejection::UnknownBroker { .. }

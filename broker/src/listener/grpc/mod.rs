@@ -33,6 +33,7 @@ use crate::{
     socket::{BoundListener, LazySocket},
     telemetry::metrics::Metrics,
 };
+use cairn_proto::v1::balancer_server::BalancerServer;
 use cairn_proto::v1::{
     admin_server::AdminServer, cluster_server::ClusterServer, groups_server::GroupsServer,
     log_server::LogServer, security_server::SecurityServer, telemetry_server::TelemetryServer,
@@ -99,6 +100,7 @@ pub async fn serve(
     let routes = Routes::new(LogService::new(services.clone(), batches_max))
         .add_service(RecordsService::new(services.clone(), batches_max))
         .add_service(AdminServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
+        .add_service(BalancerServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
         .add_service(ClusterServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
         .add_service(GroupsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX))
         .add_service(
@@ -163,6 +165,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         LogServer::<Services>::NAME,
         RecordsService::NAME,
         AdminServer::<Services>::NAME,
+        BalancerServer::<Services>::NAME,
         ClusterServer::<Services>::NAME,
         GroupsServer::<Services>::NAME,
         TransactionsServer::<Services>::NAME,

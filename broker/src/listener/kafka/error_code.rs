@@ -335,6 +335,7 @@ impl ToErrorCode for Rejection {
             Self::AlreadyFormed
             | Self::NotFormed
             | Self::SessionActive { .. }
+            | Self::Decommissioned { .. }
             | Self::RegisteredMeanwhile { .. }
             | Self::StalePartitionEpoch { .. } => ErrorCode::UNKNOWN_SERVER_ERROR,
         }

@@ -1,6 +1,7 @@
 //! Administrative operations on topics, partitions, settings and the quorum.
 
 pub(crate) mod audit;
+pub(crate) mod balancer;
 pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;

@@ -191,15 +191,21 @@ impl Broker {
     /// The broker is running, is a voter or holds replicas, or the proposal failed.
     pub async fn remove_broker(&self, context: &Context, broker: BrokerId) -> Result<(), TopicError> {
         let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        self.check_not_voter(broker)?;
+        let propose = self.metadata().propose(Command::RemoveBroker { broker });
+        let audit = Audit::begin("remove_broker").broker(broker);
+        with_timeout(timeout, audit.run(propose)).await.ok_or(TopicError::TimedOut)??;
+        Ok(())
+    }
+
+    /// Rejects the removal of a voter. The metadata state does not know the voters.
+    pub(super) fn check_not_voter(&self, broker: BrokerId) -> Result<(), TopicError> {
         if self.quorum_view().voters.iter().any(|voter| voter.broker == broker) {
             let message = format!(
                 "broker {broker} is a voter: remove it from the quorum first (cairn cluster remove-voter {broker})"
             );
             return Err(ProposeError::Rejected(Rejection::Invalid(message)).into());
         }
-        let propose = self.metadata().propose(Command::RemoveBroker { broker });
-        let audit = Audit::begin("remove_broker").broker(broker);
-        with_timeout(timeout, audit.run(propose)).await.ok_or(TopicError::TimedOut)??;
         Ok(())
     }
 }

@@ -50,6 +50,7 @@ pub(super) fn cluster_values(image: &ClusterState) -> ClusterValues {
         topics: image.topics.len(),
         partitions: image.partition_count,
         feature_level: image.feature_level.get(),
+        is_rebalancing: image.balancer.rebalance.is_some(),
         ..ClusterValues::default()
     };
     for record in image.topics.values().flat_map(|topic| &topic.partitions) {

@@ -65,8 +65,10 @@ impl Broker {
         with_partitions: bool,
     ) -> Result<String, fmt::Error> {
         let (broker, groups) = (self.clone(), self.group_stats().await);
+        let recommended_brokers = self.balancer_progress().await.recommended_brokers;
         let render = move || {
-            let snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
+            let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
+            snapshot.cluster.recommended_brokers = recommended_brokers;
             broker.metrics().render_snapshot(snapshot).map(|text| format.convert(text))
         };
         tokio::task::spawn_blocking(render).await.unwrap_or(Err(fmt::Error))

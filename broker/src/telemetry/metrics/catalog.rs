@@ -50,6 +50,8 @@ fn cluster(out: &mut Writer<'_>, cluster: &ClusterValues, loss_events: u64) -> f
     out.single("cairn_controller_id", "Broker id of the controller, or -1 if this broker is in contact with none", Gauge(controller))?;
     out.single("cairn_quorum_term", "Term of the metadata quorum, which rises with each controller election", Gauge(cluster.term))?;
     out.single("cairn_quorum_voters", "Voters of the metadata quorum", Gauge(cluster.voters))?;
+    out.single("cairn_rebalancing", "1 while a rebalance is in progress", flag(cluster.is_rebalancing))?;
+    out.optional("cairn_recommended_brokers", "Brokers that the cluster's data and traffic need. Only the controller reports it", cluster.recommended_brokers.map(Gauge))?;
     out.single("cairn_feature_level", "Feature level of the cluster", Gauge(cluster.feature_level))
 }
 

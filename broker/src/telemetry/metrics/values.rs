@@ -120,6 +120,9 @@ pub(crate) struct ClusterValues {
     pub(crate) term: u64,
     pub(crate) voters: usize,
     pub(crate) feature_level: u32,
+    pub(crate) is_rebalancing: bool,
+    /// Known only to the controller.
+    pub(crate) recommended_brokers: Option<u32>,
 }
 
 /// Each registered broker is in exactly one of these states.

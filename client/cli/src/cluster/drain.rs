@@ -36,7 +36,7 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     let broker = args.number;
     require_known(broker, session).await?;
     // Not retried: without a quorum, a single attempt already takes a long time to fail.
-    let mut progress = session.client.admin().drain_broker(broker, !args.cancel).await?;
+    let progress = session.client.admin().drain_broker(broker, !args.cancel).await?;
     let first = progress.held;
     if args.cancel {
         let value = json!({ "broker": broker, "state": "in use", "partitions": first });
@@ -44,17 +44,7 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
             .output
             .print(&value, || format!("cancelled the drain: broker {broker} keeps {}\n", partitions(first)));
     }
-    let bar = Progress::partitions(first);
-    while progress.held > 0 && !args.no_wait {
-        if let Some(failure) = stall_failure(&progress) {
-            return Err(failure);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-        progress = with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
-        bar.set(first.saturating_sub(progress.held), first);
-    }
-    drop(bar);
-    let left = progress.held;
+    let left = if args.no_wait { first } else { wait(broker, progress, session).await.map(|()| 0)? };
     let state = if left == 0 { "drained" } else { "draining" };
     session.output.print(&json!({ "broker": broker, "state": state, "partitions": left }), || match left {
         0 => format!(
@@ -65,6 +55,21 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
             partitions(left)
         ),
     })
+}
+
+/// Waits until the draining broker holds no replicas, with a progress bar. Fails if the drain is stuck.
+pub(super) async fn wait(broker: u32, mut progress: DrainProgress, session: &Session) -> Result<(), Failure> {
+    let first = progress.held;
+    let bar = Progress::partitions(first);
+    while progress.held > 0 {
+        if let Some(failure) = stall_failure(&progress) {
+            return Err(failure);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        progress = with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
+        bar.set(first.saturating_sub(progress.held), first);
+    }
+    Ok(())
 }
 
 /// Returns a failure if all partitions that remain on the broker are stuck.

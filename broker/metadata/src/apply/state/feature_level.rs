@@ -62,6 +62,19 @@ impl ClusterState {
                     self.feature_level
                 )))
             }
+            Command::AlterBalancer { .. }
+            | Command::StartRebalance { .. }
+            | Command::FinishRebalance { .. }
+            | Command::CancelRebalance
+            | Command::DecommissionBroker { .. }
+                if !self.feature_level.allows(Feature::Balancer) =>
+            {
+                Err(Rejection::Invalid(format!(
+                    "balancing and decommissioning need feature level {}, but the cluster is at level {}: upgrade all brokers",
+                    Feature::Balancer.level(),
+                    self.feature_level
+                )))
+            }
             _ => Ok(()),
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! Invariant: this listener serves no clients, and the client listeners serve no brokers.
 
+mod balancing_service;
 mod forwarded_log;
 mod lag_service;
 mod replica_service;
@@ -24,6 +25,7 @@ use crate::{
 use cairn_base::ids::BrokerId;
 use cairn_proto::internal_v1::{
     self as wire, Envelope,
+    balancing_server::BalancingServer,
     lag_server::LagServer,
     peer_server::{Peer, PeerServer},
     transaction_peer_server::TransactionPeerServer,
@@ -114,6 +116,7 @@ pub async fn serve(
         .max_frame_size(FRAME_BYTES_MAX)
         .add_service(peer)
         .add_service(services.forwarded.clone())
+        .add_service(BalancingServer::new(services.clone()))
         .add_service(LagServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(
             TransactionPeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),

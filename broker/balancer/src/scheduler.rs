@@ -1,0 +1,205 @@
+//! Decides when a rebalance starts, which of its moves start next, and when it ends. The controller calls
+//! [`Scheduler::step`] periodically, and creates a new scheduler for each term.
+//!
+//! A rebalance executes a whole plan before it makes the next one, and makes at most [`PLANS_MAX`]. It therefore ends even
+//! if the load never stops changing.
+
+use crate::{Cluster, Move, Partition, plan, plan::is_triggered};
+use std::{collections::HashMap, time::Duration};
+
+/// The balancer starts no copy while this many reassignments are in progress, including an operator's.
+pub const COPIES_MAX: usize = 32;
+/// A broker receives at most this many of the balancer's copies at a time, and sends at most as many partitions.
+pub const COPIES_PER_BROKER_MAX: usize = 4;
+/// The most changes of preferred leaders in one step.
+const LEADER_MOVES_MAX: usize = 64;
+/// Later plans correct for the change in load during the first.
+const PLANS_MAX: u32 = 3;
+/// Continuous balancing waits until a healthy cluster has been beyond a trigger for this long.
+const SUSTAINED: Duration = Duration::from_secs(30);
+/// After a rebalance, continuous balancing rests for this long, unless brokers join or leave.
+const COOLDOWN: Duration = Duration::from_secs(600);
+
+/// What the cluster's metadata requests of the balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Nothing.
+    Off,
+    /// Start a rebalance when one is due.
+    Watch,
+    /// Carry out the rebalance with this unique, nonzero number.
+    Rebalance(u64),
+}
+
+/// What the controller does after a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Nothing.
+    Wait,
+    /// Measure the cluster for the next step.
+    Measure,
+    /// Record the start of a rebalance.
+    Start,
+    /// Start these moves. One that does not take effect is returned again.
+    Reassign(Vec<Move>),
+    /// Record the end of the rebalance.
+    Finish,
+}
+
+/// The progress of the current or last rebalance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Its number; 0 before the first.
+    pub rebalance: u64,
+    /// The moves of its plans so far.
+    pub planned: u64,
+    /// How many of them are complete or were superseded.
+    pub done: u64,
+}
+
+/// The balancer's memory between steps.
+#[derive(Debug, Default)]
+pub struct Scheduler {
+    progress: Progress,
+    /// The moves of the current plan that have not started.
+    queue: Vec<Move>,
+    /// The number of plans in this rebalance for the current brokers.
+    plans: u32,
+    /// The brokers that were up at the last healthy step.
+    brokers: Vec<u32>,
+    triggered_since: Option<Duration>,
+    cooldown_until: Duration,
+}
+
+impl Scheduler {
+    /// Returns the progress as of the last step.
+    pub fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// Returns what to do now. `now` is the time of a monotonic clock.
+    pub fn step(&mut self, cluster: &Cluster, mode: Mode, now: Duration) -> Action {
+        if let Mode::Rebalance(rebalance) = mode {
+            if self.progress.rebalance != rebalance {
+                self.discard_plan();
+                self.progress = Progress { rebalance, ..Progress::default() };
+            }
+            (self.triggered_since, self.cooldown_until) = (None, now + COOLDOWN);
+        }
+        if cluster.pause().is_some() {
+            self.triggered_since = None;
+            return Action::Wait;
+        }
+        let brokers: Vec<u32> = cluster.up().map(|broker| broker.id).collect();
+        if brokers != self.brokers {
+            self.discard_plan();
+            (self.brokers, self.triggered_since, self.cooldown_until) = (brokers, None, now);
+        }
+        match mode {
+            Mode::Rebalance(_) => self.rebalance(cluster),
+            Mode::Watch if now >= self.cooldown_until => self.watch(cluster, now),
+            Mode::Watch | Mode::Off => {
+                self.triggered_since = None;
+                Action::Wait
+            }
+        }
+    }
+
+    fn discard_plan(&mut self) {
+        self.progress.planned = self.progress.planned.saturating_sub(self.queue.len() as u64);
+        (self.queue, self.plans) = (Vec::new(), 0);
+    }
+
+    fn watch(&mut self, cluster: &Cluster, now: Duration) -> Action {
+        if !cluster.is_measured {
+            return Action::Wait;
+        }
+        if reassigning(cluster).next().is_some() || !is_triggered(cluster) {
+            self.triggered_since = None;
+            return Action::Wait;
+        }
+        if now.saturating_sub(*self.triggered_since.get_or_insert(now)) < SUSTAINED {
+            return Action::Wait;
+        }
+        self.triggered_since = None;
+        if plan(cluster).is_ok_and(|plan| plan.is_worthwhile) { Action::Start } else { Action::Wait }
+    }
+
+    fn rebalance(&mut self, cluster: &Cluster) -> Action {
+        let partitions: HashMap<u64, &Partition> =
+            cluster.partitions.iter().map(|partition| (partition.id, partition)).collect();
+        // A move leaves the queue once its partition has changed: it has started, or an operator has superseded it.
+        self.queue.retain(|queued| {
+            partitions
+                .get(&queued.partition)
+                .is_some_and(|now| now.adding.is_none() && now.replicas == queued.from)
+        });
+        let remaining = (self.queue.len() + reassigning(cluster).count()) as u64;
+        self.progress.done = self.progress.planned.saturating_sub(remaining);
+        if remaining == 0 {
+            if self.plans == PLANS_MAX {
+                return Action::Finish;
+            }
+            if !cluster.is_measured {
+                return Action::Measure;
+            }
+            self.queue = plan(cluster).map(|plan| plan.moves).unwrap_or_default();
+            if self.queue.is_empty() {
+                return Action::Finish;
+            }
+            self.plans += 1;
+            self.progress.planned += self.queue.len() as u64;
+        }
+        let mut slots = Slots::of(cluster);
+        let fits = |queued: &&Move| {
+            slots.take(queued, partitions.get(&queued.partition).and_then(|partition| partition.leader))
+        };
+        let moves: Vec<Move> = self.queue.iter().filter(fits).cloned().collect();
+        if moves.is_empty() { Action::Wait } else { Action::Reassign(moves) }
+    }
+}
+
+fn reassigning(cluster: &Cluster) -> impl Iterator<Item = &Partition> {
+    cluster.partitions.iter().filter(|partition| partition.adding.is_some())
+}
+
+/// Counts the moves in flight against the limits.
+#[derive(Default)]
+struct Slots {
+    copies: usize,
+    leader_moves: usize,
+    receiving: HashMap<u32, usize>,
+    sending: HashMap<Option<u32>, usize>,
+}
+
+impl Slots {
+    fn of(cluster: &Cluster) -> Self {
+        let mut slots = Self::default();
+        for partition in reassigning(cluster) {
+            slots.count_copy(partition.adding.iter().flatten().copied(), partition.leader);
+        }
+        slots
+    }
+
+    /// Counts a move of a partition with this leader, if the limits allow it.
+    fn take(&mut self, planned: &Move, leader: Option<u32>) -> bool {
+        if planned.added().next().is_none() {
+            self.leader_moves += 1;
+            return self.leader_moves <= LEADER_MOVES_MAX;
+        }
+        let is_free = |count: Option<&usize>| count.is_none_or(|count| *count < COPIES_PER_BROKER_MAX);
+        let fits = self.copies < COPIES_MAX
+            && is_free(self.sending.get(&leader))
+            && planned.added().all(|broker| is_free(self.receiving.get(&broker)));
+        if fits {
+            self.count_copy(planned.added(), leader);
+        }
+        fits
+    }
+
+    fn count_copy(&mut self, receivers: impl Iterator<Item = u32>, leader: Option<u32>) {
+        self.copies += 1;
+        *self.sending.entry(leader).or_default() += 1;
+        receivers.for_each(|broker| *self.receiving.entry(broker).or_default() += 1);
+    }
+}

@@ -1,0 +1,144 @@
+//! The operator's requests to the balancer, and the last step of decommissioning a broker.
+
+use super::audit::Audit;
+use crate::service::{
+    Access, AdmissionError, BalancerProgress, Broker, Context, TopicError,
+    balancer::{cluster_view, partitions_by_log},
+    with_timeout,
+};
+use cairn_access::Operation;
+use cairn_balancer::{Pause, Plan, Progress};
+use cairn_base::{
+    ids::{BrokerId, MetadataIndex, PartitionIndex},
+    levels::Feature,
+};
+use cairn_metadata::{ClusterState, Command, ProposeError, Rejection};
+use std::{sync::Arc, time::Duration};
+
+/// The number of moves whose partitions a plan names.
+const MOVES_NAMED_MAX: usize = 1000;
+
+/// The balancer's settings and progress.
+#[derive(Debug)]
+pub(crate) struct BalancerStatus {
+    /// Holds the settings and the rebalance in progress.
+    pub(crate) image: Arc<ClusterState>,
+    pub(crate) progress: BalancerProgress,
+    /// Why no move may start.
+    pub(crate) paused: Option<String>,
+}
+
+/// A plan, and the topic and partition of each of its first moves.
+#[derive(Debug)]
+pub(crate) struct NamedPlan {
+    pub(crate) plan: Plan,
+    pub(crate) names: Vec<(String, PartitionIndex)>,
+}
+
+impl Broker {
+    pub(crate) async fn describe_balancer(
+        &self,
+        context: &Context,
+    ) -> Result<BalancerStatus, AdmissionError> {
+        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        // The image comes first, so that a finished rebalance is reported with its final counts.
+        let image = self.metadata().image();
+        let mut progress = self.controller_progress().await;
+        if image.balancer.rebalance.is_some_and(|rebalance| rebalance.since.get() != progress.moves.rebalance)
+        {
+            progress.moves = Progress::default();
+        }
+        let (viewed, unmeasured) = (Arc::clone(&image), progress.unmeasured_broker.map(Pause::Unmeasured));
+        let pause =
+            tokio::task::spawn_blocking(move || cluster_view(&viewed, None).pause()).await.ok().flatten();
+        let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
+        Ok(BalancerStatus { image, progress, paused })
+    }
+
+    /// Measures the cluster and plans a rebalance. The inner error says why no plan can be made.
+    pub(crate) async fn plan_rebalance(
+        &self,
+        context: &Context,
+    ) -> Result<Result<NamedPlan, String>, AdmissionError> {
+        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        if let Some(problem) = level_problem(&self.metadata().image()) {
+            return Ok(Err(problem));
+        }
+        let (reports, image) = (self.collect_loads().await, self.metadata().image());
+        let planned = tokio::task::spawn_blocking(move || {
+            let plan = cairn_balancer::plan(&cluster_view(&image, Some(&reports)))
+                .map_err(|pause| pause.to_string())?;
+            let partitions = partitions_by_log(&image);
+            let names = plan.moves.iter().take(MOVES_NAMED_MAX).map_while(|planned| {
+                let partition = partitions.get(&planned.partition)?;
+                Some((image.topic(partition.topic)?.name.clone(), partition.partition))
+            });
+            let names = names.collect();
+            Ok(NamedPlan { plan, names })
+        });
+        planned.await.or(Err(AdmissionError::ShuttingDown))
+    }
+
+    pub(crate) async fn alter_balancer(
+        &self,
+        context: &Context,
+        continuous: Option<bool>,
+        broker_bytes_per_second: Option<u64>,
+    ) -> Result<MetadataIndex, TopicError> {
+        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let command = Command::AlterBalancer { continuous, broker_bytes_per_second };
+        self.propose_audited(command, Audit::begin("alter_balancer"), timeout).await
+    }
+
+    /// Starts a rebalance, or cancels the one in progress.
+    pub(crate) async fn rebalance(
+        &self,
+        context: &Context,
+        cancel: bool,
+    ) -> Result<MetadataIndex, TopicError> {
+        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        let (command, operation) = match cancel {
+            true => (Command::CancelRebalance, "cancel_rebalance"),
+            false => (Command::StartRebalance { automatic: false }, "rebalance"),
+        };
+        self.propose_audited(command, Audit::begin(operation), timeout).await
+    }
+
+    /// Removes a drained broker that is not a voter. Below the balancer's feature level, the broker must be stopped first.
+    pub(crate) async fn decommission_broker(
+        &self,
+        context: &Context,
+        broker: BrokerId,
+    ) -> Result<MetadataIndex, TopicError> {
+        let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
+        self.check_not_voter(broker)?;
+        let command = match self.metadata().image().feature_level.allows(Feature::Balancer) {
+            true => Command::DecommissionBroker { broker },
+            false => Command::RemoveBroker { broker },
+        };
+        match self.propose_audited(command, Audit::begin("decommission_broker").broker(broker), timeout).await
+        {
+            // The listener reports this rejection as an internal error, but here the operator named the broker.
+            Err(TopicError::Propose(ProposeError::Rejected(unknown @ Rejection::UnknownBroker { .. }))) => {
+                Err(ProposeError::Rejected(Rejection::Invalid(unknown.to_string())).into())
+            }
+            result => result,
+        }
+    }
+
+    async fn propose_audited(
+        &self,
+        command: Command,
+        audit: Audit,
+        timeout: Duration,
+    ) -> Result<MetadataIndex, TopicError> {
+        let committed = with_timeout(timeout, audit.run(self.metadata().propose(command))).await;
+        Ok(committed.ok_or(TopicError::TimedOut)??.index)
+    }
+}
+
+fn level_problem(image: &ClusterState) -> Option<String> {
+    let (needed, level) = (Feature::Balancer.level(), image.feature_level);
+    (level < needed)
+        .then(|| format!("balancing needs feature level {needed}, but the cluster is at level {level}"))
+}

@@ -1,0 +1,105 @@
+//! Measures this broker's disks and replicas, and collects the same from the other brokers.
+
+use crate::service::{Broker, with_timeout};
+use cairn_balancer::{Counters, Disk, Load, Progress, TrafficMeter};
+use cairn_base::{ids::BrokerId, levels::Feature};
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+/// How long a broker may take to respond to a query.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of brokers that are queried at a time.
+const QUERIES_MAX: usize = 64;
+
+/// One broker's measurements.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoadReport {
+    /// The file systems of its working data directories.
+    pub disk: Disk,
+    /// By log id: the size of its replica, and the client traffic that it served.
+    pub logs: HashMap<u64, Load>,
+}
+
+/// The reports of the brokers that responded.
+pub(in crate::service) type LoadReports = HashMap<BrokerId, LoadReport>;
+
+/// What only the controller knows about the balancer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BalancerProgress {
+    /// The moves of the current or last rebalance.
+    pub moves: Progress,
+    /// `None` until the cluster has been measured.
+    pub recommended_brokers: Option<u32>,
+    /// A running broker that did not respond to the last measurement.
+    pub unmeasured_broker: Option<u32>,
+}
+
+/// Queries other brokers at their internal addresses. A failed query returns `None`.
+pub trait BalancerPeers: Send + Sync {
+    /// Requests a broker's measurements.
+    fn load(&self, address: &str) -> BoxFuture<'static, Option<LoadReport>>;
+    /// Requests the controller's progress.
+    fn progress(&self, address: &str) -> BoxFuture<'static, Option<BalancerProgress>>;
+}
+
+impl Broker {
+    /// Measures this broker. Waits indefinitely for a blocked disk.
+    pub(crate) async fn load_report(&self) -> Option<LoadReport> {
+        let (broker, mut meter) = (self.clone(), Arc::clone(&self.inner.balancer.meter).lock_owned().await);
+        tokio::task::spawn_blocking(move || broker.measure(&mut meter)).await.ok()
+    }
+
+    fn measure(&self, meter: &mut TrafficMeter) -> LoadReport {
+        let (image, replicas) = (self.image(), self.replicas());
+        let (mut report, mut totals) = (LoadReport::default(), HashMap::new());
+        for (partition, traffic) in replicas.partition_traffic() {
+            let Some(log) = image.partition(partition).map(|record| record.log.get()) else { continue };
+            totals.insert(log, Counters { produced: traffic.produced_bytes, fetched: traffic.fetched_bytes });
+            let size_bytes = replicas.describe(partition).map_or(0, |status| status.size_bytes);
+            report.logs.insert(log, Load { size_bytes, ..Load::default() });
+        }
+        meter.sample(totals, self.clock().now().0);
+        for (log, Counters { produced, fetched }) in meter.rates() {
+            let load = report.logs.entry(log).or_default();
+            (load.produced, load.fetched) = (produced, fetched);
+        }
+        report.logs.retain(|_, load| *load != Load::default());
+        for usage in
+            self.directories().usage(&replicas.status()).iter().filter(|usage| usage.failure.is_none())
+        {
+            report.disk.total_bytes += usage.directory.total_bytes().unwrap_or(0);
+            report.disk.free_bytes += usage.free_bytes;
+        }
+        report
+    }
+
+    /// Measures all running brokers.
+    pub(in crate::service) async fn collect_loads(&self) -> LoadReports {
+        let image = self.metadata().image();
+        let live = image.brokers.iter().filter(|(_, record)| record.is_live());
+        let live: Vec<_> =
+            live.map(|(broker, record)| (*broker, record.endpoints.internal.clone())).collect();
+        let query = |(broker, address): (BrokerId, Option<String>)| async move {
+            let report = match broker == self.id() {
+                true => with_timeout(QUERY_TIMEOUT, self.load_report()).await,
+                false => with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.load(&address?)).await,
+            };
+            Some((broker, report??))
+        };
+        let reports: Vec<_> = stream::iter(live).map(query).buffer_unordered(QUERIES_MAX).collect().await;
+        reports.into_iter().flatten().collect()
+    }
+
+    /// Returns the progress of the controller's balancer, or the default if the controller does not respond.
+    pub(in crate::service) async fn controller_progress(&self) -> BalancerProgress {
+        let (image, controller) = (self.metadata().image(), self.controller());
+        if controller == Some(self.id()) || !image.feature_level.allows(Feature::Balancer) {
+            return self.balancer_progress().await;
+        }
+        let query = async {
+            let address = image.broker(controller?)?.endpoints.internal.as_deref()?;
+            with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.progress(address)).await?
+        };
+        query.await.unwrap_or_default()
+    }
+}

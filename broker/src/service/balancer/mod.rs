@@ -1,0 +1,161 @@
+//! Runs the balancer on the controller. It measures the brokers, and proposes what the pure
+//! [`Scheduler`](cairn_balancer::Scheduler) decides. A move is an ordinary reassignment, so a deposed controller that takes
+//! one more step does no harm: the partition epoch rejects a stale move.
+
+mod loads;
+mod view;
+
+pub use loads::{BalancerPeers, BalancerProgress, LoadReport};
+pub(in crate::service) use view::{cluster_view, partitions_by_log};
+
+use crate::service::Broker;
+use cairn_balancer::{Action, Cluster, Mode, Move, Scheduler, TrafficMeter, recommended_brokers};
+use cairn_base::{clock::Monotonic, ids::BrokerId, levels::Feature};
+use cairn_metadata::{ClusterState, Command};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// The interval between measurements of the cluster.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between steps during a rebalance.
+const STEP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The balancer's state that requests read.
+pub(super) struct BalancerShared {
+    /// A measurement holds the lock, so a blocked disk occupies only one thread.
+    meter: Arc<tokio::sync::Mutex<TrafficMeter>>,
+    /// The default while this broker is not the controller.
+    progress: parking_lot::Mutex<BalancerProgress>,
+}
+
+impl BalancerShared {
+    pub(super) fn new(started: Monotonic) -> Self {
+        let meter = Arc::new(tokio::sync::Mutex::new(TrafficMeter::new(started.0)));
+        Self { meter, progress: parking_lot::Mutex::default() }
+    }
+}
+
+/// Whether the balancer runs. A single broker has nothing to balance, and sets no timers.
+fn is_active(image: &ClusterState) -> bool {
+    image.feature_level.allows(Feature::Balancer)
+        && (image.brokers.len() > 1 || image.balancer.rebalance.is_some())
+}
+
+fn mode(image: &ClusterState) -> Mode {
+    match image.balancer.rebalance {
+        Some(rebalance) => Mode::Rebalance(rebalance.since.get()),
+        None if image.balances_continuously() => Mode::Watch,
+        None => Mode::Off,
+    }
+}
+
+/// Returns the commands that carry out `action`, which was decided on `image`.
+fn commands(image: &ClusterState, action: &Action) -> Vec<Command> {
+    match action {
+        Action::Wait | Action::Measure => Vec::new(),
+        Action::Start => vec![Command::StartRebalance { automatic: true }],
+        Action::Finish => image
+            .balancer
+            .rebalance
+            .iter()
+            .map(|rebalance| Command::FinishRebalance { since: rebalance.since })
+            .collect(),
+        Action::Reassign(moves) => {
+            let partitions = partitions_by_log(image);
+            let reassign = |planned: &Move| {
+                let partition = *partitions.get(&planned.partition)?;
+                let partition_epoch = image.partition(partition)?.partition_epoch;
+                let replicas = planned.to.iter().copied().map(BrokerId).collect();
+                Some(Command::ReassignPartition { partition, partition_epoch, replicas })
+            };
+            moves.iter().filter_map(reassign).collect()
+        }
+    }
+}
+
+impl Broker {
+    /// Runs until `stop` is cancelled. Sleeps while this broker is not the controller.
+    pub(crate) async fn run_balancer(self, stop: CancellationToken) {
+        let (mut quorum, mut images) = (self.metadata().quorum(), self.metadata().watch());
+        let run = async {
+            // An error means that the metadata is closed.
+            while images.wait_for(|image| is_active(image)).await.is_ok() {
+                let Ok(term) = quorum.wait_for(|view| view.is_leader).await.map(|view| view.term) else {
+                    return;
+                };
+                tokio::select! {
+                    () = self.balance_while_active() => {}
+                    _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
+                }
+                *self.inner.balancer.progress.lock() = BalancerProgress::default();
+            }
+        };
+        stop.run_until_cancelled(run).await;
+    }
+
+    async fn balance_while_active(&self) {
+        let (mut scheduler, mut images) = (Scheduler::default(), self.metadata().watch());
+        let mut measure_at = self.clock().now().0;
+        while is_active(&self.metadata().image()) {
+            let mut reports = None;
+            if self.clock().now().0 >= measure_at {
+                reports = Some(self.collect_loads().await);
+                measure_at = self.clock().now().0 + MEASURE_INTERVAL;
+            }
+            let broker = self.clone();
+            // A plan for a large cluster takes seconds.
+            let step = tokio::task::spawn_blocking(move || {
+                let image = broker.metadata().image();
+                let cluster = cluster_view(&image, reports.as_ref());
+                let action = scheduler.step(&cluster, mode(&image), broker.clock().now().0);
+                broker.publish_progress(&image, &cluster, &scheduler);
+                (scheduler, mode(&image), commands(&image, &action), action)
+            });
+            let Ok((returned, stepped, commands, action)) = step.await else { return };
+            scheduler = returned;
+            for error in self.metadata().propose_all(&commands).await.into_iter().filter_map(Result::err) {
+                tracing::debug!("a balancer command failed, and the next step repeats it if needed: {error}");
+            }
+            if action == Action::Measure {
+                measure_at = Duration::ZERO;
+                continue;
+            }
+            let delay = if matches!(stepped, Mode::Rebalance(_)) { STEP_INTERVAL } else { MEASURE_INTERVAL };
+            let changed = async { images.wait_for(|image| mode(image) != stepped).await.is_ok() };
+            if tokio::time::timeout(delay, changed).await == Ok(false) {
+                // The metadata is closed, and `stop` follows.
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    fn publish_progress(&self, image: &ClusterState, cluster: &Cluster, scheduler: &Scheduler) {
+        let measured =
+            cluster.is_measured.then(|| (self.recommend(image, cluster), cluster.unmeasured_broker()));
+        let mut progress = self.inner.balancer.progress.lock();
+        progress.moves = scheduler.progress();
+        if let Some(measured) = measured {
+            (progress.recommended_brokers, progress.unmeasured_broker) = measured;
+        }
+    }
+
+    fn recommend(&self, image: &ClusterState, cluster: &Cluster) -> Option<u32> {
+        recommended_brokers(cluster, self.metadata().voter_ids().len(), image.broker_bytes_per_second())
+    }
+
+    /// Returns the progress of this broker's balancer, which is empty unless this broker is the controller. A single broker
+    /// measures itself first.
+    pub(crate) async fn balancer_progress(&self) -> BalancerProgress {
+        let image = self.metadata().image();
+        if self.controller() != Some(self.id()) || !self.metadata().has_quorum_contact() {
+            return BalancerProgress::default();
+        }
+        if image.brokers.len() > 1 {
+            return *self.inner.balancer.progress.lock();
+        }
+        let (broker, reports) = (self.clone(), self.collect_loads().await);
+        let recommend = move || broker.recommend(&image, &cluster_view(&image, Some(&reports)));
+        let recommended_brokers = tokio::task::spawn_blocking(recommend).await.ok().flatten();
+        BalancerProgress { recommended_brokers, ..BalancerProgress::default() }
+    }
+}

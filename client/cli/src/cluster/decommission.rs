@@ -1,0 +1,184 @@
+//! `cairn cluster decommission`: drains a broker, transfers its vote and removes it. Each step is derived from the cluster's
+//! status, so running the command again resumes it.
+
+use super::{drain, voters};
+use crate::{exit::Exit, failure::Failure, reassignment::with_retries, session::Session, table};
+use cairn_client::{AdminError, BrokerStatus, ClusterStatus};
+use serde_json::json;
+use std::time::Duration;
+
+/// The number of failed requests after which the command gives up. A request can fail because the status was stale, or during
+/// the election that follows the removal of the controller.
+const FAILURES_MAX: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The next thing to do for the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Drain,
+    /// Give this other broker a vote.
+    AddVoter(u32),
+    RemoveVoter,
+    Remove,
+}
+
+fn next_step(status: &ClusterStatus, broker: &BrokerStatus) -> Step {
+    if !broker.draining || broker.replicas > 0 {
+        return Step::Drain;
+    }
+    let is_voter =
+        |other: &BrokerStatus| status.quorum.voters.iter().any(|voter| voter.broker_id == other.broker_id);
+    if !is_voter(broker) {
+        return Step::Remove;
+    }
+    let shares_rack_with_voter = |candidate: &BrokerStatus| {
+        let mut staying =
+            status.brokers.iter().filter(|other| is_voter(other) && other.broker_id != broker.broker_id);
+        !candidate.rack.is_empty() && staying.any(|voter| voter.rack == candidate.rack)
+    };
+    // The lowest id, because orchestrators remove the highest first.
+    let replacement = status
+        .brokers
+        .iter()
+        .filter(|other| !is_voter(other) && !other.fenced && !other.shutting_down && !other.draining)
+        .min_by_key(|candidate| (shares_rack_with_voter(candidate), candidate.broker_id));
+    match replacement {
+        // With an even number of voters, the replacement has its vote already or none is needed.
+        Some(replacement) if status.quorum.voters.len() % 2 == 1 => Step::AddVoter(replacement.broker_id),
+        _ => Step::RemoveVoter,
+    }
+}
+
+/// Decommissions the broker and prints the result.
+pub(super) async fn run(broker: u32, session: &Session) -> Result<(), Failure> {
+    let (admin, mut failures, mut is_known) = (session.client.admin(), 0, false);
+    let report = |line: String| session.output.print_note(&line);
+    loop {
+        let status = with_retries(session, async |admin| admin.cluster_status().await).await?;
+        if let Some(loss) = &status.quorum_loss {
+            return Err(
+                Failure::failed(table::printable(&loss.reason)).advise(table::printable(&loss.advice))
+            );
+        }
+        let found = status.brokers.iter().find(|known| known.broker_id == broker);
+        is_known |= found.is_some();
+        let result = match found.map_or(Step::Remove, |found| next_step(&status, found)) {
+            Step::Drain => {
+                check_enough_brokers(broker, &status, session).await?;
+                report(format!("moving all replicas off broker {broker}"));
+                let progress =
+                    with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
+                drain::wait(broker, progress, session).await?;
+                Ok(())
+            }
+            Step::AddVoter(replacement) => {
+                report(format!("adding broker {replacement} to the voters"));
+                admin.add_voter(replacement).await.map(drop)
+            }
+            Step::RemoveVoter => {
+                report(format!("removing broker {broker} from the voters"));
+                admin.remove_voter(broker).await.map(drop)
+            }
+            Step::Remove => match admin.decommission_broker(broker).await {
+                Ok(()) => return print_result(broker, &status, session),
+                Err(AdminError::Refused { code: "INVALID_REQUEST", .. }) if !is_known => {
+                    let failure = Failure::new(Exit::NotFound, format!("broker {broker} does not exist"));
+                    return Err(failure.advise("list brokers with: cairn cluster status"));
+                }
+                Err(error) => Err(error),
+            },
+        };
+        if let Err(error) = result {
+            failures += 1;
+            if failures == FAILURES_MAX || matches!(error, AdminError::Refused { code: "NOT_AUTHORIZED", .. })
+            {
+                let mut failure = Failure::from(error);
+                failure
+                    .advice
+                    .get_or_insert_with(|| format!("to resume, run: cairn cluster decommission {broker}"));
+                return Err(failure);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Fails, before anything is changed, if the other brokers cannot hold all replicas of one of the broker's partitions.
+async fn check_enough_brokers(broker: u32, status: &ClusterStatus, session: &Session) -> Result<(), Failure> {
+    let others = status.brokers.iter().filter(|other| other.broker_id != broker && !other.draining).count();
+    if others == 0 {
+        return Err(
+            Failure::failed(format!("broker {broker} is the last broker")).advise("add another broker first")
+        );
+    }
+    let admin = session.client.admin();
+    for topic in admin.list_topics().await?.iter().filter(|topic| topic.replication_factor as usize > others)
+    {
+        let partitions = admin.describe_topic(&topic.name).await?.partitions;
+        let held = partitions.iter().filter(|partition| partition.replicas.contains(&broker));
+        let needed =
+            held.map(|partition| partition.replicas.len().saturating_sub(partition.removing.len())).max();
+        if let Some(needed) = needed.filter(|needed| *needed > others) {
+            let (name, remain) = (&topic.name, table::counted(others as u64, "broker"));
+            let failure = Failure::failed(format!(
+                "topic {name} has {needed} replicas, but only {remain} would remain"
+            ));
+            return Err(failure.advise("add another broker first"));
+        }
+    }
+    Ok(())
+}
+
+fn print_result(broker: u32, status: &ClusterStatus, session: &Session) -> Result<(), Failure> {
+    let value = json!({ "broker": broker, "state": "removed", "quorum": voters::json(&status.quorum) });
+    session.output.print(&value, || {
+        let quorum = voters::text(&status.quorum, &voters::fenced(&status.brokers));
+        format!("broker {broker} is decommissioned; its data directory can be deleted\n{quorum}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_client::Voter;
+
+    /// Five brokers in racks a, b, c, a, c. Broker 3 is drained.
+    fn cluster(voters: &[u32]) -> ClusterStatus {
+        let mut status = crate::cluster::tests::sample();
+        let running = BrokerStatus { shutting_down: false, replicas: 0, ..status.brokers.remove(0) };
+        let broker = |(broker_id, rack): (u32, &str)| BrokerStatus {
+            broker_id,
+            rack: rack.into(),
+            draining: broker_id == 3,
+            ..running.clone()
+        };
+        status.brokers = (1..).zip(["a", "b", "c", "a", "c"]).map(broker).collect();
+        status.quorum.voters =
+            voters.iter().map(|voter| Voter { broker_id: *voter, internal_address: String::new() }).collect();
+        status
+    }
+
+    fn step(status: &ClusterStatus) -> Step {
+        next_step(status, &status.brokers[2])
+    }
+
+    #[test]
+    fn each_intermediate_state_resumes_at_its_next_step() {
+        let mut status = cluster(&[1, 2, 3]);
+        assert_eq!(next_step(&status, &status.brokers[0]), Step::Drain);
+        assert_eq!(step(&status), Step::AddVoter(5), "rack c keeps a voter");
+        assert_eq!(step(&cluster(&[1, 2, 3, 5])), Step::RemoveVoter);
+        assert_eq!(step(&cluster(&[1, 2, 5])), Step::Remove);
+        status.brokers[2].replicas = 1;
+        assert_eq!(step(&status), Step::Drain);
+    }
+
+    #[test]
+    fn only_a_running_broker_that_stays_gets_the_vote() {
+        let mut status = cluster(&[1, 2, 3]);
+        status.brokers[4].fenced = true;
+        assert_eq!(step(&status), Step::AddVoter(4));
+        status.brokers[3].draining = true;
+        assert_eq!(step(&status), Step::RemoveVoter);
+    }
+}

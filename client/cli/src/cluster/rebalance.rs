@@ -1,0 +1,154 @@
+//! `cairn cluster rebalance`: evens out the brokers' disk use and traffic, or shows what that would move. The controller does
+//! the work, so interrupting the command does not stop the rebalance.
+
+use crate::{
+    failure::Failure,
+    progress::Progress,
+    reassignment::{list, with_retries},
+    session::Session,
+    table::{self, Align, Table},
+};
+use cairn_client::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
+use serde_json::{Value, json};
+use std::{fmt::Write as _, time::Duration};
+
+/// How often the command polls the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The number of moves that the text of a dry run lists.
+const MOVES_SHOWN_MAX: usize = 50;
+
+/// Arguments of `cluster rebalance`.
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+pub(crate) struct RebalanceArgs {
+    /// Show the planned moves and each broker's load before and after them, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Return once the rebalance has started instead of waiting for it to finish
+    #[arg(long)]
+    no_wait: bool,
+    /// Cancel the rebalance in progress; moves that have started still complete
+    #[arg(long)]
+    cancel: bool,
+}
+
+/// Runs the command.
+pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), Failure> {
+    let (admin, output) = (session.client.admin(), session.output);
+    if args.dry_run {
+        let plan = admin.plan_rebalance().await?;
+        if let Some(reason) = &plan.paused {
+            let failure = Failure::failed(format!("cannot plan a rebalance: {}", table::printable(reason)));
+            return Err(failure.advise("see the details with: cairn cluster status"));
+        }
+        return output.print(&plan_json(&plan), || plan_text(&plan));
+    }
+    if args.cancel {
+        admin.cancel_rebalance().await?;
+        return output.print(&json!({ "state": "cancelled" }), || "no further moves will start\n".into());
+    }
+    let started = admin.start_rebalance().await?;
+    if args.no_wait {
+        let text = || "the rebalance has started; check progress with: cairn cluster balancer\n".into();
+        return output.print(&json!({ "state": "rebalancing" }), text);
+    }
+    let status = wait(started, session).await?;
+    if status.cancelled {
+        return Err(Failure::failed("the rebalance was cancelled").detail("moves_done", status.moves_done));
+    }
+    // The rebalance has succeeded. If this request fails, the output only omits the brokers.
+    let brokers = admin.plan_rebalance().await.map(|plan| plan.brokers).unwrap_or_default();
+    let usage =
+        |broker: &PlannedBroker| json!({ "broker_id": broker.broker_id, "usage": usage_json(broker.before) });
+    let usages: Vec<Value> = brokers.iter().map(usage).collect();
+    output.print(&json!({ "state": "finished", "moves_done": status.moves_done, "brokers": usages }), || {
+        let moves = table::counted(status.moves_done, "move");
+        format!("{}\nthe rebalance finished after {moves}\n", brokers_text(&brokers, |broker| broker.before))
+    })
+}
+
+/// Waits until the rebalance that was requested at metadata index `started` has ended.
+async fn wait(started: u64, session: &Session) -> Result<BalancerStatus, Failure> {
+    let (bar, mut last_line) = (Progress::moves(), String::new());
+    loop {
+        let status = with_retries(session, async |admin| admin.balancer_status().await).await?;
+        if status.metadata_index >= started && !status.rebalancing {
+            return Ok(status);
+        }
+        let paused = status.paused.as_ref().map(|reason| format!("paused: {}", table::printable(reason)));
+        bar.set(status.moves_done, status.moves_planned);
+        bar.message(paused.clone().unwrap_or_default());
+        let line = match status.moves_planned {
+            0 => "waiting for a plan".into(),
+            planned => format!("{} of {planned} moves done", status.moves_done),
+        };
+        let line = paused.unwrap_or(line);
+        if line != last_line {
+            session.output.print_progress(&line);
+            last_line = line;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn usage_json(usage: BrokerUsage) -> Value {
+    json!({
+        "disk_bytes": usage.disk_bytes,
+        "bytes_per_second": usage.bytes_per_second,
+        "replicas": usage.replicas,
+        "leaders": usage.leaders,
+    })
+}
+
+fn plan_json(plan: &RebalancePlan) -> Value {
+    let broker = |PlannedBroker { broker_id, before, after, .. }: &PlannedBroker| json!({ "broker_id": broker_id, "before": usage_json(*before), "after": usage_json(*after) });
+    let planned = |PlannedMove { topic, partition, from, to, copy_bytes, .. }: &PlannedMove| json!({ "topic": topic, "partition": partition, "from": from, "to": to, "copy_bytes": copy_bytes });
+    json!({
+        "state": "planned",
+        "move_count": plan.move_count,
+        "copy_bytes": plan.copy_bytes,
+        "moves": plan.moves.iter().map(planned).collect::<Vec<_>>(),
+        "brokers": plan.brokers.iter().map(broker).collect::<Vec<_>>(),
+    })
+}
+
+fn plan_text(plan: &RebalancePlan) -> String {
+    let brokers = brokers_text(&plan.brokers, |broker| broker.after);
+    if plan.move_count == 0 {
+        return format!("{brokers}\nno move would improve the balance\n");
+    }
+    let mut moves = Table::new(&[
+        ("PARTITION", Align::Left),
+        ("FROM", Align::Left),
+        ("TO", Align::Left),
+        ("COPIES", Align::Right),
+    ]);
+    for PlannedMove { topic, partition, from, to, copy_bytes, .. } in plan.moves.iter().take(MOVES_SHOWN_MAX)
+    {
+        moves.row([format!("{topic}/{partition}"), list(from), list(to), table::bytes(*copy_bytes)]);
+    }
+    let mut text = moves.render();
+    if let Some(more @ 1..) = plan.move_count.checked_sub(MOVES_SHOWN_MAX as u64) {
+        let _ = writeln!(text, "and {more} more");
+    }
+    let (count, bytes) = (table::counted(plan.move_count, "move"), table::bytes(plan.copy_bytes));
+    format!("{text}\n{brokers}\n{count} would copy {bytes}; nothing was changed\n")
+}
+
+/// A table of the brokers' usage. A cell also shows the value in `after` if that differs.
+fn brokers_text(brokers: &[PlannedBroker], after: impl Fn(&PlannedBroker) -> BrokerUsage) -> String {
+    let mut table =
+        Table::new(&["BROKER", "DISK", "TRAFFIC", "REPLICAS", "LEADERS"].map(|name| (name, Align::Right)));
+    let cells = |usage: BrokerUsage| {
+        let traffic = format!("{}/s", table::bytes(usage.bytes_per_second));
+        [table::bytes(usage.disk_bytes), traffic, usage.replicas.to_string(), usage.leaders.to_string()]
+    };
+    let change = |(before, after): (String, String)| {
+        if before == after { before } else { format!("{before} -> {after}") }
+    };
+    for broker in brokers {
+        let changes = cells(broker.before).into_iter().zip(cells(after(broker))).map(change);
+        table.row(std::iter::once(broker.broker_id.to_string()).chain(changes));
+    }
+    table.render()
+}
