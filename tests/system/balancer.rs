@@ -8,7 +8,7 @@ use cairn_cli::{
     history::Recorder,
     workload::{self, Workload, WorkloadOptions},
 };
-use cairn_client::{Client, NewTopic, Record};
+use cairn_client::{Client, Compression, NewTopic, Record};
 use cairn_tests::{command_line::CommandLine, fixture::check_history, waiting::eventually};
 use growing_cluster::{GrowingCluster, json, metric};
 use serde_json::json;
@@ -18,12 +18,13 @@ use tokio::task::block_in_place;
 /// Creates a topic of 30 partitions whose sizes range from one to three times `kib`.
 async fn fill(client: &Client, kib: u32) -> Result<()> {
     client.admin().create_topic(NewTopic::named("archive").partitions(30).replication_factor(3)).await?;
-    let producer = client.producer().build().await?;
+    let producer = client.producer().compression(Compression::None).build().await?;
     for partition in 0..30 {
         let mut deliveries = Vec::new();
         for _ in 0..kib * (15 + partition) / 15 / 16 {
-            let value: Vec<u8> = (0..1024).flat_map(|_| uuid::Uuid::new_v4().into_bytes()).collect();
-            deliveries.push(producer.send(Record::to("archive").partition(partition).value(value)).await?);
+            deliveries.push(
+                producer.send(Record::to("archive").partition(partition).value(vec![7_u8; 16 << 10])).await?,
+            );
         }
         for delivery in deliveries {
             delivery.await?;
@@ -166,7 +167,7 @@ async fn settings_survive_a_restart_and_the_recommendation_follows_the_throughpu
     let fixture = fixture()?;
     let broker = fixture.small_broker().start()?;
     let cairn = fixture.cairn(&broker);
-    fill_one(&cairn)?;
+    produce_a_megabyte(&cairn)?;
     ensure!(json(&cairn, "cluster balancer")?["continuous"] == true, "the default of a new cluster");
     ensure!(metric(&broker, "cairn_recommended_brokers").await? == Some(1));
     ensure!(json(&cairn, "cluster rebalance")?["moves_done"] == 0);
@@ -185,8 +186,7 @@ async fn settings_survive_a_restart_and_the_recommendation_follows_the_throughpu
     Ok(())
 }
 
-/// Produces about 1 MB to a new topic.
-fn fill_one(cairn: &CommandLine) -> Result<()> {
+fn produce_a_megabyte(cairn: &CommandLine) -> Result<()> {
     json(cairn, "topic create orders")?;
     let lines: String = (0..30_000).map(|_| uuid::Uuid::new_v4().to_string() + "\n").collect();
     cairn.run_with_input(["produce", "orders"], lines.as_bytes())?.expect_code(0)?;

@@ -33,7 +33,8 @@ impl GrowingCluster {
             let command = fixture
                 .broker_on(cluster.data(id)?)
                 .internal_address(at(id, ":9096"))
-                .expecting_warning(r#""level":"WARN""#);
+                .expecting_warning(r#""level":"WARN""#)
+                .expecting_warning("was removed from the cluster");
             let flags = SMALL_JOURNAL_FLAGS.into_iter().chain(own);
             cluster.set_command(
                 id,

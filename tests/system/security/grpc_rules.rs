@@ -235,7 +235,6 @@ fn cluster_rules() -> Vec<Rule> {
                 "Admin/AddVoter",
                 "Admin/RemoveVoter",
                 "Balancer/AlterBalancer",
-                "Balancer/Rebalance",
                 "Balancer/DecommissionBroker",
                 "Security/SetPassword",
                 "Security/DeleteUser",
@@ -258,6 +257,8 @@ fn cluster_rules() -> Vec<Rule> {
         // Past events would quote earlier denials.
         rule("Telemetry/ListEvents", m!(ListEventsRequest { since_ms: 1_i64 << 50 }), [(Describe, cluster)]),
         rule("Admin/ElectLeaders", unclean, [(Alter, cluster)]),
+        // The end of a started rebalance would change the metadata during a later check.
+        rule("Balancer/Rebalance", m!(RebalanceRequest { cancel: true }), [(Alter, cluster)]),
         rule("Security/SetAclMode", m!(SetAclModeRequest { mode: "enforce" }), [(Alter, cluster)]),
         rule(
             "Security/AlterQuotas",
