@@ -218,6 +218,8 @@ fn cluster_rules() -> Vec<Rule> {
                 "Cluster/Status",
                 "Admin/ListReassignments",
                 "Admin/DescribeQuorum",
+                "Balancer/DescribeBalancer",
+                "Balancer/PlanRebalance",
                 "Diagnostics/Report",
                 "Security/ListUsers",
                 "Security/ListAcls",
@@ -232,6 +234,8 @@ fn cluster_rules() -> Vec<Rule> {
                 "Admin/ElectLeaders",
                 "Admin/AddVoter",
                 "Admin/RemoveVoter",
+                "Balancer/AlterBalancer",
+                "Balancer/DecommissionBroker",
                 "Security/SetPassword",
                 "Security/DeleteUser",
                 "Security/CreateAcls",
@@ -253,6 +257,8 @@ fn cluster_rules() -> Vec<Rule> {
         // Past events would quote earlier denials.
         rule("Telemetry/ListEvents", m!(ListEventsRequest { since_ms: 1_i64 << 50 }), [(Describe, cluster)]),
         rule("Admin/ElectLeaders", unclean, [(Alter, cluster)]),
+        // The end of a started rebalance would change the metadata during a later check.
+        rule("Balancer/Rebalance", m!(RebalanceRequest { cancel: true }), [(Alter, cluster)]),
         rule("Security/SetAclMode", m!(SetAclModeRequest { mode: "enforce" }), [(Alter, cluster)]),
         rule(
             "Security/AlterQuotas",
