@@ -35,7 +35,7 @@ async fn records_that_retention_removed_are_reported_once_and_stored() -> Result
     source.copy_to(&target, arguments, 0).await?;
     write(&source.client, "t", 10..300, 1000).await?;
     admin.alter_topic(TopicAlteration::of("t").config("retention.bytes", "100000")).await?;
-    let earliest = async || Ok(admin.list_offsets("t", &[0], OffsetAt::Earliest).await?[0].offset);
+    let earliest = async || anyhow::Ok(admin.list_offsets("t", &[0], OffsetAt::Earliest).await?[0].offset);
     let start = eventually("retention", async || Ok(earliest().await?.filter(|start| *start > 100))).await?;
 
     let stopped = source.copy_to(&target, &format!("{arguments} --stop-on-loss"), 1).await?;
