@@ -2,7 +2,7 @@
 
 use crate::{
     Backend, Call, Shared,
-    methods::{DESCRIBE_TOPIC, FIND_GROUP, Method},
+    methods::{DESCRIBE_QUORUM, DESCRIBE_TOPIC, FIND_GROUP, Method},
     problem::{Problem, Result},
 };
 use axum::{
@@ -148,6 +148,22 @@ impl Caller {
         self.retry(|| {
             let (find, request) = (v1::FindCoordinatorRequest { group: group.into() }, request.clone());
             async move { self.call_at(self.call(FIND_GROUP, find).await?.broker_id, method, request).await }
+        })
+        .await
+    }
+
+    /// Calls the controller, for the few methods that other brokers do not forward.
+    pub(crate) async fn call_controller<Q: Message + Copy, R: Message + Default>(
+        &self,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        self.retry(|| async move {
+            let quorum = self.call(DESCRIBE_QUORUM, v1::DescribeQuorumRequest {}).await?.quorum;
+            let leader = quorum.and_then(|quorum| u32::try_from(quorum.leader).ok());
+            let leader =
+                leader.ok_or_else(|| Problem::new(ErrorCode::NotLeader, "there is no controller"))?;
+            self.call_at(leader, method, request).await
         })
         .await
     }

@@ -39,8 +39,12 @@ methods!({
     DRAIN_BROKER "v1.Admin/DrainBroker" v1::DrainBrokerRequest => v1::DrainBrokerResponse;
     REMOVE_BROKER "v1.Admin/RemoveBroker" v1::RemoveBrokerRequest => v1::RemoveBrokerResponse;
     ELECT_LEADERS "v1.Admin/ElectLeaders" v1::ElectLeadersRequest => v1::ElectLeadersResponse;
+    DESCRIBE_QUORUM "v1.Admin/DescribeQuorum" v1::DescribeQuorumRequest => v1::DescribeQuorumResponse;
     ADD_VOTER "v1.Admin/AddVoter" v1::AddVoterRequest => v1::ChangeVotersResponse;
     REMOVE_VOTER "v1.Admin/RemoveVoter" v1::RemoveVoterRequest => v1::ChangeVotersResponse;
+    DESCRIBE_BALANCER "v1.Balancer/DescribeBalancer" v1::DescribeBalancerRequest => v1::DescribeBalancerResponse;
+    ALTER_BALANCER "v1.Balancer/AlterBalancer" v1::AlterBalancerRequest => v1::BalancerChangeResponse;
+    REBALANCE "v1.Balancer/Rebalance" v1::RebalanceRequest => v1::BalancerChangeResponse;
     DESCRIBE_DEFAULTS "v1.TopicDefaults/DescribeTopicDefaults" v1::DescribeTopicDefaultsRequest => v1::DescribeTopicDefaultsResponse;
     ALTER_DEFAULTS "v1.TopicDefaults/AlterTopicDefaults" v1::AlterTopicDefaultsRequest => v1::AlterTopicDefaultsResponse;
     FIND_GROUP "v1.Groups/FindCoordinator" v1::FindCoordinatorRequest => v1::FindCoordinatorResponse;

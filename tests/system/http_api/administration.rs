@@ -95,8 +95,18 @@ async fn topics_brokers_and_reassignments_change() -> Result<()> {
     first.ok(&format!("PUT brokers/{target}/drain"), "").await?;
     eventually("the drain", async || Ok((replicas().await? != json!([target])).then_some(()))).await?;
     first.ok(&format!("DELETE brokers/{target}/drain"), "").await?;
+    first.ok("PATCH cluster/balancer", r#"{"continuous": false}"#).await?;
+    assert_eq!(first.ok("GET cluster/balancer", "").await?["continuous"], false);
+    first.ok("PUT cluster/rebalance", "").await?;
+    first.ok("DELETE cluster/rebalance", "").await?;
+    assert_eq!(first.ok("GET cluster/events?search=rebalance_started", "").await?["total"], 1);
     assert_eq!(first.error("PUT brokers/9/drain", "").await?, "404 NOT_FOUND");
-    assert_eq!(second.ok("GET cluster", "").await?["voters"], json!([1, 2, 3]));
+    let cluster = second.ok("GET cluster", "").await?;
+    assert_eq!(cluster["voters"], json!([1, 2, 3]));
+    // The broker that receives these requests is not the controller.
+    let (id, http) = if cluster["controller"] == 1 { (2, &second) } else { (1, &first) };
+    http.ok(&format!("DELETE cluster/voters/{id}"), "").await?;
+    http.ok(&format!("PUT cluster/voters/{id}"), "").await?;
     assert_eq!(second.ok("GET cluster/events?search=topic_created", "").await?["total"], 1);
     Ok(())
 }

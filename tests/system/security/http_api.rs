@@ -31,6 +31,7 @@ fn arguments(operation: &str) -> (&'static str, &'static str) {
         "delete_records" => ("?before=0", ""),
         "set_offsets" => ("", r#"{"reset": {"to": "end"}}"#),
         "delete_offsets" => ("?topic=present", ""),
+        "alter_balancer" => ("", r#"{"continuous": false}"#),
         "set_log_level" => ("", r#"{"level": "off"}"#),
         "start_reassignment" => ("", r#"{"topic": "present", "partition": 0}"#),
         "create_user" => ("", r#"{"name": "new", "password": "a long password"}"#),

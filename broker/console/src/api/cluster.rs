@@ -151,14 +151,14 @@ pub(super) async fn check_health(caller: Caller) -> Result<Json<Health>> {
 #[utoipa::path(put, path = "/cluster/voters/{broker}", responses((status = 204, description = "The broker is a voter.")))]
 pub(super) async fn add_voter(caller: Caller, Path(broker_id): Path<u32>) -> Result<StatusCode> {
     caller.require_broker(broker_id)?;
-    caller.call(ADD_VOTER, v1::AddVoterRequest { broker_id }).await?;
+    caller.call_controller(ADD_VOTER, v1::AddVoterRequest { broker_id }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Remove a voter from the metadata quorum
 #[utoipa::path(delete, path = "/cluster/voters/{broker}", responses((status = 204, description = "The broker is no voter.")))]
 pub(super) async fn remove_voter(caller: Caller, Path(broker_id): Path<u32>) -> Result<StatusCode> {
-    caller.call(REMOVE_VOTER, v1::RemoveVoterRequest { broker_id }).await?;
+    caller.call_controller(REMOVE_VOTER, v1::RemoveVoterRequest { broker_id }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

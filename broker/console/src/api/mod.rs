@@ -1,6 +1,7 @@
 //! The routes under `/api/v1`. Each handler's `utoipa::path` attribute defines both its route and its part of the OpenAPI document.
 
 pub(crate) mod access;
+pub(crate) mod balancer;
 pub(crate) mod brokers;
 pub(crate) mod cluster;
 pub(crate) mod consume;
@@ -38,6 +39,8 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(cluster::check_health))
         .routes(routes!(cluster::add_voter, cluster::remove_voter))
         .routes(routes!(cluster::elect_preferred_leaders))
+        .routes(routes!(balancer::describe_balancer, balancer::alter_balancer))
+        .routes(routes!(balancer::start_rebalance, balancer::cancel_rebalance))
         .routes(routes!(events::list_events))
         .routes(routes!(history::get_history))
         .routes(routes!(brokers::list_brokers))

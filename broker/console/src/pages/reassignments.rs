@@ -11,14 +11,18 @@ use super::{
     },
 };
 use crate::{
-    api::reassignments::{Reassignment, list_reassignments},
+    api::{
+        balancer::{Balancer, describe_balancer},
+        reassignments::{Reassignment, list_reassignments},
+    },
     caller::Caller,
     problem::Result,
 };
 use maud::{Markup, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let page = list_reassignments(caller, listing.query()).await?;
+    let (page, balancer) =
+        tokio::try_join!(list_reassignments(caller.clone(), listing.query()), describe_balancer(caller))?;
     let fields = html! {
         div.pair { (field("Topic", "topic", Kind::Required, "")) (field("Partition", "partition", Kind::Number, "")) }
         (field("Target brokers, the preferred leader first", "replicas", Kind::Numbers, "chosen by the controller"))
@@ -35,10 +39,31 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     ];
     let body = html! {
         (heading("Reassignments", "Replicas that are moving between brokers.", start.dialog(("Move partition", "Move a partition"), fields)))
+        div #balancer data-live { (balancer_card(&balancer)) }
         (listing.search("topics", html! {}))
         (listing.card(("reassignments", "No replica is moving."), &page, &columns, row))
     };
     Ok(View::new("Reassignments", body))
+}
+
+fn balancer_card(balancer: &Balancer) -> Markup {
+    html! {
+        div.card.strip {
+            p {
+                "Continuous balancing is " strong { (if balancer.continuous { "on" } else { "off" }) } "."
+                @if balancer.rebalancing { " A rebalance has made " (balancer.moves_done) " of " (balancer.moves_planned) " moves." }
+                @if let Some(reason) = &balancer.paused { " The balancer is paused: " (reason) "." }
+            }
+            @if balancer.rebalancing {
+                (Action::new("DELETE", "cluster/rebalance").done("The rebalance was cancelled.").button("Stop rebalancing"))
+            } @else {
+                (Action::new("PUT", "cluster/rebalance").done("The rebalance has started.").dialog(
+                    ("Rebalance", "Rebalance the cluster"),
+                    html! { p { "The controller moves replicas and leadership until disk use and traffic are even." } },
+                ))
+            }
+        }
+    }
 }
 
 fn row(ongoing: &Reassignment) -> Markup {
