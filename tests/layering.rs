@@ -99,7 +99,14 @@ const HOMES: &[Home] = &[
     },
     Home {
         word: "Instant::now",
-        homes: &["broker/base/src/clock.rs", "client/", "tests/", "benches/", "proto/examples/"],
+        homes: &[
+            "broker/base/src/clock.rs",
+            "client/",
+            "tests/",
+            "benches/",
+            "proto/examples/",
+            "broker/balancer/examples/",
+        ],
         why: "the broker takes its clock",
     },
     Home {
