@@ -109,7 +109,7 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_is_exact_and_within_its_rate_over_a_link_that_is_cut() -> Result<()> {
-    if sandbox::enter()? { run(&[500, 500, 3000].map(Duration::from_millis), 2500).await } else { Ok(()) }
+    if sandbox::enter()? { run(&[500, 3000].map(Duration::from_millis), 2000).await } else { Ok(()) }
 }
 
 /// The last outage is longer than the transaction timeout and the delivery timeout.

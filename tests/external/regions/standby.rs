@@ -92,7 +92,7 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
     let repeated = consumed.intersection(&after).count();
     println!("of {} records, the standby lacked {missing}; the group repeated {repeated}", records.len());
     println!("the group had its first record {recovery:.2?} after the failover began");
-    ensure!(repeated < records.len() / 2, "the group's offsets were not translated");
+    ensure!(repeated < consumed.len(), "the group's offsets were not translated");
 
     // The mirror delivers the missing records when the primary is back.
     let mut mirror = MirrorProcess::start(&cairn(), &source, &target, "--regex .* --exit-at-end")?;

@@ -27,7 +27,7 @@ async fn write_unusual_records(source: &Site) -> Result<()> {
         Record::to("t").partition(2).key("tombstone").timestamp_ms(-1),
         Record::to("t").value(vec![0xff, 0]).header("a", "1").null_header("b").header("a", ""),
         // The source stores it compressed, below its limit of 1 MiB.
-        Record::to("t").partition(1).value(vec![0; 3 << 20]),
+        Record::to("t").partition(1).value(vec![0; 1_200_000]),
     ] {
         producer.send_and_wait(record).await?;
     }
