@@ -203,7 +203,7 @@ def main() -> None:
             if uid not in manifests or "deletionTimestamp" in manifests[uid]["metadata"]:
                 pod.deleted.set()
         services.update([pod for pod in pods.values() if pod.thread.is_alive()])
-        time.sleep(0.3)
+        time.sleep(0.5)
 
 
 if __name__ == "__main__":
