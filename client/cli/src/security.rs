@@ -21,7 +21,7 @@ pub(crate) enum SecurityCommand {
     Init {
         /// A new or empty directory
         directory: PathBuf,
-        /// Comma-separated names or addresses at which clients reach the brokers, one for each broker; join several of one broker with +
+        /// Comma-separated names or addresses at which clients reach the brokers, one for each broker; join several of one broker with +; a further name may be *.DOMAIN
         #[arg(long, required = true, value_delimiter = ',', value_name = "HOST", value_parser = hosts)]
         hosts: Vec<Vec<String>>,
         /// The cluster's first ACL mode: enforce, or audit for a cluster that already has clients
@@ -36,11 +36,15 @@ pub(crate) enum SecurityCommand {
 fn hosts(text: &str) -> Result<Vec<String>, String> {
     let check = |host: &str| {
         let host = host.trim().trim_matches(['[', ']']);
-        let is_valid = cairn_security::rustls::pki_types::ServerName::try_from(host).is_ok();
+        let name = host.strip_prefix("*.").map_or_else(|| host.to_owned(), |domain| format!("any.{domain}"));
+        let is_valid = cairn_security::rustls::pki_types::ServerName::try_from(name).is_ok();
         is_valid
             .then(|| host.to_owned())
             .ok_or_else(|| "expected a host name or an IP address, without a port".to_owned())
     };
+    if text.trim().starts_with('*') {
+        return Err("clients connect to the first name, so put a wildcard after it: NAME+*.DOMAIN".into());
+    }
     text.split('+').map(check).collect()
 }
 

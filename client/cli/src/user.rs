@@ -14,7 +14,13 @@ use std::path::PathBuf;
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Create a user; it can log in with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN
-    Create(PasswordArgs),
+    Create {
+        #[command(flatten)]
+        args: PasswordArgs,
+        /// If the user exists, replace its password instead of failing
+        #[arg(long, requires = "from_file")]
+        or_update: bool,
+    },
     /// Replace a user's password
     SetPassword(PasswordArgs),
     /// Delete a user and close its connections; its ACLs and quotas stay
@@ -41,7 +47,11 @@ pub(crate) struct PasswordArgs {
 /// Runs the subcommand.
 pub(crate) async fn run(command: &UserCommand, session: &Session) -> Result<(), Failure> {
     match command {
-        UserCommand::Create(args) => set_password(args, true, session).await,
+        UserCommand::Create { args, or_update } => {
+            let exists = *or_update
+                && session.client.admin().list_users().await?.iter().any(|user| user.name == args.name);
+            set_password(args, !exists, session).await
+        }
         UserCommand::SetPassword(args) => set_password(args, false, session).await,
         UserCommand::Delete { name } => {
             session.client.admin().delete_user(name).await?;
