@@ -185,11 +185,22 @@ mod tests {
     fn default_configuration_under_common_limits() {
         let row = |limit| {
             let budget = FileBudget::divide(limit, &two_cores()).unwrap();
-            (budget.segments, budget.client_connections, budget.connections_per_listener)
+            (
+                budget.segments,
+                budget.client_connections,
+                budget.connections_per_listener,
+                budget.http_connections,
+            )
         };
         assert_eq!(
             [256, 1024, 4096, 16_384, 65_536].map(row),
-            [(16, 51, 45), (123, 396, 347), (400, 2213, 1957), (400, 12_997, 10_000), (400, 20_000, 10_000)]
+            [
+                (16, 50, 44, 17),
+                (120, 384, 336, 39),
+                (400, 2106, 1850, 123),
+                (400, 12_553, 10_000, 460),
+                (400, 20_000, 10_000, 1024)
+            ]
         );
     }
 
