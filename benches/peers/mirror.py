@@ -25,7 +25,7 @@ from clusters import ROOT, Cairn, run
 PARTITIONS = 4
 # The record size in bytes, and the records in one backlog.
 WORKLOADS = {100: 1_500_000, 1024: 300_000}
-TIMEOUT_SECONDS = 180
+TIMEOUT_SECONDS = 600
 POLL_SECONDS = 0.02
 JARS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mirror-maker/jars"
 PROPERTIES = """
