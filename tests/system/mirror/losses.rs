@@ -26,7 +26,17 @@ async fn expect_numbers(target: &Site, ranges: &[Range<u64>]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_an_operator_deleted_are_reported_once_and_stored() -> Result<()> {
+    delete_uncopied_records(false).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "waits half a minute for retention: .ci/extended mirror"]
 async fn records_that_retention_removed_are_reported_once_and_stored() -> Result<()> {
+    delete_uncopied_records(true).await
+}
+
+async fn delete_uncopied_records(by_retention: bool) -> Result<()> {
     let (source, target) = Site::pair(1).await?;
     let admin = source.client.admin();
     admin.alter_topic(TopicAlteration::of("t").config("segment.bytes", "65536")).await?;
@@ -34,7 +44,11 @@ async fn records_that_retention_removed_are_reported_once_and_stored() -> Result
     let arguments = "t --config retention.bytes=-1";
     source.copy_to(&target, arguments, 0).await?;
     write(&source.client, "t", 10..300, 1000).await?;
-    admin.alter_topic(TopicAlteration::of("t").config("retention.bytes", "100000")).await?;
+    if by_retention {
+        admin.alter_topic(TopicAlteration::of("t").config("retention.bytes", "100000")).await?;
+    } else {
+        admin.delete_records("t", 0, Some(200)).await?;
+    }
     let earliest = async || anyhow::Ok(admin.list_offsets("t", &[0], OffsetAt::Earliest).await?[0].offset);
     let start = eventually("retention", async || Ok(earliest().await?.filter(|start| *start > 100))).await?;
 
