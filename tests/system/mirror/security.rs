@@ -53,7 +53,9 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
         .lines()
         .filter(|line| line.contains(" acl allow "))
         .filter_map(|line| line.strip_prefix("cairn "));
-    commands.map(|line| ok(line, "").map(drop)).collect::<Result<()>>()?;
+    for line in commands {
+        ok(line, "")?;
+    }
     ok(mirror, "")?;
     ok("--profile east topic alter orders --partitions 2 --config retention.ms=1d", "")?;
     ok("--profile east produce orders --partition 0", "c\n")?;

@@ -81,7 +81,13 @@ fn combine(brokers: &[Vec<ActivitySample>], now_ms: i64) -> Vec<Point> {
 /// Get the last hour's throughput, latency and lag
 #[utoipa::path(get, path = "/cluster/history", responses((status = 200, description = "At most 120 points.", body = History)))]
 pub(crate) async fn get_history(caller: Caller) -> Result<Json<History>> {
-    let gathered = caller.call_all(GET_HISTORY, internal::HistoryRequest {}).await?;
+    let mut gathered = caller.call_all(GET_HISTORY, internal::HistoryRequest {}).await?;
+    // Unlike its groups, a fenced broker's history does not move to another broker.
+    let topology = caller.backend.topology()?;
+    let fenced = topology.brokers.iter().filter(|(id, is_up)| !**is_up && **id != topology.local);
+    gathered
+        .missing
+        .extend(fenced.map(|(id, _)| MissingBroker { broker: *id, reason: "it is fenced".into() }));
     let brokers: Vec<_> = gathered.responses.into_iter().map(|(_, history)| history.samples).collect();
     Ok(Json(History {
         points: combine(&brokers, caller.backend.now_ms()),

@@ -2,7 +2,7 @@
 
 use super::{
     View,
-    format::{NONE, known, number},
+    format::{NONE, number},
     forms::Action,
     layout::{Tone, badge, heading},
     listing::{
@@ -69,7 +69,7 @@ fn row(broker: &Broker) -> Markup {
             }
             @if broker.directories.is_empty() { (NONE) }
         }
-        td.whole { (broker.version.as_deref().unwrap_or(NONE)) p.muted { "up " (known(broker.uptime_ms, duration)) } }
+        td.whole { (broker.version.as_deref().unwrap_or(NONE)) @if let Some(uptime_ms) = broker.uptime_ms { p.muted { "up " (duration(uptime_ms)) } } }
         td { div.actions {
             @if broker.state == "draining" {
                 (Action::new("DELETE", drain).done("The drain has stopped.").button("Stop draining"))

@@ -87,7 +87,11 @@ fn finding(finding: &Finding, is_first: bool) -> Markup {
             dl {
                 dt { "Impact" } dd { (finding.impact) }
                 dt { "Evidence" } dd { @for line in &finding.evidence { div { (line) } } }
-                dt { "Advice" } dd { (finding.advice) }
+                dt { "Advice" } dd {
+                    @for (index, part) in finding.advice.split('`').enumerate() {
+                        @if index % 2 == 1 { code { (part) } } @else { (part) }
+                    }
+                }
                 dt { "Command" } dd { code { (finding.command) } }
                 @if let Some(topic) = &finding.topic { dt { "Topic" } dd { (topic_link(topic)) } }
                 @if let Some(group) = &finding.group { dt { "Group" } dd { (group_link(group)) } }
