@@ -18,16 +18,6 @@ conda_packages() {
   touch "$tools/$1/installed"
 }
 
-# Sets $bin to the directory of the two programs.
-find_programs() {
-  if [ -z "${CAIRN_BIN:-}" ]; then
-    cargo build --locked -p cairn-broker -p cairn-cli
-    CAIRN_BIN=${CARGO_TARGET_DIR:-target}/debug
-  fi
-  bin=$(realpath "$CAIRN_BIN")
-  unset CAIRN_BIN
-}
-
 # isolate: continues the check in new network, mount and process namespaces, which have a bridge at 10.77.0.1.
 isolate() {
   if [ -z "${IS_ISOLATED:-}" ]; then

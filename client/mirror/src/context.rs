@@ -49,7 +49,7 @@ impl Context {
         }
     }
 
-    /// Runs `work`, or returns `None` if the mirror is told to stop first.
+    /// Runs `work`, or returns `None` if a stop is requested first.
     pub(crate) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

@@ -30,7 +30,7 @@ const MAP_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a mirror that ends with an error waits for the abort of its transaction.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Copies until the mirror is told to stop, reaches the end, or fails.
+/// Copies until a stop is requested, the end is reached, or the copy fails.
 pub(crate) async fn run(
     context: &Context,
     topics: watch::Receiver<Vec<SourceTopic>>,
@@ -68,7 +68,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Repeats `attempt` until it succeeds or fails permanently. Returns `None` if the mirror is told to stop first.
+/// Repeats `attempt` until it succeeds or fails permanently. Returns `None` if a stop is requested first.
 async fn retry<T>(
     context: &Context,
     failures: &mut Failures,

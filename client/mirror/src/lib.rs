@@ -42,7 +42,7 @@ use context::Context;
 use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 
-/// How long the mirror may take to commit its last transaction after it is told to stop.
+/// How long the mirror may take to commit its last transaction after a stop request.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A mirror between two clusters.
@@ -62,7 +62,7 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Copies until the mirror is told to stop, or until the end with [`Options::exit_at_end`]. Retries transient
+    /// Copies until a stop is requested, or until the end with [`Options::exit_at_end`]. Retries transient
     /// failures indefinitely. Dropping the future at any time is safe.
     ///
     /// # Errors

@@ -172,3 +172,20 @@ async fn client_outlives_its_tokens_until_it_gets_no_new_one() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn http_api_takes_a_token_as_a_header_or_for_a_cookie() -> Result<()> {
+    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
+    let (secured, _) = start(&key, &mut tasks).await?;
+    let http = cairn_tests::http::Http::new(secured.broker.http_address(), Some(secured.files.raw_tls()?));
+    let (valid, foreign) = (key.token("service", "cairn", 600), key.token("service", "other", 600));
+    http.with("Authorization", &format!("Bearer {valid}")).ok("GET cluster", "").await?;
+    let login = http.send("POST session", &json!({ "token": valid }).to_string()).await?;
+    let cookie = login.header("set-cookie").and_then(|text| text.split(';').next()).context("a cookie")?;
+    http.with("Cookie", cookie).ok("GET cluster", "").await?;
+    let with_foreign = http.with("Cookie", &cookie.replace(&valid, &foreign));
+    assert_eq!(with_foreign.error("GET cluster", "").await?, "401 NOT_AUTHENTICATED");
+    let rejected = http.error("POST session", &json!({ "token": foreign }).to_string()).await?;
+    assert_eq!(rejected, "401 NOT_AUTHENTICATED");
+    Ok(())
+}
