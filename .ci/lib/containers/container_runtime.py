@@ -94,7 +94,9 @@ class Container:
     def __post_init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(dir=self.image_root.parent))
         shutil.copytree(self.image_root, self.root, copy_function=os.link, dirs_exist_ok=True)
-        self.mounts = [Mount(Path("/proc"), "/proc", False), Mount(Path("/dev/null"), "/dev/null", False), *self.mounts]
+        # Every OCI runtime provides these. The static programs read their random numbers from the two devices.
+        standard = ["/proc", "/dev/null", "/dev/random", "/dev/urandom"]
+        self.mounts = [*(Mount(Path(path), path, False) for path in standard), *self.mounts]
         for mount in self.mounts:
             target = Path(f"{self.root}{mount.target}")
             target.parent.mkdir(parents=True, exist_ok=True)
