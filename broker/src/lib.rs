@@ -1,7 +1,7 @@
 //! The Cairn broker as a library. `main` parses the command line and calls [`node`]. The other modules form layers, and
 //! each imports only the layers to its right:
 //!
-//! `node → {listener, http} → peers → socket → service`. Any layer may use `telemetry`. The layers below `service` are crates of
+//! `node → http → listener → peers → socket → service`. Any layer may use `telemetry`. The layers below `service` are crates of
 //! their own, which this crate re-exports as modules.
 
 pub mod command_line;

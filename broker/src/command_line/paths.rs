@@ -12,8 +12,10 @@ const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Replaces a leading `~` with the home directory. An existing entry named `~` takes precedence, because it may hold a
 /// broker's data.
 pub(super) fn expand_home(path: &Path) -> PathBuf {
-    match path.strip_prefix("~").ok().zip(std::env::home_dir()) {
-        Some((rest, home)) if !Path::new("~").exists() => home.join(rest),
+    // Look up the home directory only if it is needed: without HOME, the lookup can load an NSS module, which crashes a static build.
+    let Ok(rest) = path.strip_prefix("~") else { return path.to_owned() };
+    match std::env::home_dir() {
+        Some(home) if !Path::new("~").exists() => home.join(rest),
         _ => path.to_owned(),
     }
 }
