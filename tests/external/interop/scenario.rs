@@ -17,6 +17,7 @@ use cairn_proto::record::Compression;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
+    sync::{PoisonError, RwLock},
     time::{Duration, Instant},
 };
 
@@ -24,6 +25,9 @@ use std::{
 pub(crate) const SHARED: &str = "shared";
 /// A separate topic for records with null header values, because some clients reject any batch that has one.
 pub(crate) const SHARED_NULL_HEADERS: &str = "shared-null-headers";
+
+/// Some clients list the topics and then describe them, which fails if another client deletes one in between.
+static TOPIC_LIST: RwLock<()> = RwLock::new(());
 
 /// Records that a topic for consuming is filled with.
 const FILL_RECORDS: i64 = 20;
@@ -168,6 +172,7 @@ impl<'a> Scenario<'a> {
     }
 
     fn metadata(&mut self) -> Result<()> {
+        let _no_deletion = TOPIC_LIST.read().unwrap_or_else(PoisonError::into_inner);
         let output = self.run_json("metadata")?;
         let partitions = &output["topics"][SHARED];
         ensure!(partitions.as_i64() == Some(self.partitions.into()), "{SHARED} with {partitions} partitions");
@@ -306,6 +311,7 @@ impl<'a> Scenario<'a> {
     fn delete_topic(&mut self) -> Result<()> {
         let topic = self.unique_name("deleted");
         self.observer.create_topic(&topic, 2)?;
+        let _no_listing = TOPIC_LIST.write().unwrap_or_else(PoisonError::into_inner);
         self.run("delete-topic", &["--topic", &topic])?;
         let partitions = self.observer.partitions(&topic)?;
         ensure!(partitions.is_none(), "it still has {partitions:?} partitions");
