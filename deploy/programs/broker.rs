@@ -1,4 +1,7 @@
-//! The broker as `cargo install` builds it. On Linux, keep it equal to `broker/src/main.rs`.
+//! The broker as `cargo install` builds it. Apart from the name services, keep it equal to `broker/src/main.rs` on Linux.
+
+#[cfg(target_os = "linux")]
+mod name_services;
 
 use std::process::ExitCode;
 
@@ -7,6 +10,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(target_os = "linux")]
 fn main() -> ExitCode {
+    name_services::use_built_in();
     cairn_broker::run(std::env::args_os())
 }
 
