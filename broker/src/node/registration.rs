@@ -73,7 +73,7 @@ pub(super) async fn register(
             written.map_err(DirectoryError::Disk)?
         };
         // The first directory comes last, so that a directory with an older epoch than its own has missed a startup.
-        for (extra, status) in extra.iter_mut().zip(replicas.status().directories.iter().skip(1)) {
+        for (extra, status) in extra.iter_mut().zip(replicas.directories().iter().skip(1)) {
             if let (Ok((directory, _)), None) = (&mut extra.opened, &status.failure) {
                 write(directory)?;
             }

@@ -135,7 +135,7 @@ async fn open_replicas(
     blocking(move || {
         let (replicas, report) = Replicas::open_with(setup, last_epoch, &extra)?;
         if !extra.is_empty() {
-            for error in replicas.status().directories.into_iter().filter_map(|directory| directory.failure) {
+            for error in replicas.directories().into_iter().filter_map(|directory| directory.failure) {
                 tracing::error!(event = "disk_failed", %error,
                     "starting without a data directory: check the disk, then restart the broker");
             }

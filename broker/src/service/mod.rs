@@ -11,6 +11,7 @@ mod fetch;
 mod fixture;
 mod former_names;
 mod groups;
+mod image_cache;
 mod offsets_topic;
 mod produce;
 pub(crate) mod security;
@@ -47,7 +48,7 @@ pub use status::readiness::{Phase, Readiness};
 pub use status::scrape::Totals;
 pub use status::waiting::WaitingBroker;
 pub use status::watch::{MetadataUpdate, WatchSession};
-pub use status::{ClusterStatus, Degraded};
+pub use status::{ClusterStatus, summary::PartitionSummary};
 pub use tasks::applier::{AppliedImages, Applier};
 pub use tasks::disk_reports::DiskReporter;
 pub use tasks::feature_level::LevelRecorder;
@@ -69,6 +70,7 @@ use cairn_base::{
 use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
+use image_cache::ImageCache;
 use produce::producer_ids::ProducerIds;
 use status::group_lag::LagTracker;
 use std::{fmt, future::Future, sync::Arc, time::Duration};
@@ -127,6 +129,9 @@ struct Inner {
     partition_changes: parking_lot::Mutex<PartitionChanges>,
     lag: LagTracker,
     balancer: balancer::BalancerShared,
+    partition_summary: ImageCache<PartitionSummary>,
+    /// Why the balancer may not move anything, apart from missing measurements.
+    balancer_pause: ImageCache<Option<cairn_balancer::Pause>>,
     producer_ids: ProducerIds,
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
@@ -152,6 +157,8 @@ impl Broker {
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
                 balancer: balancer::BalancerShared::new(started),
+                partition_summary: ImageCache::default(),
+                balancer_pause: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),
                 parts,
                 started,

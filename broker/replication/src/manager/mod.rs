@@ -27,7 +27,8 @@ use cairn_base::{
 use cairn_metadata::{ClusterState, Command};
 use cairn_record::{BatchHeader, DecompressLimit};
 use cairn_storage::{
-    ExtraStore, Log, ProducerInfo, RecoveryReport, Store, StoreListener, StoreSet, StoreSetup,
+    DirectoryStatus, ExtraStore, Log, ProducerInfo, RecoveryReport, Store, StoreListener, StoreSet,
+    StoreSetup,
 };
 use parking_lot::Mutex;
 use produce::{Job, JobRunner};
@@ -257,20 +258,35 @@ impl Replicas {
         self.inner.shared.lost_leaders(within)
     }
 
-    /// Returns a summary of all partitions and the store.
+    /// Returns why this broker accepts no appends, if its storage has failed.
+    pub fn failure(&self) -> Option<String> {
+        self.inner.stores.failure().map(|failure| failure.to_string())
+    }
+
+    /// Returns what is wrong with the replicas, as sentences for an operator.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = self.inner.reconciler.lock().problems.clone();
+        problems.extend(self.inner.stores.first().clock_problem());
+        problems
+    }
+
+    /// Returns the status of each data directory, in the configured order. Visits every log.
+    pub fn directories(&self) -> Vec<DirectoryStatus> {
+        self.inner.stores.directories().1
+    }
+
+    /// Returns a summary of all partitions and the store. Visits every partition and every log.
     pub fn status(&self) -> ReplicasStatus {
         let inner = &*self.inner;
         let partitions = inner.table.all();
-        let mut problems = inner.reconciler.lock().problems.clone();
-        problems.extend(inner.stores.first().clock_problem());
         let (store, directories) = inner.stores.directories();
         ReplicasStatus {
             partitions: partitions.len(),
             leading: partitions.iter().filter(|partition| partition.is_leading()).count(),
             worker_requests: inner.workers.as_ref().map_or(0, WorkerPool::waiting),
             parked_acks: partitions.iter().map(|partition| partition.waiting()).sum(),
-            failure: inner.stores.failure().map(|failure| failure.to_string()),
-            problems,
+            failure: self.failure(),
+            problems: self.problems(),
             store,
             directories,
         }

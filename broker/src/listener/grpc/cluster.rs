@@ -20,7 +20,6 @@ use cairn_proto::{
     v1::{self, cluster_server::Cluster},
 };
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
-use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -190,8 +189,7 @@ fn full_status(
     status: ClusterStatus,
     listener: &str,
 ) -> v1::StatusResponse {
-    let image = &status.image;
-    let counts = replica_counts(image);
+    let (image, partitions) = (&status.image, &status.partitions);
     let brokers = image.brokers.iter().map(|(id, record)| {
         let mut broker = v1::BrokerStatus {
             broker_id: id.get(),
@@ -204,7 +202,7 @@ fn full_status(
             draining: record.retiring,
             ..v1::BrokerStatus::default()
         };
-        (broker.leads, broker.replicas) = counts.get(id).copied().unwrap_or_default();
+        (broker.leads, broker.replicas) = partitions.hosted.get(id).copied().unwrap_or_default();
         if *id == own_id {
             env!("CARGO_PKG_VERSION").clone_into(&mut broker.version);
             broker.uptime_ms = status.uptime_ms;
@@ -223,13 +221,13 @@ fn full_status(
         brokers: brokers.collect(),
         topics: u64::try_from(image.topics.len()).unwrap_or(u64::MAX),
         partitions: u64::try_from(image.partition_count).unwrap_or(u64::MAX),
-        partitions_without_leader: status.partitions_without_leader,
-        partitions_under_min_isr: status.partitions_under_min_isr,
+        partitions_without_leader: partitions.without_leader,
+        partitions_under_min_isr: partitions.under_min_isr,
         problems: status.problems,
         quorum: Some(quorum(&status.quorum)),
-        degraded: status.degraded.worst.iter().map(degraded).collect(),
-        degraded_partitions: status.degraded.partitions,
-        moving_partitions: status.degraded.moving,
+        degraded: partitions.worst.iter().map(degraded).collect(),
+        degraded_partitions: partitions.degraded,
+        moving_partitions: partitions.moving,
         quorum_loss: status.quorum_loss.as_ref().map(quorum_loss),
         is_waiting: false,
         feature_level: image.feature_level.get(),
@@ -267,19 +265,6 @@ fn degraded((topic, partition, reason): &(String, PartitionIndex, Reason)) -> v1
         reason: reason.to_string(),
         advice: reason.advice(),
     }
-}
-
-/// Counts each broker's leader partitions and total replicas.
-fn replica_counts(image: &ClusterState) -> BTreeMap<BrokerId, (u64, u64)> {
-    let mut counts: BTreeMap<BrokerId, (u64, u64)> = BTreeMap::new();
-    for record in image.topics.values().flat_map(|topic| &topic.partitions) {
-        for broker in record.replicas.iter() {
-            let (leaders, replicas) = counts.entry(broker).or_default();
-            *replicas += 1;
-            *leaders += u64::from(record.leader == Some(broker));
-        }
-    }
-    counts
 }
 
 fn directory(status: &DirectoryUsage) -> v1::DirectoryStatus {

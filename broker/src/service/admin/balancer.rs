@@ -49,8 +49,10 @@ impl Broker {
             progress.moves = Progress::default();
         }
         let (viewed, unmeasured) = (Arc::clone(&image), progress.unmeasured_broker.map(Pause::Unmeasured));
+        let broker = self.clone();
         let pause =
-            tokio::task::spawn_blocking(move || cluster_view(&viewed, None).pause()).await.ok().flatten();
+            move || broker.inner.balancer_pause.get(&viewed, |image| cluster_view(image, None).pause());
+        let pause = tokio::task::spawn_blocking(pause).await.ok().flatten();
         let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
         Ok(BalancerStatus { image, progress, paused })
     }

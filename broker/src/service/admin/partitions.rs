@@ -219,7 +219,7 @@ impl Broker {
             free_bytes: directory.free_bytes(),
             partitions: BTreeMap::new(),
         };
-        let mut sizes: Vec<_> = self.directories().usage(&replicas.status()).into_iter().map(size).collect();
+        let mut sizes: Vec<_> = self.directories().usage(replicas).into_iter().map(size).collect();
         for (id, topic) in &image.topics {
             for (partition, _) in topic.numbered().filter(|(partition, _)| filter(&topic.name, *partition)) {
                 let id = TopicPartition { topic: *id, partition };

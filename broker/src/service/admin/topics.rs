@@ -329,7 +329,7 @@ impl Broker {
         let _ = images.wait_for(|image| image.index >= index).await;
         if *reconciled.borrow() < index {
             let replicas = self.replicas().clone();
-            let failure = tokio::task::spawn_blocking(move || replicas.status().failure).await;
+            let failure = tokio::task::spawn_blocking(move || replicas.failure()).await;
             if let Ok(Some(failure)) = failure {
                 return Err(TopicError::DirectoryFailed(failure));
             }

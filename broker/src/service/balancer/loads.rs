@@ -64,9 +64,7 @@ impl Broker {
             (load.produced, load.fetched) = (produced, fetched);
         }
         report.logs.retain(|_, load| *load != Load::default());
-        for usage in
-            self.directories().usage(&replicas.status()).iter().filter(|usage| usage.failure.is_none())
-        {
+        for usage in self.directories().usage(replicas).iter().filter(|usage| usage.failure.is_none()) {
             report.disk.total_bytes += usage.directory.total_bytes().unwrap_or(0);
             report.disk.free_bytes += usage.free_bytes;
         }

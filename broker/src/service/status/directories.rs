@@ -2,7 +2,7 @@
 
 use cairn_base::ids::DirectoryId;
 use cairn_disk::SharedDisk;
-use cairn_replication::ReplicasStatus;
+use cairn_replication::Replicas;
 use std::{fmt, path::PathBuf};
 
 /// Below this much free space the broker warns.
@@ -63,9 +63,9 @@ impl Directories {
         std::iter::once(&self.first).chain(&self.extra)
     }
 
-    /// Queries the file systems.
-    pub(crate) fn usage(&self, status: &ReplicasStatus) -> Vec<DirectoryUsage> {
-        let directories = self.all().zip(status.directories.iter().cloned());
+    /// Queries the file systems, and visits every log.
+    pub(crate) fn usage(&self, replicas: &Replicas) -> Vec<DirectoryUsage> {
+        let directories = self.all().zip(replicas.directories());
         directories
             .map(|(directory, status)| DirectoryUsage {
                 directory: directory.clone(),

@@ -9,6 +9,7 @@ pub(super) mod leadership;
 pub(super) mod readiness;
 mod safe_to_stop;
 pub(super) mod scrape;
+pub(super) mod summary;
 pub(super) mod waiting;
 pub(super) mod watch;
 
@@ -17,12 +18,13 @@ use super::{
     admin::quorum::{absent_voters, roll_call_problems},
 };
 use crate::service::Access;
-use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
-use cairn_metadata::{ClusterState, Reason, explain};
+use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_metadata::ClusterState;
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use cairn_replication::Replicas;
 use directories::{Directories, DirectoryInfo, DirectoryUsage};
 use std::{sync::Arc, time::Duration};
+use summary::PartitionSummary;
 
 /// The cluster's status as this broker sees it.
 #[derive(Clone, Debug)]
@@ -41,12 +43,8 @@ pub struct ClusterStatus {
     pub directories: Vec<DirectoryUsage>,
     /// Milliseconds since startup.
     pub uptime_ms: u64,
-    /// The number of partitions without a leader.
-    pub partitions_without_leader: u64,
-    /// Partitions with fewer in-sync replicas than they need.
-    pub partitions_under_min_isr: u64,
-    /// The degraded partitions with their reasons, worst first.
-    pub degraded: Degraded,
+    /// The condition of the partitions.
+    pub partitions: PartitionSummary,
     /// The voters and leader of the metadata quorum.
     pub quorum: QuorumView,
     /// Set if the quorum is lost. The other fields then show the last known state.
@@ -70,20 +68,6 @@ impl ClusterStatus {
         Self { quorum_loss, ..self }
     }
 }
-
-/// Partitions with reduced redundancy or availability.
-#[derive(Clone, Debug, Default)]
-pub struct Degraded {
-    /// The number of degraded partitions.
-    pub partitions: u64,
-    /// The number of partitions being reassigned.
-    pub moving: u64,
-    /// The most severely degraded partitions, each with its most severe reason.
-    pub worst: Vec<(String, PartitionIndex, Reason)>,
-}
-
-/// Maximum number of degraded partitions that are listed by name.
-const WORST_MAX: usize = 100;
 
 impl Broker {
     /// Returns the cluster's status. Queries the file system on a blocking thread.
@@ -115,7 +99,7 @@ impl Broker {
     /// Why this broker is not ready; `None` when it is.
     pub async fn not_ready_reason(&self) -> Option<String> {
         let broker = self.clone();
-        let check = move || broker.replicas().status().failure.or_else(|| broker.catch_up_reason());
+        let check = move || broker.replicas().failure().or_else(|| broker.catch_up_reason());
         let checked = tokio::task::spawn_blocking(check).await;
         self.readiness()
             .not_ready_reason()
@@ -123,9 +107,11 @@ impl Broker {
     }
 
     fn status_blocking(&self) -> ClusterStatus {
+        let image = self.image();
         let input = StatusInput {
             broker: self.id(),
-            image: self.image(),
+            partitions: self.inner.partition_summary.get(&image, PartitionSummary::of),
+            image,
             directories: self.directories(),
             uptime: self.clock().now().since(self.inner.started),
             quorum: self.quorum_view(),
@@ -138,6 +124,7 @@ impl Broker {
 pub(super) struct StatusInput<'a> {
     pub(super) broker: BrokerId,
     pub(super) image: Arc<ClusterState>,
+    pub(super) partitions: PartitionSummary,
     pub(super) directories: &'a Directories,
     pub(super) uptime: Duration,
     pub(super) quorum: QuorumView,
@@ -145,15 +132,12 @@ pub(super) struct StatusInput<'a> {
 
 /// Builds the cluster's status, without checking for quorum loss. Queries the file system.
 pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterStatus {
-    let StatusInput { broker, image, directories, uptime, quorum } = input;
-    let status = replicas.status();
-    let usage = directories.usage(&status);
+    let StatusInput { broker, image, partitions, directories, uptime, quorum } = input;
+    let usage = directories.usage(replicas);
     let mut problems: Vec<String> = usage.iter().flat_map(DirectoryUsage::problems).collect();
-    problems.extend(status.problems);
+    problems.extend(replicas.problems());
     // Name the broker, because the problems of all brokers are shown together and their paths may be identical.
     let problems = problems.into_iter().map(|problem| format!("broker {broker}: {problem}")).collect();
-    let (partitions_without_leader, partitions_under_min_isr) = count_unavailable(&image);
-    let degraded = degraded(&image);
     ClusterStatus {
         image,
         directory: directories.first.clone(),
@@ -162,9 +146,7 @@ pub(super) fn describe(replicas: &Replicas, input: StatusInput<'_>) -> ClusterSt
         log_bytes: usage.first().map_or(0, |first| first.log_bytes),
         directories: usage,
         uptime_ms: milliseconds(uptime),
-        partitions_without_leader,
-        partitions_under_min_isr,
-        degraded,
+        partitions,
         quorum,
         quorum_loss: None,
         problems,
@@ -184,36 +166,4 @@ fn partition_list(image: &ClusterState, partitions: &[TopicPartition]) -> String
 
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Partitions without a leader, and with too few in-sync replicas.
-fn count_unavailable(image: &ClusterState) -> (u64, u64) {
-    let records = image.topics.values().flat_map(|topic| &topic.partitions);
-    records.fold((0, 0), |(leaderless, under_min_isr), record| {
-        let too_few = u32::try_from(record.isr.len()).is_ok_and(|members| members < record.min_isr);
-        (leaderless + u64::from(record.leader.is_none()), under_min_isr + u64::from(too_few))
-    })
-}
-
-/// Collects the degraded partitions. A reassignment alone does not make a partition degraded.
-fn degraded(image: &ClusterState) -> Degraded {
-    let mut degraded = Degraded::default();
-    let mut others = Vec::new();
-    for (id, topic) in &image.topics {
-        for (partition, record) in topic.numbered() {
-            degraded.moving += u64::from(!record.target.is_empty());
-            let reasons = explain(image, TopicPartition { topic: *id, partition });
-            let worst = reasons.into_iter().find(|reason| !matches!(reason, Reason::Reassigning { .. }));
-            let Some(worst) = worst else { continue };
-            degraded.partitions += 1;
-            // Leaderless partitions are unavailable, so they come first.
-            let list = if record.leader.is_none() { &mut degraded.worst } else { &mut others };
-            if list.len() < WORST_MAX {
-                list.push((topic.name.clone(), partition, worst));
-            }
-        }
-    }
-    degraded.worst.append(&mut others);
-    degraded.worst.truncate(WORST_MAX);
-    degraded
 }

@@ -1,7 +1,7 @@
 //! A broker that is waiting for the metadata quorum. It serves only status requests, which show the voters that it is
 //! waiting for.
 
-use super::{StatusInput, describe};
+use super::{PartitionSummary, StatusInput, describe};
 use crate::service::{ClusterStatus, Directories, admin::quorum::quorum_view};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
@@ -52,9 +52,11 @@ impl WaitingBroker {
     pub async fn status(&self) -> Option<ClusterStatus> {
         let (this, quorum_loss) = (self.clone(), self.metadata.quorum_loss().await);
         let described = tokio::task::spawn_blocking(move || {
+            let image = this.metadata.image();
             let input = StatusInput {
                 broker: this.id,
-                image: this.metadata.image(),
+                partitions: PartitionSummary::of(&image),
+                image,
                 directories: &this.directories,
                 uptime: this.clock.now().since(this.since),
                 quorum: quorum_view(&this.metadata),

@@ -53,12 +53,12 @@ impl Broker {
     }
 
     fn disk_usage(&self) -> DiskLoad {
-        let status = self.replicas().status();
-        let working = self.directories().usage(&status).into_iter().filter(|usage| usage.failure.is_none());
+        let usage = self.directories().usage(self.replicas());
+        let working = usage.iter().filter(|usage| usage.failure.is_none());
         DiskLoad {
             sync_us: None,
             free_bytes: working.map(|usage| usage.free_bytes).sum(),
-            log_bytes: status.store.log_bytes,
+            log_bytes: usage.iter().map(|usage| usage.log_bytes).sum(),
         }
     }
 }
