@@ -2,6 +2,7 @@
 
 mod administration;
 mod limits;
+mod pages;
 mod records;
 
 use anyhow::Result;

@@ -29,6 +29,9 @@ pub(crate) struct Page<T> {
     pub(crate) items: Vec<T>,
     /// The number of matching items on all pages.
     pub(crate) total: usize,
+    /// There are more items than `total`. Only the console's pages use such a list.
+    #[serde(skip)]
+    pub(crate) is_total_partial: bool,
     /// The brokers that did not contribute to the list, which may then be incomplete.
     pub(crate) missing_brokers: Vec<MissingBroker>,
 }
@@ -36,6 +39,10 @@ pub(crate) struct Page<T> {
 impl ListQuery {
     pub(crate) fn limit(&self) -> usize {
         self.limit.unwrap_or(LIMIT_DEFAULT)
+    }
+
+    pub(crate) fn is_search(&self) -> bool {
+        self.search.as_ref().is_some_and(|search| !search.is_empty())
     }
 
     /// Selects from `items`, by the text that `text_of` returns for each.
@@ -48,14 +55,14 @@ impl ListQuery {
         }
         let total = items.len();
         let items = items.into_iter().skip(self.offset.unwrap_or(0)).take(self.limit()).collect();
-        Ok(Page { items, total, missing_brokers: Vec::new() })
+        Ok(Page { items, total, is_total_partial: false, missing_brokers: Vec::new() })
     }
 }
 
 impl<T> Page<T> {
     pub(crate) fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
-        let Self { items, total, missing_brokers } = self;
-        Page { items: items.into_iter().map(convert).collect(), total, missing_brokers }
+        let Self { items, total, is_total_partial, missing_brokers } = self;
+        Page { items: items.into_iter().map(convert).collect(), total, is_total_partial, missing_brokers }
     }
 
     pub(crate) fn missing(self, missing_brokers: Vec<MissingBroker>) -> Self {

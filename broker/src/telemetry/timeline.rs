@@ -154,12 +154,13 @@ impl Timeline {
         (timeline.clone(), Writer { timeline, files, stored, is_failing: false })
     }
 
-    /// Returns the events after `cursor` that are not older than `since_ms`, and the cursor for the next call. Ignores a
-    /// cursor from another process.
-    pub(crate) fn list(&self, since_ms: i64, cursor: Cursor) -> (Vec<Event>, Cursor) {
+    /// Returns the last `limit` events after `cursor` that are not older than `since_ms`, and the cursor for the next
+    /// call. Ignores a cursor from another process.
+    pub(crate) fn list(&self, since_ms: i64, cursor: Cursor, limit: usize) -> (Vec<Event>, Cursor) {
         let start = if cursor.incarnation == self.incarnation { cursor.position } else { 0 };
         let (lines, position) = self.lines_from(start, since_ms);
-        let events = lines.iter().filter_map(|line| serde_json::from_slice(line).ok()).collect();
+        let newest = lines.iter().skip(lines.len().saturating_sub(limit));
+        let events = newest.filter_map(|line| serde_json::from_slice(line).ok()).collect();
         (events, Cursor { incarnation: self.incarnation, position })
     }
 

@@ -95,7 +95,7 @@ impl EventReader {
         }
         let calls = self.brokers.iter().map(|broker| {
             let after = self.cursors.get(&broker.broker_id).copied();
-            let request = v1::ListEventsRequest { since_ms: self.since_ms, after };
+            let request = v1::ListEventsRequest { since_ms: self.since_ms, after, limit: 0 };
             self.admin
                 .call_telemetry(broker, move |mut client| async move { client.list_events(request).await })
         });

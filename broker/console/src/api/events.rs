@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use utoipa::{IntoParams, ToSchema};
 
+/// How many events a page requests from each broker in addition to its own. Brokers record a shared event at slightly
+/// different times, and the first copy may be among these.
+const MARGIN_EVENTS: usize = 200;
+
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct EventsQuery {
@@ -70,10 +74,29 @@ pub(crate) async fn list_events(
     Query(list): Query<ListQuery>,
     Query(query): Query<EventsQuery>,
 ) -> Result<Json<Page<Event>>> {
+    select(caller, list, query, 0).await.map(Json)
+}
+
+/// Like [`list_events`], but without a filter it requests only the newest events, so the total may be a lower bound.
+pub(crate) async fn newest_events(
+    caller: Caller,
+    list: ListQuery,
+    query: EventsQuery,
+) -> Result<Page<Event>> {
+    let wanted = list.offset.unwrap_or(0).saturating_add(list.limit()).saturating_add(MARGIN_EVENTS);
+    let is_filtered = list.is_search() || query.problems_only == Some(true);
+    select(caller, list, query, if is_filtered { 0 } else { u32::try_from(wanted).unwrap_or(0) }).await
+}
+
+/// Selects a page from the newest `limit` events of each broker, or from all if it is 0.
+async fn select(caller: Caller, list: ListQuery, query: EventsQuery, limit: u32) -> Result<Page<Event>> {
     let since = query.since.as_deref().filter(|since| !since.is_empty());
     let since_ms = since.map(|since| cairn_values::timestamp_ms(since, caller.backend.now_ms())).transpose();
     let since_ms = since_ms.map_err(|error| Problem::invalid(format!("since: {error}")))?.unwrap_or(0);
-    let gathered = caller.call_all(LIST_EVENTS, v1::ListEventsRequest { since_ms, after: None }).await?;
+    let gathered =
+        caller.call_all(LIST_EVENTS, v1::ListEventsRequest { since_ms, after: None, limit }).await?;
+    let is_partial =
+        limit > 0 && gathered.responses.iter().any(|(_, part)| part.events.len() >= limit as usize);
     let select = move || {
         let mut events = merge(gathered.responses);
         events.retain(|event| query.problems_only != Some(true) || event.level != "INFO");
@@ -81,7 +104,7 @@ pub(crate) async fn list_events(
             let fields = event.fields.iter().map(|(name, value)| format!(" {name}={value}"));
             format!("{} {}{}", event.kind, event.message, fields.collect::<String>())
         };
-        Ok(Json(list.page(events, text)?.missing(gathered.missing)))
+        Ok(Page { is_total_partial: is_partial, ..list.page(events, text)?.missing(gathered.missing) })
     };
     off_thread(select).await?
 }

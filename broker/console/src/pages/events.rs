@@ -10,7 +10,7 @@ use super::{
     },
 };
 use crate::{
-    api::events::{Event, EventsQuery, list_events},
+    api::events::{Event, EventsQuery, newest_events},
     caller::Caller,
     problem::Result,
 };
@@ -30,7 +30,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<E
         }
         label.check { input type="checkbox" name="problems_only" value="true" checked[query.problems_only == Some(true)]; "Problems only" }
     };
-    let page = list_events(caller, listing.query(), Query(query)).await?;
+    let page = newest_events(caller, listing.query.clone(), query).await?;
     let columns = [Text("Time (UTC)"), Text("Level"), Text("Event"), Number("Broker")];
     let body = html! {
         (heading("Events", "What happened in the cluster and why, newest first.", html! {}))

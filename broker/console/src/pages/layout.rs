@@ -1,6 +1,6 @@
 //! The frame of every page, and the parts that pages share.
 
-use super::{View, forms::Action};
+use super::{View, assets, forms::Action};
 use crate::{
     caller::{Caller, MissingBroker},
     problem::Problem,
@@ -49,14 +49,15 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (view.title) " · Cairn" }
-                link rel="icon" href="/console/assets/logo.svg";
-                link rel="stylesheet" href="/console/assets/console.css";
-                script type="module" src="/console/assets/console.js" {}
+                link rel="icon" href=(assets::url("logo.svg"));
+                link rel="stylesheet" href=(assets::url("console.css"));
+                @for script in assets::scripts() { link rel="modulepreload" href=(script); }
+                script type="module" src=(assets::url("console.js")) {}
             }
             body.bare[caller.is_none()] {
                 a.skip href="#main" { "Skip to content" }
                 header.sidebar {
-                    a.brand href="/console/" { img src="/console/assets/logo.svg" alt="" width="26" height="26"; "Cairn" }
+                    a.brand href="/console/" { img src=(assets::url("logo.svg")) alt="" width="26" height="26"; "Cairn" }
                     @if let Some(caller) = caller { (navigation(current)) (account(caller)) }
                 }
                 main #main {

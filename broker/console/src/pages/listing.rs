@@ -78,13 +78,12 @@ impl Listing {
         columns: &[Column],
         row: impl Fn(&T) -> Markup,
     ) -> Markup {
-        let is_search = self.query.search.as_ref().is_some_and(|search| !search.is_empty());
         html! {
             div #list data-live {
                 (missing(&page.missing_brokers))
                 div.card {
                     @if page.total == 0 {
-                        p.state { @if is_search { "No " (noun) " match the search." } @else { (empty) } }
+                        p.state { @if self.query.is_search() { "No " (noun) " match the search." } @else { (empty) } }
                     } @else {
                         (table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }))
                         (self.pager(page))
@@ -100,7 +99,7 @@ impl Listing {
         let link = |offset| format!("?{}offset={offset}", self.others);
         html! {
             div.pager {
-                span { (number((first + 1).min(end))) "–" (number(end)) " of " (number(page.total)) }
+                span { (number((first + 1).min(end))) "–" (number(end)) @if !page.is_total_partial { " of " (number(page.total)) } }
                 @if first > 0 { a.button href=(link(first.saturating_sub(self.query.limit()))) { "Previous" } }
                 @if end < page.total { a.button href=(link(end)) { "Next" } }
             }

@@ -1,6 +1,7 @@
 //! The console's pages, rendered from templates that escape every value. Pages only read: their forms send changes to the API.
 
 mod access;
+mod assets;
 mod brokers;
 mod chart;
 mod events;
@@ -17,32 +18,18 @@ mod topic;
 mod topics;
 mod transactions;
 
+pub(crate) use assets::ASSETS_PATH;
+
 use crate::{caller::Caller, problem::Problem};
 use axum::{
     Extension, Router,
-    http::{StatusCode, Uri, header},
+    http::{StatusCode, Uri},
     response::{Html, IntoResponse, Redirect, Response},
     routing::get,
 };
 use maud::Markup;
 
 pub(crate) const LOGIN_PATH: &str = "/console/login";
-pub(crate) const ASSETS_PATH: &str = "/console/assets/";
-
-macro_rules! assets {
-    ($($name:literal $content_type:literal,)*) => {
-        [$(($name, concat!($content_type, "; charset=utf-8"), include_str!(concat!("../../assets/", $name))),)*]
-    };
-}
-
-const ASSETS: &[(&str, &str, &str)] = &assets![
-    "console.css" "text/css",
-    "console.js" "text/javascript",
-    "forms.js" "text/javascript",
-    "live.js" "text/javascript",
-    "tail.js" "text/javascript",
-    "logo.svg" "image/svg+xml",
-];
 
 /// A page without the layout around it.
 #[derive(Clone)]
@@ -81,10 +68,7 @@ pub(crate) fn router() -> Router {
         .route("/console/acls", get(access::acls))
         .route("/console/quotas", get(access::quotas))
         .route(LOGIN_PATH, get(access::login));
-    ASSETS.iter().fold(pages, |router, &(name, content_type, text)| {
-        let asset = async move || ([(header::CONTENT_TYPE, content_type)], text);
-        router.route(&[ASSETS_PATH, name].concat(), get(asset))
-    })
+    assets::add_routes(pages)
 }
 
 /// Puts the layout around a [`View`] or a [`Problem`]. Other responses pass unchanged.

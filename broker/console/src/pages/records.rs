@@ -23,7 +23,7 @@ use std::{collections::HashMap, time::Duration};
 const PAGE_RECORDS: u32 = 50;
 /// With a filter, one step reads this many records, and a page takes steps for this long.
 const SCAN_RECORDS: u32 = 500;
-const SCAN_TIME: Duration = Duration::from_millis(150);
+const SCAN_TIME: Duration = Duration::from_millis(100);
 const TAIL_WAIT: Duration = Duration::from_secs(20);
 const HEADERS_SHOWN_MAX: usize = 100;
 

@@ -16,6 +16,6 @@ pub(crate) fn recent_crashes(now_ms: i64) -> Vec<(BrokerId, Duration)> {
         let age_ms = u64::try_from(now_ms.saturating_sub(event.time_ms)).unwrap_or(0);
         is_crash.then_some((broker, Duration::from_millis(age_ms)))
     };
-    let (events, _) = timeline.list(now_ms.saturating_sub(WINDOW_MS), Cursor::default());
+    let (events, _) = timeline.list(now_ms.saturating_sub(WINDOW_MS), Cursor::default(), usize::MAX);
     events.iter().filter_map(crash).collect()
 }

@@ -19,7 +19,7 @@ fn record(timeline: &Timeline, times: Range<i64>) {
 }
 
 fn times(timeline: &Timeline, since_ms: i64, cursor: Cursor) -> Vec<i64> {
-    timeline.list(since_ms, cursor).0.iter().map(|event| event.time_ms).collect()
+    timeline.list(since_ms, cursor, usize::MAX).0.iter().map(|event| event.time_ms).collect()
 }
 
 fn stored_times(directory: &Path) -> Vec<i64> {
@@ -31,11 +31,21 @@ fn cursor_selects_newer_events_only_in_its_own_process() {
     let directory = tempfile::tempdir().expect("a directory");
     let (timeline, mut writer) = open(directory.path());
     record(&timeline, 0..3);
-    let (_, cursor) = timeline.list(0, Cursor::default());
+    let (_, cursor) = timeline.list(0, Cursor::default(), usize::MAX);
     record(&timeline, 3..5);
     assert_eq!(times(&timeline, 0, cursor), [3, 4]);
     writer.store();
     assert_eq!(times(&open(directory.path()).0, 2, cursor), [2, 3, 4]);
+}
+
+#[test]
+fn limit_selects_the_newest_events() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (timeline, _writer) = open(directory.path());
+    record(&timeline, 0..5);
+    let (events, cursor) = timeline.list(0, Cursor::default(), 2);
+    assert_eq!(events.iter().map(|event| event.time_ms).collect::<Vec<_>>(), [3, 4]);
+    assert_eq!(cursor.position, 5);
 }
 
 #[test]

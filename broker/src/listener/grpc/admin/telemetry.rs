@@ -19,14 +19,15 @@ impl Telemetry for Services {
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
         self.admit_telemetry(&request, Operation::Describe)?;
-        let v1::ListEventsRequest { since_ms, after } = request.into_inner();
+        let v1::ListEventsRequest { since_ms, after, limit } = request.into_inner();
         let v1::EventCursor { incarnation, position } = after.unwrap_or_default();
         let Some(timeline) = timeline::current() else {
             return Ok(Response::new(Default::default()));
         };
         // Decoding a full timeline takes too long for an async worker.
-        let listed =
-            tokio::task::spawn_blocking(move || timeline.list(since_ms, Cursor { incarnation, position }));
+        let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let list = move || timeline.list(since_ms, Cursor { incarnation, position }, limit);
+        let listed = tokio::task::spawn_blocking(list);
         let (events, Cursor { incarnation, position }) =
             listed.await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(v1::ListEventsResponse {
