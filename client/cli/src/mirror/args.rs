@@ -59,7 +59,7 @@ pub(crate) struct MirrorArgs {
     #[arg(short = 'z', long, value_enum, ignore_case = true, default_value_t, value_name = "CODEC")]
     compression: CompressionOption,
     /// The most bytes of records in one transaction; the mirror reads half as much ahead
-    #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = |text: &str| values::size(text, 65_536..=1 << 30))]
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = |text: &str| values::size(text, 65_536..=1 << 30))]
     buffer_bytes: u32,
     /// How long a transaction waits for more records
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = commit_interval)]
