@@ -47,6 +47,8 @@ async fn bad_requests_get_a_problem_and_write_nothing() -> Result<()> {
         http.raw("POST /api/v1/topics/t/records", oversized).await?.error().await?,
         "413 REQUEST_TOO_LARGE"
     );
+    let stalled = "Content-Type: application/json\r\nContent-Length: 17\r\n\r\n{\"records\":[{}]}";
+    assert_eq!(http.raw("POST /api/v1/topics/t/records", stalled).await?.error().await?, "408 TIMED_OUT");
     let form = "Content-Type: text/plain\r\nContent-Length: 16\r\n\r\n{\"records\":[{}]}";
     assert_eq!(http.raw("POST /api/v1/topics/t/records", form).await?.error().await?, "415 INVALID_REQUEST");
     assert_eq!(read(&http, "t", "").await?.0, json!([]));

@@ -3,8 +3,9 @@
 use super::{column, create, produce, read, start};
 use crate::fixture;
 use anyhow::Result;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use cairn_client::Record;
-use cairn_tests::waiting::eventually;
+use cairn_tests::{http::Http, waiting::eventually};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::task::block_in_place;
@@ -130,6 +131,28 @@ async fn cursor_moves_between_brokers_and_through_a_kill_without_gap_or_repeat()
         Ok::<_, anyhow::Error>(column(&brokers[0].ok("GET cluster/health", "").await?["findings"], "/id"))
     };
     eventually("the finding", async || Ok((findings().await?[0] == "broker-down").then_some(()))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cursor_after_records_that_the_leader_lacks_is_rejected() -> Result<()> {
+    let fixture = fixture()?;
+    let (mut cluster, [http]) = start(&fixture, &[]).await?;
+    create(&http, "t", 1).await?;
+    produce(&http, "t", 0, &["a"]).await?;
+    let at_one = read(&http, "t", "").await?.1;
+    // A restart begins a new leader epoch.
+    block_in_place(|| cluster.stop(1).and_then(|_| cluster.start_all()))?;
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
+    produce(&http, "t", 0, &["b", "c", "d"]).await?;
+    assert_eq!(read(&http, "t", &at_one).await?.0, json!(["b", "c", "d"]));
+
+    // This is the cursor of a reader that saw a second record in the first epoch.
+    let mut cursor = URL_SAFE_NO_PAD.decode(at_one.trim_start_matches("cursor="))?;
+    let offset_field = cursor.windows(2).rposition(|field| field == [0x10, 1]).unwrap();
+    cursor[offset_field + 1] = 2;
+    let request = format!("GET topics/t/records?cursor={}", URL_SAFE_NO_PAD.encode(cursor));
+    assert_eq!(http.error(&request, "").await?, "410 LOG_TRUNCATED");
+    Ok(())
 }
 
 /// Returns an event's id and its data.
