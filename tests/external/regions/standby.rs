@@ -18,6 +18,8 @@ use tokio::time::{sleep, timeout};
 
 const ROUND_TRIP: Duration = Duration::from_millis(80);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Five seconds of records: one each for the group's commit interval and the mirror's refresh, and three for a slow machine.
+const REPEATED_MAX: usize = 5000;
 
 /// Writes 1,000 records per second until the future is dropped.
 async fn produce(client: &Client) -> Result<()> {
@@ -92,7 +94,8 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
     let repeated = consumed.intersection(&after).count();
     println!("of {} records, the standby lacked {missing}; the group repeated {repeated}", records.len());
     println!("the group had its first record {recovery:.2?} after the failover began");
-    ensure!(repeated < consumed.len(), "the group's offsets were not translated");
+    ensure!(consumed.len() > 2 * REPEATED_MAX, "the group read only {} records", consumed.len());
+    ensure!(repeated <= REPEATED_MAX, "the group's offsets on the standby were out of date");
 
     // The mirror delivers the missing records when the primary is back.
     let mut mirror = MirrorProcess::start(&cairn(), &source, &target, "--regex .* --exit-at-end")?;
