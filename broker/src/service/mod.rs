@@ -73,7 +73,7 @@ use cairn_replication::Replicas;
 use image_cache::ImageCache;
 use produce::producer_ids::ProducerIds;
 use status::group_lag::LagTracker;
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+use std::{borrow::Borrow, fmt, future::Future, ops::Deref, sync::Arc, time::Duration};
 use tokio::sync::{RwLock, watch};
 
 /// The components of a broker.
@@ -117,7 +117,20 @@ pub struct BrokerParts {
 /// The broker. Cheap to clone.
 #[derive(Clone)]
 pub struct Broker {
-    inner: Arc<Inner>,
+    inner: SharedInner,
+}
+
+/// [`Inner`] behind a trait object, which shortens the build. With a plain `Arc<Inner>`, the compiler proves again for each
+/// gRPC method that every component of the broker is `Send` and `Sync`.
+#[derive(Clone)]
+struct SharedInner(Arc<dyn Borrow<Inner> + Send + Sync>);
+
+impl Deref for SharedInner {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        (*self.0).borrow()
+    }
 }
 
 struct Inner {
@@ -151,7 +164,7 @@ impl Broker {
         let wall_time = Duration::from_millis(u64::try_from(parts.clock.wall_ms()).unwrap_or(0));
         let (producer_ids, config_changes) = (ProducerIds::default(), RwLock::new(()));
         Self {
-            inner: Arc::new(Inner {
+            inner: SharedInner(Arc::new(Inner {
                 start_time: wall_time.saturating_sub(started.0),
                 requests: RequestMeters::new(),
                 partition_changes: parking_lot::Mutex::default(),
@@ -164,7 +177,7 @@ impl Broker {
                 started,
                 producer_ids,
                 config_changes,
-            }),
+            })),
         }
     }
 
