@@ -38,6 +38,8 @@ pub enum Feature {
     ConsumerGroups,
     /// The balancer's state and decommissioned brokers in commands and snapshots, and the internal `Balancing` service.
     Balancer,
+    /// Metadata commands and snapshots of format 4.
+    MetadataFormat4,
 }
 
 impl Feature {
@@ -54,6 +56,7 @@ impl Feature {
             | Self::Transactions
             | Self::ConsumerGroups
             | Self::Balancer => 2,
+            Self::MetadataFormat4 => 3,
         })
     }
 }
@@ -62,7 +65,7 @@ impl FeatureLevel {
     /// The level of the first release, and of every cluster until it is raised.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports.
-    pub const LATEST: Self = Self(2);
+    pub const LATEST: Self = Self(3);
 
     /// The number itself.
     pub const fn get(self) -> u32 {

@@ -19,7 +19,13 @@ const COMMAND_FORMAT: u32 = format_at(FeatureLevel::LATEST);
 
 /// The format of commands and snapshots at a level. Each level has its own, so that builds of lower levels stop at it.
 pub(crate) const fn format_at(level: FeatureLevel) -> u32 {
-    if level.allows(Feature::MetadataFormat3) { 3 } else { 2 }
+    if level.allows(Feature::MetadataFormat4) {
+        4
+    } else if level.allows(Feature::MetadataFormat3) {
+        3
+    } else {
+        2
+    }
 }
 
 /// The state machine rules for a logged command: those of the build that wrote it. Replaying under other rules would

@@ -126,6 +126,18 @@ fn commands_and_snapshots_have_the_format_of_the_level() {
 }
 
 #[test]
+fn level_3_has_formats_that_level_2_rejects() {
+    let mut cluster = Cluster::with_brokers(1);
+    cluster.apply(raise(&cluster)).expect("accepted");
+    let planned = plan_level(&cluster.state, &ids(&[1]), &reports(&cluster, &[3]), NOW).expect("a raise");
+    assert!(cluster.state.encode_proposal(&planned).expect("allowed").starts_with(br#"{"format":4,"#));
+    cluster.apply(planned).expect("accepted");
+    let file = snapshot::encode::<()>(&cluster.state, None);
+    assert_eq!(file[8..12], 4u32.to_be_bytes());
+    assert_eq!(snapshot::decode::<()>(&file), Ok((cluster.state, None)));
+}
+
+#[test]
 fn setting_above_the_level_is_rejected_before_proposing_and_in_apply() {
     let mut cluster = Cluster::with_brokers(1);
     cluster.create(1, &[], 1).expect("created");
