@@ -166,7 +166,7 @@ async fn host_network_and_space_faults() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/extended doctor"]
 async fn skewed_clock_and_older_version() -> Result<()> {
-    let release = PathBuf::from(std::env::var("CAIRN_RELEASE_BIN").context("CAIRN_RELEASE_BIN is not set")?);
+    let release = PathBuf::from(std::env::var("CAIRN_LEVEL_1_BIN").context("CAIRN_LEVEL_1_BIN is not set")?);
     let mut scenario = Scenario::start(&options().argument("--feature-level-max", "1")).await?;
     scenario.restart(|command| {
         command

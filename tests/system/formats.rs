@@ -4,12 +4,13 @@
 //! was written by the same function that this test runs against the current build. Set `WRITE_FIXTURE=DIRECTORY` to
 //! save its output there.
 //!
-//! The modules test feature levels, with the directories of the level-1 release in `fixtures/level-1` (`docs/upgrades.md`).
+//! The modules test feature levels, with the directories of each release in `fixtures/level-N` (`docs/upgrades.md`).
 
 mod archive;
 mod brokers;
 mod content;
-mod level_one;
+mod fixtures;
+mod level_two;
 mod raise_faults;
 mod release;
 

@@ -91,7 +91,10 @@ impl Run {
 }
 
 /// Checks a finished workload's history, and returns its counts.
-fn summarize(client: &str, recorder: &TransactionRecorder) -> Result<String> {
+///
+/// # Errors
+/// The history has an anomaly, a client failed, or too little was checked.
+pub fn summarize(client: &str, recorder: &TransactionRecorder) -> Result<String> {
     let history = recorder.take();
     let [committed, aborted, unknown] =
         [Outcome::Committed, Outcome::Aborted, Outcome::Unknown].map(|outcome| history.count(outcome));

@@ -1,33 +1,39 @@
 //! The data directories of a cluster as one small file: zstd over, for each file, a line `LENGTH BROKER/PATH` and its bytes.
 
+use super::brokers::Brokers;
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::{cluster::Cluster, tree};
+use cairn_tests::tree;
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
+/// What the paths of the files in a broker's second directory start with.
+const EXTRA: &str = "extra";
+
 /// A file of a data directory.
 pub(super) struct StoredFile {
     pub(super) broker: u8,
-    /// Relative to the data directory.
+    /// Relative to the first data directory, or [`EXTRA`] and the path in the second.
     pub(super) path: PathBuf,
     pub(super) bytes: Vec<u8>,
 }
 
 /// All files of a cluster whose brokers are stopped.
-pub(super) fn cluster_files(cluster: &Cluster) -> Result<Vec<StoredFile>> {
+pub(super) fn cluster_files(cluster: &Brokers) -> Result<Vec<StoredFile>> {
     let mut files = Vec::new();
     for broker in cluster.ids() {
-        let directory = cluster.data(broker)?;
-        for path in tree::files(&directory)? {
-            files.push(StoredFile { broker, bytes: fs::read(directory.join(&path))?, path });
+        for (directory, prefix) in cluster.directories(broker)?.iter().zip(["", EXTRA]) {
+            for path in tree::files(directory)? {
+                let bytes = fs::read(directory.join(&path))?;
+                files.push(StoredFile { broker, bytes, path: Path::new(prefix).join(path) });
+            }
         }
     }
     Ok(files)
 }
 
-pub(super) fn write(cluster: &Cluster, archive: &Path) -> Result<()> {
+pub(super) fn write(cluster: &Brokers, archive: &Path) -> Result<()> {
     let mut packed = Vec::new();
     // The lock file holds only a process id.
     for StoredFile { broker, path, bytes } in
@@ -44,9 +50,9 @@ pub(super) fn write(cluster: &Cluster, archive: &Path) -> Result<()> {
     Ok(fs::write(archive, zstd::encode_all(packed.as_slice(), 19)?)?)
 }
 
-/// The files of `fixtures/level-1/NAME.zst`.
-pub(super) fn read(name: &str) -> Result<Vec<StoredFile>> {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/level-1/{name}.zst"));
+/// The files of `fixtures/level-LEVEL/NAME.zst`.
+pub(super) fn read(level: u32, name: &str) -> Result<Vec<StoredFile>> {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/level-{level}/{name}.zst"));
     let packed = zstd::decode_all(fs::File::open(&archive).with_context(|| name.to_owned())?)?;
     let (mut files, mut rest) = (Vec::new(), packed.as_slice());
     while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
@@ -61,9 +67,13 @@ pub(super) fn read(name: &str) -> Result<Vec<StoredFile>> {
 }
 
 /// Unpacks a fixture into the data directories of a cluster that has not been started.
-pub(super) fn restore(name: &str, cluster: &Cluster) -> Result<()> {
-    for StoredFile { broker, path, bytes } in read(name)? {
-        let file = cluster.data(broker)?.join(path);
+pub(super) fn restore(name: &str, cluster: &Brokers) -> Result<()> {
+    for StoredFile { broker, path, bytes } in read(cluster.level, name)? {
+        let directories = cluster.directories(broker)?;
+        let file = match path.strip_prefix(EXTRA) {
+            Ok(path) => directories[1].join(path),
+            Err(_) => directories[0].join(path),
+        };
         fs::create_dir_all(file.parent().context("a directory")?)?;
         fs::write(file, bytes)?;
     }

@@ -15,6 +15,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// The highest feature level of this build.
+pub(super) const LATEST: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Stored fixtures age, so nothing in them may expire.
 const CENTURY_MS: &str = "3153600000000";
@@ -22,24 +24,26 @@ const CENTURY_MS: &str = "3153600000000";
 /// The build that a broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
-    /// The level-1 release.
+    /// The release of the cluster's [`Brokers::level`].
     Release,
-    /// This build with `--feature-level-max 1`.
+    /// This build with that level as `--feature-level-max`.
     Held,
     /// This build.
     Current,
 }
 
-/// A program of the level-1 release.
-pub(super) fn release_program(name: &str) -> Result<PathBuf> {
-    let directory =
-        std::env::var_os("CAIRN_RELEASE_BIN").context("run this test with .ci/extended upgrade")?;
+/// A program of the release that introduced this level.
+pub(super) fn release_program(level: u32, name: &str) -> Result<PathBuf> {
+    let directory = std::env::var_os(format!("CAIRN_LEVEL_{level}_BIN"))
+        .context("run this test with .ci/extended upgrade")?;
     Ok(PathBuf::from(directory).join(name))
 }
 
 /// A cluster in which each broker can be given a [`Version`] for its next start.
 pub(super) struct Brokers {
     cluster: Cluster,
+    /// The feature level from which the cluster is upgraded.
+    pub(super) level: u32,
     /// How this build starts each broker.
     commands: Vec<BrokerCommand>,
     /// Dropped after the brokers.
@@ -48,7 +52,7 @@ pub(super) struct Brokers {
 
 impl Brokers {
     /// None of them is running yet.
-    pub(super) fn new(count: u8) -> Result<Self> {
+    pub(super) fn new(level: u32, count: u8) -> Result<Self> {
         let options = ClusterOptions::of(count)
             .expecting_warnings()
             .argument("--reserve-bytes", "65536")
@@ -60,14 +64,23 @@ impl Brokers {
         let fixture = super::fixture()?;
         let cluster = Cluster::stopped(&fixture, &options)?;
         let commands = cluster.ids().into_iter().map(|id| cluster.command_of(id)).collect::<Result<_>>()?;
-        Ok(Self { cluster, commands, fixture })
+        Ok(Self { cluster, level, commands, fixture })
+    }
+
+    /// A broker's data directories. It has a second one from level 2 on.
+    pub(super) fn directories(&self, id: u8) -> Result<Vec<PathBuf>> {
+        let extra = (self.level >= 2).then(|| self.fixture.path().join(format!("extra-of-broker-{id}")));
+        Ok([self.data(id)?].into_iter().chain(extra).collect())
     }
 
     pub(super) fn set_version(&mut self, id: u8, version: Version) -> Result<()> {
-        let command = self.commands[usize::from(id) - 1].clone();
+        let mut command = self.commands[usize::from(id) - 1].clone();
+        if let Some(extra) = self.directories(id)?.get(1) {
+            command = command.argument("--extra-data-dirs").argument(extra);
+        }
         let command = match version {
-            Version::Release => command.program(release_program("cairn-broker")?),
-            Version::Held => command.argument("--feature-level-max").argument("1"),
+            Version::Release => command.program(release_program(self.level, "cairn-broker")?),
+            Version::Held => command.argument("--feature-level-max").argument(self.level.to_string()),
             Version::Current => command,
         };
         self.cluster.set_command(id, command)
@@ -84,12 +97,14 @@ impl Brokers {
         tokio::task::block_in_place(|| self.ids().into_iter().try_for_each(|id| self.stop(id)))
     }
 
-    /// Waits until the cluster is at level 2 and every `cairn.meta` records that.
+    /// Waits until the cluster is at the latest level and every `cairn.meta` records that.
     pub(super) async fn wait_until_raised(&self) -> Result<()> {
-        wait_for_level(&self.client().await?, 2, &[]).await?;
-        eventually("format 2 in every cairn.meta", async || {
+        wait_for_level(&self.client().await?, LATEST, &[]).await?;
+        eventually("the latest format in every cairn.meta", async || {
             for id in self.ids() {
-                ensure!(meta_level(&fs::read(self.data(id)?.join("cairn.meta"))?)? == 2, "broker {id}");
+                for directory in self.directories(id)? {
+                    ensure!(meta_level(&fs::read(directory.join("cairn.meta"))?)? == LATEST, "{directory:?}");
+                }
             }
             Ok(())
         })
@@ -151,24 +166,24 @@ pub(super) fn meta_level(file: &[u8]) -> Result<u32> {
     Ok(line.strip_prefix("cairn.meta format ").context("a format")?.parse()?)
 }
 
-/// Fails if the file has a format number, or holds a metadata command, that level 1 cannot read.
-pub(super) fn check_level_1(file: &StoredFile) -> Result<()> {
+/// Fails if the file has a format number, or holds a metadata command, that this level cannot read.
+pub(super) fn check_level(level: u32, file: &StoredFile) -> Result<()> {
     let StoredFile { broker, path, bytes } = file;
     let name = path.file_name().context("a name")?.to_string_lossy();
     let is_readable = match name.as_ref() {
-        "cairn.meta" | "broker-epoch" | "clean-shutdown" => {
-            bytes.starts_with(format!("{name} format 1\n").as_bytes())
-        }
+        "cairn.meta" => meta_level(bytes)? <= level,
+        "broker-epoch" | "clean-shutdown" => bytes.starts_with(format!("{name} format 1\n").as_bytes()),
         "checkpoint" => bytes[8..12] == 1u32.to_le_bytes(),
-        "snapshot" | "snapshot.copy" => bytes[8..12] <= 2u32.to_be_bytes()[..],
+        "snapshot" | "snapshot.copy" => bytes[8..12] <= (level + 1).to_be_bytes()[..],
         name if name.ends_with(".producers") || name.ends_with(".index") => {
             bytes.get(4).is_none_or(|version| *version <= 1)
         }
         name if name.ends_with(".log") && path.starts_with("metadata") => {
-            !contains(bytes, br#"{"format":3"#) && !contains(bytes, b"level_max")
+            let has_format = |format| contains(bytes, format!(r#"{{"format":{format}"#).as_bytes());
+            !(level + 2..=LATEST + 1).any(has_format) && (level > 1 || !contains(bytes, b"level_max"))
         }
         _ => true,
     };
-    ensure!(is_readable, "broker {broker}: level 1 cannot read {}", path.display());
+    ensure!(is_readable, "broker {broker}: level {level} cannot read {}", path.display());
     Ok(())
 }

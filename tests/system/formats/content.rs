@@ -1,6 +1,9 @@
-//! What the level-1 fixtures contain: how it is written, and how a cluster proves that it still has all of it.
+//! What the fixtures contain: how it is written, and how a cluster proves that it still has all of it.
 
-use super::brokers::{Brokers, Version, eventually, wait_until_in_sync};
+use super::{
+    brokers::{Brokers, Version, eventually, wait_until_in_sync},
+    level_two,
+};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_client::Client;
@@ -40,7 +43,7 @@ pub(super) fn cairn(cluster: &Cluster) -> CommandLine {
     CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), cluster.addresses().join(","))
 }
 
-fn run(cluster: &Cluster, args: &str, input: &str) -> Result<()> {
+pub(super) fn run(cluster: &Cluster, args: &str, input: &str) -> Result<()> {
     cairn(cluster).run_with_input(args.split(' '), input.as_bytes())?.expect_code(0).map(drop)
 }
 
@@ -73,6 +76,9 @@ pub(super) async fn write(brokers: &mut Brokers, version: Version, stop_mode: St
         send_batch(brokers, batch).await?;
     }
     run(brokers, "consume orders --group billing --count 100", "")?;
+    if brokers.level >= 2 {
+        level_two::write_first_half(brokers).await?;
+    }
     brokers.stop_all()?;
 
     brokers.start_as(version)?;
@@ -85,6 +91,9 @@ pub(super) async fn write(brokers: &mut Brokers, version: Version, stop_mode: St
     }
     run(brokers, "consume orders --group billing --count 50", "")?;
     eventually("a commit over the Kafka protocol", async || join_and_commit(brokers).await).await?;
+    if brokers.level >= 2 {
+        level_two::write_second_half(brokers).await?;
+    }
     match stop_mode {
         StopMode::Clean => brokers.stop_all(),
         StopMode::Killed => brokers.kill_all(),
@@ -109,10 +118,13 @@ fn write_compacted_topic(cluster: &Cluster) -> Result<()> {
     run(cluster, "produce prices --key-delimiter : --batch-bytes 8192", &lines)
 }
 
-async fn wait_for_compaction(cluster: &Cluster) -> Result<()> {
+async fn wait_for_compaction(cluster: &Brokers) -> Result<()> {
     eventually("a compacted segment on every broker", async || {
         for id in cluster.ids() {
-            let files = tree::files(&cluster.data(id)?)?;
+            let mut files = Vec::new();
+            for directory in cluster.directories(id)? {
+                files.extend(tree::files(&directory)?);
+            }
             let mut names = files.iter().map(|file| file.to_string_lossy());
             ensure!(
                 names.any(|name| name.ends_with(".log") && name.matches('.').count() == 2),
@@ -210,7 +222,7 @@ pub(super) async fn check_orders(client: &Client) -> Result<()> {
 }
 
 /// Checks records, committed offsets and duplicate detection. The producer has written `batches` by now.
-pub(super) async fn check(cluster: &Cluster, batches: i32) -> Result<()> {
+pub(super) async fn check(cluster: &Brokers, batches: i32) -> Result<()> {
     let client = cluster.client().await?;
     wait_until_in_sync(&client).await?;
     check_orders(&client).await?;
@@ -233,7 +245,12 @@ pub(super) async fn check(cluster: &Cluster, batches: i32) -> Result<()> {
         "{numbered:?}"
     );
 
-    for (group, expected) in GROUPS {
+    let mut groups = GROUPS.to_vec();
+    if cluster.level >= 2 {
+        level_two::check(cluster, &client).await?;
+        groups.push(level_two::GROUP);
+    }
+    for (group, expected) in groups {
         let fetched = eventually("the group's coordinator", async || {
             let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
             let fetched = coordinator(cluster, group).await?.call(5, &request).await?;

@@ -2,7 +2,7 @@
 
 use super::{
     archive::{self, StoredFile},
-    brokers::{check_level_1, meta_level},
+    brokers::{LATEST, check_level, meta_level},
     content::check_orders,
 };
 use anyhow::{Context as _, Result, ensure};
@@ -28,7 +28,7 @@ const DIRECTORY: &str = "/cairn";
 
 fn disk_with_fixture() -> Result<FaultyDisk> {
     let disk = FaultyDisk::new(1);
-    for StoredFile { path, bytes, .. } in archive::read("one-clean")? {
+    for StoredFile { path, bytes, .. } in archive::read(1, "one-clean")? {
         let path = Path::new(DIRECTORY).join(path);
         let (parent, name) = path.parent().zip(path.file_name()).context("a file")?;
         disk.make_durable_dir(parent)?;
@@ -57,12 +57,12 @@ fn marked_level(disk: &FaultyDisk) -> Result<u32> {
     meta_level(&disk.content(&Path::new(DIRECTORY).join("cairn.meta"))?)
 }
 
-/// Checks that the broker is at level 2 and has its records, and stops it.
+/// Checks that the broker is at the latest level and has its records, and stops it.
 async fn check_raised(node: Node, disk: &FaultyDisk) -> Result<()> {
-    ensure!(marked_level(disk)? == 2, "the directory is not marked");
+    ensure!(marked_level(disk)? == LATEST, "the directory is not marked");
     let client = Client::connect(&node.grpc_address().context("it listens")?.to_string()).await?;
     let (_, status) = client.admin().cluster_status_and_level().await?;
-    ensure!(status.level == 2, "{status:?}");
+    ensure!(status.level == LATEST, "{status:?}");
     check_orders(&client).await?;
     client.close().await;
     Ok(node.shutdown().await?)
@@ -97,11 +97,11 @@ async fn recover(disk: &FaultyDisk) -> Result<u32> {
     let marked = marked_level(disk)?;
     if marked == 1 {
         for (path, _) in disk.files().iter().filter(|(path, _)| path.starts_with("/cairn/data")) {
-            check_level_1(&StoredFile { broker: 1, path: path.clone(), bytes: disk.content(path)? })?;
+            check_level(1, &StoredFile { broker: 1, path: path.clone(), bytes: disk.content(path)? })?;
         }
     }
     // A marked directory must have the raise in its metadata: with the level held, this start cannot repeat it.
-    let feature_level_max = if marked == 2 { 1 } else { 0 };
+    let feature_level_max = if marked == LATEST { 1 } else { 0 };
     check_raised(start(disk, feature_level_max).await?, disk).await?;
     Ok(marked)
 }
@@ -114,14 +114,14 @@ async fn raise_survives_a_crash_at_every_disk_call() -> Result<()> {
     disk.set_observer(None);
     let last = disk.crash(CrashPolicy::NOTHING, &mut ChaCha8Rng::seed_from_u64(1));
     check_raised(node, &disk).await?;
-    ensure!(recover(&last).await? == 2, "the mark was not durable when the broker began to listen");
+    ensure!(recover(&last).await? == LATEST, "the mark was not durable when the broker began to listen");
 
     let images = std::mem::take(&mut *crashes.images.lock());
     let mut marks = Vec::new();
     for (label, image) in images {
         marks.push(recover(&image).await.context(label)?);
     }
-    ensure!(marks.contains(&1) && marks.contains(&2), "the crashes did not span the raise: {marks:?}");
+    ensure!(marks.contains(&1) && marks.contains(&LATEST), "the crashes did not span the raise: {marks:?}");
     Ok(())
 }
 

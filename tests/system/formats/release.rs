@@ -1,18 +1,22 @@
-//! This build together with the programs of the level-1 release. `.ci/extended upgrade` builds those and runs these tests.
+//! This build together with the programs of a release. `.ci/extended upgrade` builds each release and runs these tests for it.
 
 use super::{
     archive,
-    brokers::{Brokers, Version, release_program, wait_for_level, wait_until_in_sync},
+    brokers::{Brokers, LATEST, Version, release_program, wait_for_level, wait_until_in_sync},
     content::{self, BATCHES, StopMode},
-    level_one::hold_then_raise,
+    fixtures::hold_then_raise,
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_cli::{
     history::Recorder,
+    transaction_workload::{TransactionOptions, TransactionRecorder, TransactionWorkload},
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::{Client, LevelHold};
-use cairn_tests::{command_line::CommandLine, fixture::check_history, kafka_load::KafkaLoad};
+use cairn_tests::{
+    command_line::CommandLine, fixture::check_history, kafka_load::KafkaLoad,
+    nemesis::transactions::summarize,
+};
 use std::{path::Path, time::Duration};
 use tokio::task::block_in_place;
 
@@ -23,12 +27,19 @@ const FIXTURES: [(&str, u8, StopMode); 4] = [
     ("three-killed", 3, StopMode::Killed),
 ];
 
+/// The feature level of the release under test.
+fn level() -> Result<u32> {
+    Ok(std::env::var("RELEASE_LEVEL").context("run this test with .ci/extended upgrade")?.parse()?)
+}
+
 /// Producers, consumers and a group over both protocols, whose whole history is checked at the end.
 struct Load {
     client: Client,
     recorder: Recorder,
     workload: Workload,
     kafka: KafkaLoad,
+    /// Consume-transform-produce, if the release has transactions.
+    transactions: Option<(TransactionWorkload, TransactionRecorder)>,
 }
 
 impl Load {
@@ -39,7 +50,16 @@ impl Load {
         client.admin().create_topic(workload::topic(&options)).await?;
         let kafka = KafkaLoad::start(brokers.kafka_addresses(), "load", options.partitions, 100, &recorder);
         let workload = Workload::start(&client, options, &recorder).await?;
-        Ok(Self { client, recorder, workload, kafka })
+        let mut transactions = None;
+        if brokers.level >= 2 {
+            let (options, recorder) =
+                (TransactionOptions::named("transactions"), TransactionRecorder::default());
+            for topic in options.topics() {
+                client.admin().create_topic(topic).await?;
+            }
+            transactions = Some((TransactionWorkload::start(&client, options, &recorder).await?, recorder));
+        }
+        Ok(Self { client, recorder, workload, kafka, transactions })
     }
 
     /// Waits until all replicas are in sync and more records are acknowledged. Returns the controller.
@@ -56,6 +76,10 @@ impl Load {
 
     async fn finish(self) -> Result<()> {
         self.wait_until_stable().await?;
+        if let Some((workload, recorder)) = self.transactions {
+            workload.finish().await?;
+            println!("{}", summarize("transactions", &recorder)?);
+        }
         self.kafka.finish().await?;
         let report = check_history(self.workload, &self.recorder).await?;
         ensure!(report.produce_errors.is_empty(), "producers got errors: {report:?}");
@@ -71,7 +95,7 @@ fn restart(brokers: &mut Brokers, id: u8, version: Version) -> Result<()> {
 }
 
 async fn rolling_upgrade(controller_first: bool) -> Result<()> {
-    let mut brokers = Brokers::new(3)?;
+    let mut brokers = Brokers::new(level()?, 3)?;
     brokers.start_as(Version::Release)?;
     let load = Load::start(&brokers).await?;
     let mut old = brokers.ids();
@@ -80,13 +104,17 @@ async fn rolling_upgrade(controller_first: bool) -> Result<()> {
         let position = old.iter().position(|id| (*id == controller) == controller_first);
         restart(&mut brokers, old.remove(position.unwrap_or(0)), Version::Current)?;
         let held_by: Vec<_> = old.iter().map(|id| (u32::from(*id), LevelHold::OlderVersion)).collect();
-        wait_for_level(&load.client, if old.is_empty() { 2 } else { 1 }, &held_by).await?;
+        wait_for_level(&load.client, if old.is_empty() { LATEST } else { brokers.level }, &held_by).await?;
     }
     brokers.wait_until_raised().await?;
     load.wait_until_stable().await?;
     brokers.stop(2)?;
     block_in_place(|| {
-        expect_release_rejects(&mut brokers, 2, &["cairn.meta", "format 2", "start the newer version"])
+        expect_release_rejects(
+            &mut brokers,
+            2,
+            &["cairn.meta", &format!("format {LATEST}"), "start the newer version"],
+        )
     })?;
     brokers.set_version(2, Version::Current)?;
     block_in_place(|| brokers.start_one(2))?;
@@ -117,14 +145,14 @@ async fn rolling_upgrade_with_the_controller_last() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn rolling_upgrade_and_rollback_with_the_level_held() -> Result<()> {
-    let mut brokers = Brokers::new(3)?;
+    let mut brokers = Brokers::new(level()?, 3)?;
     brokers.start_as(Version::Release)?;
     let load = Load::start(&brokers).await?;
     for id in brokers.ids() {
         load.wait_until_stable().await?;
         restart(&mut brokers, id, Version::Held)?;
     }
-    wait_for_level(&load.client, 1, &[1, 2, 3].map(|id| (id, LevelHold::Configured))).await?;
+    wait_for_level(&load.client, brokers.level, &[1, 2, 3].map(|id| (id, LevelHold::Configured))).await?;
     // The release takes over after a crash of this build, and after a clean stop.
     load.wait_until_stable().await?;
     brokers.kill(1)?;
@@ -140,16 +168,18 @@ async fn rolling_upgrade_and_rollback_with_the_level_held() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
-async fn release_opens_what_this_build_writes_at_level_1() -> Result<()> {
-    let cairn = CommandLine::new(release_program("cairn")?, "127.0.0.1:1");
+async fn release_opens_what_this_build_writes_at_its_level() -> Result<()> {
+    let cairn = CommandLine::new(release_program(level()?, "cairn")?, "127.0.0.1:1");
     for (name, count, stop_mode) in FIXTURES {
-        let mut brokers = Brokers::new(count)?;
+        let mut brokers = Brokers::new(level()?, count)?;
         content::write(&mut brokers, Version::Held, stop_mode).await.context(name)?;
         for id in brokers.ids() {
-            cairn
-                .run(["verify", "--data-dir", &brokers.data(id)?.to_string_lossy()])?
-                .expect_code(0)
-                .context(name)?;
+            for directory in brokers.directories(id)? {
+                cairn
+                    .run(["verify", "--data-dir", &directory.to_string_lossy()])?
+                    .expect_code(0)
+                    .context(name)?;
+            }
         }
         brokers.start_as(Version::Release)?;
         content::check(&brokers, BATCHES).await.context(name)?;
@@ -163,10 +193,13 @@ async fn release_opens_what_this_build_writes_at_level_1() -> Result<()> {
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn this_build_opens_what_the_release_writes() -> Result<()> {
     for (name, count, stop_mode) in FIXTURES {
-        let mut brokers = Brokers::new(count)?;
+        let mut brokers = Brokers::new(level()?, count)?;
         content::write(&mut brokers, Version::Release, stop_mode).await.context(name)?;
         if let Some(directory) = std::env::var_os("WRITE_FIXTURE") {
-            archive::write(&brokers, &Path::new(&directory).join(format!("{name}.zst")))?;
+            archive::write(
+                &brokers,
+                &Path::new(&directory).join(format!("level-{}/{name}.zst", brokers.level)),
+            )?;
         }
         hold_then_raise(&mut brokers).await.context(name)?;
     }
@@ -177,7 +210,7 @@ async fn this_build_opens_what_the_release_writes() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
-    let mut brokers = Brokers::new(1)?;
+    let mut brokers = Brokers::new(level()?, 1)?;
     archive::restore("one-killed", &brokers)?;
     let meta = brokers.data(1)?.join("cairn.meta");
     let unmarked = std::fs::read(&meta)?;
@@ -185,5 +218,6 @@ async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
     brokers.kill_all()?;
     std::fs::write(&meta, unmarked)?;
     std::fs::remove_dir_all(brokers.data(1)?.join("data"))?;
-    expect_release_rejects(&mut brokers, 1, &["format 3", "start the newer version"])
+    brokers.directories(1)?.iter().skip(1).try_for_each(std::fs::remove_dir_all)?;
+    expect_release_rejects(&mut brokers, 1, &[&format!("format {}", LATEST + 1), "start the newer version"])
 }

@@ -1,8 +1,8 @@
-//! This build opens the data directories of the level-1 release (`fixtures/level-1`), holds their level, and raises it.
+//! This build opens the data directories of each release (`fixtures/level-N`), holds their level, and raises it.
 
 use super::{
     archive,
-    brokers::{Brokers, Version, check_level_1, eventually, wait_for_level},
+    brokers::{Brokers, LATEST, Version, check_level, eventually, wait_for_level},
     content::{self, BATCHES, cairn},
 };
 use anyhow::{Result, ensure};
@@ -10,10 +10,12 @@ use cairn_client::LevelHold;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// Takes stopped brokers with the fixtures' content from level 1 to level 2, and checks the content at each stage.
+/// Takes stopped brokers with the fixtures' content from their level to the latest, and checks the content at each stage.
 pub(super) async fn hold_then_raise(brokers: &mut Brokers) -> Result<()> {
     for id in brokers.ids() {
-        brokers.fixture.verify(&brokers.data(id)?)?.expect_code(0)?;
+        for directory in brokers.directories(id)? {
+            brokers.fixture.verify(&directory)?.expect_code(0)?;
+        }
     }
     brokers.start_as(Version::Held)?;
     content::check(brokers, BATCHES).await?;
@@ -21,13 +23,13 @@ pub(super) async fn hold_then_raise(brokers: &mut Brokers) -> Result<()> {
     // A clean stop writes checkpoints, but takes long for the voters that are left without a majority.
     brokers.stop(1)?;
     brokers.kill_all()?;
-    archive::cluster_files(brokers)?.iter().try_for_each(check_level_1)?;
+    archive::cluster_files(brokers)?.iter().try_for_each(|file| check_level(brokers.level, file))?;
 
     brokers.start_as(Version::Current)?;
     if brokers.ids().len() == 1 {
         let status = cairn(brokers).run(["cluster", "status"])?.expect_code(0)?;
         ensure!(
-            status.text()?.contains("\nfeature level 2\n"),
+            status.text()?.contains(&format!("\nfeature level {LATEST}\n")),
             "not raised before listening: {}",
             status.text()?
         );
@@ -51,47 +53,71 @@ async fn check_status_while_held(brokers: &Brokers) -> Result<()> {
     eventually("the status of a held level", async || {
         let status = cairn(brokers).run(["--output", "json", "cluster", "status"])?.expect_code(0)?.json()?;
         ensure!(
-            status["feature_level"] == json!({ "level": 1, "supported": 2, "held_by": held_by }),
+            status["feature_level"]
+                == json!({ "level": brokers.level, "supported": LATEST, "held_by": held_by }),
             "{status}"
         );
         ensure!(!status["problems"].to_string().contains("level"), "{status}");
         let status = cairn(brokers).run(["cluster", "status"])?.expect_code(0)?;
-        let line = "\nfeature level 1, held below 2 by broker 1 (--feature-level-max)";
-        ensure!(status.text()?.contains(line), "{}", status.text()?);
+        let line = format!(
+            "\nfeature level {}, held below {LATEST} by broker 1 (--feature-level-max)",
+            brokers.level
+        );
+        ensure!(status.text()?.contains(&line), "{}", status.text()?);
         Ok(())
     })
     .await
 }
 
-async fn open(fixture: &str, count: u8) -> Result<()> {
-    let mut brokers = Brokers::new(count)?;
+async fn open(level: u32, fixture: &str, count: u8) -> Result<()> {
+    let mut brokers = Brokers::new(level, count)?;
     archive::restore(fixture, &brokers)?;
     hold_then_raise(&mut brokers).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_stopped_broker_opens_and_raises() -> Result<()> {
-    open("one-clean", 1).await
+    open(1, "one-clean", 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_killed_broker_opens_and_raises() -> Result<()> {
-    open("one-killed", 1).await
+    open(1, "one-killed", 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_stopped_brokers_open_and_raise() -> Result<()> {
-    open("three-clean", 3).await
+    open(1, "three-clean", 3).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_killed_brokers_open_and_raise() -> Result<()> {
-    open("three-killed", 3).await
+    open(1, "three-killed", 3).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_stopped_level_2_broker_opens_and_raises() -> Result<()> {
+    open(2, "one-clean", 1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_killed_level_2_broker_opens_and_raises() -> Result<()> {
+    open(2, "one-killed", 1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_stopped_level_2_brokers_open_and_raise() -> Result<()> {
+    open(2, "three-clean", 3).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_killed_level_2_brokers_open_and_raise() -> Result<()> {
+    open(2, "three-killed", 3).await
 }
 
 /// A paused broker holds the level. When it resumes the controller proposes the raise, and `delay` later all are killed.
 async fn kill_during_raise(delay: Duration) -> Result<()> {
-    let mut brokers = Brokers::new(3)?;
+    let mut brokers = Brokers::new(1, 3)?;
     archive::restore("three-killed", &brokers)?;
     brokers.set_version(3, Version::Held)?;
     brokers.start_all()?;
