@@ -154,6 +154,27 @@ fn failed_flush_fences_the_directory_and_stays_readable() {
 }
 
 #[test]
+fn flush_that_fails_for_a_reader_fences_the_directory_in_the_next_round() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let fails_once = Arc::new(AtomicBool::new(false));
+    let armed = Arc::clone(&fails_once);
+    let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
+        let fails = step == DiskOp::Write && armed.swap(false, Ordering::SeqCst);
+        if fails { Err(DiskError::from_io("write", path, &ErrorKind::Other.into())) } else { Ok(()) }
+    });
+    let (store, log) = open_log(disk, directory.path(), buffer_options());
+    store.maintain();
+    fill(&log, 10);
+    store.sync().expect("synced");
+    fails_once.store(true, Ordering::SeqCst);
+    assert_eq!(check_all(&log), 10);
+    store.maintain();
+    assert!(log.failure().is_some());
+    drop((log, store));
+    assert_eq!(check_all(&open(directory.path()).0.log(LOG).expect("there")), 10);
+}
+
+#[test]
 fn segment_opened_by_a_reader_during_an_append_keeps_its_write_buffer() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, log) = open_log(OsDisk::shared(), directory.path(), buffer_options());

@@ -36,7 +36,8 @@ impl World {
         Ok(false)
     }
 
-    /// A disk error from the fault phase may surface only at a later write or sync. An operator then restarts the broker.
+    /// A disk error from the fault phase surfaces late if it hit a reader that flushed a write buffer: only the next
+    /// maintenance round fences the directory. An operator then restarts the broker.
     fn restart_failed_brokers(&mut self) {
         let faulty = self.machines.values().filter(|machine| machine.is_disk_faulty);
         let failed =

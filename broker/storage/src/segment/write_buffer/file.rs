@@ -53,6 +53,11 @@ impl DirectWriteFile {
         self.buffered_from.load(Ordering::Acquire) != NO_BUFFER
     }
 
+    /// Returns the error of a failed flush. Does not wait for a flush in flight.
+    pub(super) fn check_failure(&self) -> DiskResult<()> {
+        self.writing.try_lock().map_or(Ok(()), |failure| check(&failure))
+    }
+
     pub(super) fn is_half_full(&self) -> bool {
         self.write_buffer.lock().as_ref().is_some_and(WriteBuffer::is_half_full)
     }

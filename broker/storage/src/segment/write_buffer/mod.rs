@@ -104,6 +104,7 @@ impl WriteBuffers {
     /// A flush of a write buffer has failed, now or earlier on behalf of a reader.
     pub(crate) fn maintain(&self, now: Monotonic) -> DiskResult<bool> {
         let is_idle = |lease: &BufferLease| now.since(*lease.used_at.lock()) >= IDLE_TIMEOUT;
+        self.leases.lock().iter().try_for_each(|lease| lease.file.check_failure())?;
         self.files_where(|lease| lease.file.is_half_full())
             .iter()
             .try_for_each(|file| file.flush_buffer())?;
