@@ -36,6 +36,10 @@ pub enum StoreBug {
     TransactionsKeptByTruncation,
     /// Compaction lets an aborted record supersede earlier ones.
     AbortedSupersedes,
+    /// The appends that end a transaction may not use the reserve.
+    ReserveDeniedToTransactions,
+    /// A compacted file is installed although its source segments have changed.
+    ChangedSourcesReplaced,
 }
 
 /// The planted bug that a store has enabled, if any.

@@ -3,6 +3,7 @@
 mod floor;
 mod full_disk;
 mod lost_offsets;
+mod races;
 
 use super::*;
 use cairn_disk::testing::{DiskOp, HookedDisk};

@@ -16,7 +16,7 @@ impl Engine {
     pub(crate) fn install_segment(&self, core: &LogCore, group: &[Source], mut segment: Segment) -> bool {
         let _write_guard = core.write_lock.lock();
         let mut state = core.state.lock();
-        let Some(indexes) = replaceable_indexes(&state, group).filter(|_| !self.is_closed()) else {
+        let Some(indexes) = replaceable_indexes(self, &state, group).filter(|_| !self.is_closed()) else {
             return false;
         };
         // The new segment covers the same offsets as the group, wherever its last batch ends.
@@ -41,17 +41,14 @@ impl Engine {
 }
 
 /// Returns the index range of `group` if its segments are all still present, unchanged, closed and consecutive.
-fn replaceable_indexes(state: &LogState, group: &[Source]) -> Option<Range<usize>> {
+fn replaceable_indexes(engine: &Engine, state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     // The last segment counts as closed once the next append has to begin a new one.
     let (first, closed) = (group.first()?, state.segments.len().checked_sub(usize::from(!state.roll_due))?);
     let from = state.segments.iter().position(|segment| segment.id() == first.id)?;
     let indexes = from..from + group.len();
-    let same = state
-        .segments
-        .get(indexes.clone())?
-        .iter()
-        .zip(group)
-        .all(|(segment, source)| source.is_unchanged(segment));
+    let same = state.segments.get(indexes.clone())?.iter().zip(group).all(|(segment, source)| {
+        source.is_unchanged(segment) || engine.has_bug(StoreBug::ChangedSourcesReplaced)
+    });
     // A round checks the log's state before every batch, but other threads may change it while a batch is being
     // processed.
     let may_change = !state.closed && state.truncating.is_none() && state.options.compaction.is_some();
