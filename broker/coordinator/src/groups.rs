@@ -151,11 +151,11 @@ impl Groups {
             .unwrap_or_else(unknown)
     }
 
-    /// Encodes the group's current state, for [`Effect::Write`] and [`Effect::WriteReplaced`].
+    /// Encodes the group's record, for [`Effect::Write`] and [`Effect::WriteReplaced`].
     pub(crate) fn group_record(&self, group: &str, now_ms: i64) -> Option<Record> {
-        let entry = self.groups.get(group)?;
+        let (generation, absences) = self.groups.get(group)?.group.to_store()?;
         let key = encode_key(&Key::Group(group.to_string()));
-        Some(Record { key, value: Some(encode_group(&entry.group.describe(), now_ms)) })
+        Some(Record { key, value: Some(encode_group(generation, absences, now_ms)) })
     }
 
     /// Reports the result of an [`Effect::Write`].

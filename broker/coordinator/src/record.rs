@@ -6,7 +6,8 @@
 //!         value  4 (2), offset (8), leader epoch or -1 (4), metadata!, time, ms (8), 1 (1), 0 (1), 16 (1), topic id (16)
 //! group   key    2 (2), group
 //!         value  3 (2), protocol type, generation (4), protocol?, leader?, time, ms (8), count (4), each: member id,
-//!                instance id?, client id, host, rebalance timeout, ms (4), session timeout, ms (4), metadata, assignment
+//!                instance id?, client id, host, rebalance timeout, ms (4), session timeout, ms (4), metadata, assignment;
+//!                then, if members are absent, for each member: the part of its session that has passed, ms (4)
 //! native  key    1000 (2), group: Kafka has no such record, and its tools skip it
 //!         value  see `native_record`
 //! ```
@@ -14,9 +15,9 @@
 //! Sizes in parentheses are bytes, and numbers are big-endian. A string is a length (2) followed by its bytes. A
 //! nullable string (`?`) has length -1 when null. A compact string (`!`) has its length plus 1 as a varint. A member's
 //! metadata and assignment each have a 4-byte length. The topic id is the only tagged field: field count 1, tag 0, size
-//! 16.
+//! 16. Kafka has no absences, and earlier releases of Cairn ignore them.
 
-use crate::group::{Assignor, DescribedMember, Description, GroupKind, Member};
+use crate::group::{Absences, Assignor, DescribedMember, Description, GroupKind, Member};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use cairn_base::{clock::Monotonic, ids::TopicId};
 use std::time::Duration;
@@ -154,7 +155,7 @@ pub(crate) fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordErro
 }
 
 /// Encodes the value of a classic group record.
-pub(crate) fn encode_group(group: &Description, now_ms: i64) -> Bytes {
+pub(crate) fn encode_group(group: &Description, absences: &Absences, now_ms: i64) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(GROUP_VALUE);
     put_text(&mut out, group.protocol_type.as_deref().unwrap_or_default());
@@ -176,6 +177,11 @@ pub(crate) fn encode_group(group: &Description, now_ms: i64) -> Bytes {
             out.put_slice(&bytes);
         }
     }
+    if !absences.is_empty() {
+        for member in &group.members {
+            out.put_i32(as_ms(absences.get(&member.id).copied().unwrap_or_default()));
+        }
+    }
     out.freeze()
 }
 
@@ -183,7 +189,7 @@ pub(crate) fn encode_group(group: &Description, now_ms: i64) -> Bytes {
 ///
 /// # Errors
 /// The value has an unsupported version, or is truncated or malformed.
-pub(crate) fn decode_group(bytes: &Bytes) -> Result<Description, RecordError> {
+pub(crate) fn decode_group(bytes: &Bytes) -> Result<(Description, Absences), RecordError> {
     let mut bytes = bytes.clone();
     if take_i16(&mut bytes)? != GROUP_VALUE {
         return Err(RecordError("unsupported group version"));
@@ -199,10 +205,17 @@ pub(crate) fn decode_group(bytes: &Bytes) -> Result<Description, RecordError> {
     for _ in 0..count {
         members.push(take_member(&mut bytes, protocol.as_deref().unwrap_or_default())?);
     }
+    let mut absences = Absences::new();
+    if bytes.has_remaining() {
+        for member in &members {
+            absences.insert(member.id.clone(), take_ms(&mut bytes)?);
+        }
+        absences.retain(|_, silence| !silence.is_zero());
+    }
     let state = if members.is_empty() { "Empty" } else { "Stable" };
     let protocol_type = Some(protocol_type).filter(|name| !name.is_empty());
     let kind = GroupKind::Classic;
-    Ok(Description { kind, state, generation, protocol_type, protocol, leader, members })
+    Ok((Description { kind, state, generation, protocol_type, protocol, leader, members }, absences))
 }
 
 fn take_member(bytes: &mut Bytes, protocol: &str) -> Result<DescribedMember, RecordError> {
@@ -350,10 +363,13 @@ mod tests {
                 }
             }
         }
-        assert_eq!(decode_group(&encode_group(&group(), 5)), Ok(group()));
+        assert_eq!(
+            decode_group(&encode_group(&group(), &Absences::new(), 5)),
+            Ok((group(), Absences::new()))
+        );
         let empty =
             Description { state: "Empty", protocol: None, leader: None, members: Vec::new(), ..group() };
-        assert_eq!(decode_group(&encode_group(&empty, 5)), Ok(empty));
+        assert_eq!(decode_group(&encode_group(&empty, &Absences::new(), 5)), Ok((empty, Absences::new())));
     }
 
     #[test]
@@ -365,12 +381,14 @@ mod tests {
 
     #[test]
     fn truncated_group_is_an_error_and_unknown_key_version_is_not() {
-        let encoded = encode_group(&group(), 5);
+        let encoded = encode_group(&group(), &Absences::new(), 5);
         for end in 0..encoded.len() {
             assert!(decode_group(&encoded.slice(..end)).is_err(), "{end} of {} bytes", encoded.len());
         }
         assert_eq!(decode_key(&Bytes::from(&b"\0\x09rest"[..])), Ok(Key::Unknown(9)));
-        let mut many = BytesMut::from(&encode_group(&Description { members: Vec::new(), ..group() }, 5)[..]);
+        let mut many = BytesMut::from(
+            &encode_group(&Description { members: Vec::new(), ..group() }, &Absences::new(), 5)[..],
+        );
         let at = many.len() - 4;
         many[at..].copy_from_slice(&i32::MAX.to_be_bytes());
         assert!(decode_group(&many.freeze()).is_err(), "count exceeds the remaining bytes");

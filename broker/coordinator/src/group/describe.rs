@@ -1,8 +1,7 @@
 //! Describes a classic group, for admin requests and for storage, and restores it from a stored description.
 
-use super::{Group, GroupOptions, Member, Phase, after};
+use super::{Absences, Group, GroupOptions, Member, Phase, Stored};
 use bytes::Bytes;
-use cairn_base::clock::Monotonic;
 use std::collections::BTreeMap;
 
 /// Who assigns a group's partitions.
@@ -75,23 +74,29 @@ impl Group {
         })
     }
 
-    /// Restarts every member's session timer.
-    pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
-        self.members.values_mut().for_each(|member| member.refresh(now));
-    }
-
-    /// Restores a group from its stored description. Each member gets a full session timeout to send a heartbeat.
-    pub(crate) fn restore(options: GroupOptions, stored: Description, now: Monotonic) -> Self {
+    /// Restores a group from its record. The caller then calls [`Group::begin_sessions`].
+    pub(crate) fn restore(options: GroupOptions, description: Description, absences: Absences) -> Self {
+        let stored = Stored::new(description.clone(), absences);
         let mut members = BTreeMap::new();
-        for DescribedMember { id, mut member } in stored.members {
-            member.expires = after(now, member.session_timeout);
+        for DescribedMember { id, mut member } in description.members {
             (member.joining, member.syncing) = (None, None);
             (member.is_new, member.has_synced) = (false, true);
             members.insert(id, member);
         }
         let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
-        let Description { generation, protocol_type, protocol, leader, .. } = stored;
+        let Description { generation, protocol_type, protocol, leader, .. } = description;
         let (pending, replaced) = (BTreeMap::new(), BTreeMap::new());
-        Self { options, phase, generation, protocol_type, protocol, leader, members, pending, replaced }
+        Self {
+            options,
+            phase,
+            generation,
+            protocol_type,
+            protocol,
+            leader,
+            members,
+            pending,
+            replaced,
+            stored,
+        }
     }
 }

@@ -163,6 +163,7 @@ impl Group {
 
     fn rejoin(&mut self, id: &str, request: &JoinRequest, now: Monotonic) -> Vec<Effect> {
         let Some(member) = self.members.get_mut(id) else { return Vec::new() };
+        self.stored.on_request(id);
         let is_same = member.assignors == request.assignors;
         let is_leader = self.leader.as_deref() == Some(id);
         let resends = match self.phase {
@@ -214,6 +215,7 @@ impl Group {
                     (joined.leader, joined.members) = (old_id.to_string(), Vec::new());
                 }
                 self.replaced.insert(waiter, joined);
+                self.store_generation();
                 effects.push(Effect::WriteReplaced(waiter));
             }
             return effects;
@@ -265,7 +267,11 @@ impl Group {
 
     /// Ends the join phase and starts the next generation. Removes dynamic members that did not rejoin.
     pub(super) fn begin_generation(&mut self, now: Monotonic) -> Vec<Effect> {
+        let before = self.members.len();
         self.members.retain(|_, member| member.joining.is_some() || member.instance_id.is_some());
+        if self.members.len() < before {
+            self.stored.on_removal();
+        }
         let some_joined = self.members.values().any(|member| member.joining.is_some());
         if !some_joined && !self.members.is_empty() {
             // Only static members remain and none has rejoined. Keep waiting until their sessions expire.
@@ -280,6 +286,7 @@ impl Group {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         if self.members.is_empty() {
             (self.phase, self.protocol) = (Phase::Empty, None);
+            self.store_generation();
             return vec![Effect::Write(self.generation)];
         }
         self.protocol = self.choose_assignor();

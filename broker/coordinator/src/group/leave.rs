@@ -59,6 +59,7 @@ impl Group {
     /// Removes a member and fails its pending requests. Returns `None` if the member is unknown.
     pub(super) fn remove(&mut self, id: &str) -> Option<Vec<Effect>> {
         let mut member = self.members.remove(id)?;
+        self.stored.on_removal();
         if self.leader.as_deref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
         }

@@ -15,6 +15,7 @@
 //! * An assignment, or a static member's new id, is sent only after it is durable. A coordinator that reloads the group
 //!   therefore knows everything that its members know.
 
+mod absences;
 mod describe;
 mod join;
 mod leave;
@@ -24,12 +25,14 @@ mod sync;
 mod tests;
 mod timeouts;
 
+pub(crate) use absences::Absences;
 pub use describe::{DescribedMember, Description, GroupKind};
 pub use join::{JoinRequest, Joined, JoinedMember};
 pub use leave::LeavingMember;
 pub use member::Member;
 pub use sync::{SyncRequest, Synced};
 
+use absences::Stored;
 use bytes::Bytes;
 use cairn_base::clock::Monotonic;
 use cairn_metadata::group_config;
@@ -95,9 +98,9 @@ pub(crate) enum Effect {
     Joined(Waiter, Result<Joined, GroupError>),
     /// Respond to a sync request.
     Synced(Waiter, Result<Synced, GroupError>),
-    /// Write the group's current state, then call [`Group::on_written`] with this generation.
+    /// Write [`Group::to_store`], then call [`Group::on_written`] with this generation.
     Write(i32),
-    /// Write the group's current state, then call [`Group::on_replaced`] with this waiter.
+    /// Write [`Group::to_store`], then call [`Group::on_replaced`] with this waiter.
     WriteReplaced(Waiter),
 }
 
@@ -195,6 +198,7 @@ pub(crate) struct Group {
     pending: BTreeMap<String, Monotonic>,
     /// Join responses for replaced static members. Each is held until that member's new id is durable.
     replaced: BTreeMap<Waiter, Joined>,
+    stored: Stored,
 }
 
 impl Group {
@@ -210,6 +214,7 @@ impl Group {
             members: BTreeMap::new(),
             pending: BTreeMap::new(),
             replaced: BTreeMap::new(),
+            stored: Stored::default(),
         }
     }
 
@@ -293,6 +298,7 @@ impl Group {
         if generation != current {
             return Err(GroupError::IllegalGeneration { current });
         }
+        self.stored.on_request(member_id);
         Ok(member)
     }
 

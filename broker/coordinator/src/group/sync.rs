@@ -76,6 +76,7 @@ impl Group {
                         }
                     }
                     self.phase = Phase::Completing { until, is_writing: true };
+                    self.store_generation();
                     effects.push(Effect::Write(self.generation));
                 }
                 Ok(effects)

@@ -175,7 +175,7 @@ fn silent_member_expires_but_member_with_pending_join_does_not() {
     let mut group = stable();
     group.heartbeat("member-1", None, 1, at(14)).expect("alive");
     assert_eq!(group.next_deadline(), Some(at(16)));
-    assert!(group.tick(at(16)).is_empty());
+    assert_eq!(group.tick(at(16)), [Effect::Write(1)], "the removal is stored");
     assert_eq!(group.describe().state, "PreparingRebalance");
     let responses = joins(&group.join(request(5, "member-1"), at(17)));
     assert_eq!(responses[&5].as_ref().expect("joined").members.len(), 1);
@@ -400,7 +400,8 @@ fn assignment_is_not_sent_if_its_write_fails() {
 #[test]
 fn restored_group_keeps_members_and_assignments() {
     let group = stable();
-    let mut restored = Group::restore(GroupOptions::default(), group.describe(), at(100));
+    let mut restored = Group::restore(GroupOptions::default(), group.describe(), Absences::new());
+    restored.begin_sessions(at(100));
     assert_eq!(restored.heartbeat("member-2", None, 1, at(105)), Ok(()));
     assert_eq!(syncs(&restored.sync(sync(1, "member-2", 1, &[]), at(105)))[&1], Ok(Bytes::from("b")));
     restored.tick(at(110));

@@ -13,10 +13,10 @@ impl Group {
         };
         let member_deadline = self.members.values().filter_map(Member::expires_at).min();
         let pending_deadline = self.pending.values().min().copied();
-        phase_deadline.into_iter().chain(member_deadline).chain(pending_deadline).min()
+        [phase_deadline, member_deadline, pending_deadline, self.stored.check_at].into_iter().flatten().min()
     }
 
-    /// Removes expired members and ends the current phase if it has timed out.
+    /// Removes expired members, ends the current phase if it has timed out, and stores absences.
     pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<Effect> {
         let mut effects = Vec::new();
         let before = self.pending.len();
@@ -36,6 +36,7 @@ impl Group {
             effects.extend(self.complete_if_all_joined(now));
         }
         effects.extend(self.expire_phase(now));
+        effects.extend(self.store_absences(now));
         effects
     }
 

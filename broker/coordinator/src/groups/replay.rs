@@ -20,7 +20,7 @@ impl Groups {
         &mut self,
         (key, value): (&Bytes, Option<&Bytes>),
         written_ms: i64,
-        (now, now_ms): (Monotonic, i64),
+        now_ms: i64,
     ) -> Result<(), RecordError> {
         // Use the write time, not the replay time. Otherwise every restart would postpone the expiry of unused groups.
         let written_ms = if written_ms < 0 { now_ms } else { written_ms.min(now_ms) };
@@ -30,7 +30,7 @@ impl Groups {
             Key::Group(group) => {
                 let stored = value.map(decode_group).transpose()?;
                 let restored = match stored {
-                    Some(stored) => Group::restore(options, stored, now),
+                    Some((generation, absences)) => Group::restore(options, generation, absences),
                     // The group's offsets have their own tombstones.
                     None => Group::new(options),
                 };

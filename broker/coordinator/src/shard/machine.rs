@@ -34,7 +34,7 @@ impl Machine for ShardState {
         let entry = (key, record.value.as_ref());
         let replayed = match batch.is_transactional() {
             true => self.groups.replay_pending(entry, (batch.producer_id, Offset(batch.base_offset))),
-            false => self.groups.replay(entry, record.timestamp_ms, (clock.now(), clock.wall_ms())),
+            false => self.groups.replay(entry, record.timestamp_ms, clock.wall_ms()),
         };
         replayed.map_err(|error| error.to_string())
     }
