@@ -261,7 +261,7 @@ impl Engine {
                 self.sync_segment(plan.log, dirty)?;
             }
             if !plan.small_files.is_empty() {
-                self.reserve.with_space(|| self.make_directory(plan.log))?;
+                self.make_directory(plan.log)?;
             }
             for (file, content) in &plan.small_files {
                 self.reserve.with_space(|| self.write_small_file(plan.log, *file, content))?;
@@ -296,8 +296,11 @@ impl Engine {
     /// Creates a log's directory: a log that was reset has producer state before it has a record. If the log was
     /// deleted concurrently, none of its files are removed before this checkpoint is written.
     fn make_directory(&self, log: LogId) -> DiskResult<()> {
-        let Some(core) = self.logs.read().get(&log).cloned() else { return self.files.create_directory(log) };
-        self.files.ensure_directory(log, &mut core.state.lock().has_directory)
+        let Some(core) = self.logs.read().get(&log).cloned() else {
+            return self.reserve.with_space(|| self.files.create_directory(log));
+        };
+        let mut state = core.state.lock();
+        self.reserve.with_space(|| self.files.ensure_directory(log, &mut state.has_directory))
     }
 
     /// Replaces an index or snapshot file. The caller syncs the directory once for all files.

@@ -3,8 +3,12 @@
 //! to any number of consecutive startups. Another program can take whatever is released, especially if the broker is
 //! killed at that moment, so a small write releases only a sixteenth of the reserve.
 //!
-//! Invariant: while the reserve is incomplete, appends and the journal's ring get no new space. Freed space refills the
-//! reserve first.
+//! An open transaction suspends retention, so the appends that end one may keep a part of the reserve ([`Claim`]).
+//!
+//! Invariants:
+//! * While the reserve is incomplete, other appends and the journal's ring get no new space. Freed space refills the
+//!   reserve first.
+//! * A thread that needs both a log's state and the reserve locks the state first.
 
 use crate::segment::layout::RESERVE_FILE;
 use cairn_disk::{Caching, DiskError, DiskErrorKind, DiskFile, DiskResult, OpenMode, SharedDisk};
@@ -18,10 +22,19 @@ use std::{
 };
 
 /// A smaller allocation is not worth a system call.
-const CHUNK_BYTES_MIN: u64 = 4096;
+pub(crate) const CHUNK_BYTES_MIN: u64 = 4096;
 /// The reserve is allocated in this many parts, unless they would be smaller than [`EXTENT_BYTES_MIN`].
 const EXTENTS: u64 = 16;
 const EXTENT_BYTES_MIN: u64 = 64 << 10;
+
+/// Why an append may keep reserved space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// A marker that ends an open transaction. Markers may use a quarter of the reserve, so that decisions remain possible.
+    Marker,
+    /// A coordinator's decision. Decisions leave half of the reserve to checkpoints and startup.
+    Decision,
+}
 
 /// The reserve of one store.
 pub(crate) struct Reserve {
@@ -75,6 +88,21 @@ impl Reserve {
             tracing::warn!(%error, "cannot refill the reserved space");
         }
         outcome
+    }
+
+    /// Like [`Reserve::with_space`], for an operation that keeps about `bytes`. Releases nothing beyond the claim's limit.
+    pub(crate) fn with_claim<T>(
+        &self,
+        claim: Claim,
+        bytes: u64,
+        mut run: impl FnMut() -> DiskResult<T>,
+    ) -> DiskResult<T> {
+        let kept = match claim {
+            Claim::Marker => self.bytes - self.bytes / 4,
+            Claim::Decision => self.bytes / 2,
+        };
+        let is_within_limit = self.held.lock().is_some_and(|held| held >= kept.saturating_add(bytes));
+        if is_within_limit { self.with_space(run) } else { run() }
     }
 
     /// Returns whether appends or the journal's ring may allocate space. An incomplete reserve is refilled first.
@@ -184,7 +212,7 @@ impl Reserve {
     }
 }
 
-fn lacks_space<T>(result: &DiskResult<T>) -> bool {
+pub(crate) fn lacks_space<T>(result: &DiskResult<T>) -> bool {
     matches!(result, Err(DiskError { kind: DiskErrorKind::NoSpace, .. }))
 }
 

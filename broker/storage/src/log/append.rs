@@ -4,7 +4,10 @@
 use super::Log;
 use crate::{
     AppendError, Appended, StoreFailure,
-    engine::Engine,
+    engine::{
+        Engine,
+        reserve::{CHUNK_BYTES_MIN, Claim, lacks_space},
+    },
     journal::{BatchLocation, frame::FrameBody},
     options::StoreBug,
     segment::{Segment, files::OpenSegment, write_buffer::BufferLease},
@@ -12,7 +15,7 @@ use crate::{
 };
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
-use cairn_record::{Batch, Marker, StampedBatch};
+use cairn_record::{Batch, BatchHeader, Marker, StampedBatch};
 use parking_lot::MutexGuard;
 use std::sync::Arc;
 
@@ -27,7 +30,15 @@ impl Log {
     /// # Errors
     /// Nothing was appended, except after [`AppendError::Failed`], when the outcome is unknown.
     pub fn append(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
-        self.append_checked(batch, epoch, false)
+        self.append_checked(batch, epoch, false, None)
+    }
+
+    /// Like [`Log::append`], for a coordinator's decision to end a transaction. It may use the reserve on a full disk.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_decision(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
+        self.append_checked(batch, epoch, false, Some(Claim::Decision))
     }
 
     /// Like [`Log::append`], but a producer that the log does not know may continue at any sequence. The caller must have made
@@ -36,7 +47,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`].
     pub fn append_resumed(&self, batch: &Batch, epoch: LeaderEpoch) -> Result<Appended, AppendError> {
-        self.append_checked(batch, epoch, true)
+        self.append_checked(batch, epoch, true, None)
     }
 
     /// Whether a producer that the log does not know may have written to it: its state expired or was lost. May block.
@@ -49,6 +60,7 @@ impl Log {
         batch: &Batch,
         epoch: LeaderEpoch,
         resumes: bool,
+        claim: Option<Claim>,
     ) -> Result<Appended, AppendError> {
         self.engine.wait_for_room(batch.total_bytes())?;
         let now_ms = self.engine.clock.wall_ms();
@@ -75,7 +87,8 @@ impl Log {
         }
         let append_time_ms = state.options.stamp_append_time.then_some(now_ms);
         let stamped = batch.stamp(end.get(), epoch.get(), append_time_ms);
-        self.write(&mut state, stamped, now_ms)?;
+        let claim = claim.or_else(|| marker_claim(&state, header));
+        self.write(&mut state, stamped, claim, now_ms)?;
         Ok(Appended { base_offset: end, end_offset: state.end, append_time_ms, duplicate: false })
     }
 
@@ -91,7 +104,7 @@ impl Log {
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
         let end = state.end;
-        self.reserve_position(&mut state, end, bytes as u64, now_ms)?;
+        self.reserve_position(&mut state, (end, bytes as u64), None, now_ms)?;
         Ok(())
     }
 
@@ -108,12 +121,13 @@ impl Log {
         &self,
         locked: &mut MutexGuard<'_, LogState>,
         batch: StampedBatch,
+        claim: Option<Claim>,
         now_ms: i64,
     ) -> Result<(), AppendError> {
         let engine = &self.engine;
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
-        let (open, position) = self.reserve_position(locked, base, bytes, now_ms)?;
+        let (open, position) = self.reserve_position(locked, (base, bytes), claim, now_ms)?;
         let may_bypass = engine.options.write_buffer.for_leaders;
         let lease = may_bypass.then(|| self.buffer_lease(locked, &open, bytes)).flatten();
         let padded = locked.segments.last_mut().filter(|_| lease.is_none());
@@ -194,44 +208,58 @@ impl Log {
     pub(super) fn reserve_position(
         &self,
         state: &mut LogState,
-        base: Offset,
-        bytes: u64,
+        (base, bytes): (Offset, u64),
+        claim: Option<Claim>,
         now_ms: i64,
     ) -> Result<(Arc<OpenSegment>, u64), AppendError> {
         let engine = &self.engine;
-        let mut allocate = || self.allocate_position(state, base, bytes, now_ms);
-        let allocated =
-            if engine.options.reserve_for_appends { engine.reserve.with_space(allocate) } else { allocate() };
+        let mut allocate = |on_reserve| self.allocate_position(state, (base, bytes), on_reserve, now_ms);
+        let mut allocated = match engine.options.reserve_for_appends {
+            true => engine.reserve.with_space(|| allocate(false)),
+            false => allocate(false),
+        };
+        if let Some(claim) = claim
+            && lacks_space(&allocated)
+            && !engine.has_bug(StoreBug::ReserveDeniedToTransactions)
+        {
+            allocated = engine.reserve.with_claim(claim, bytes, || allocate(true));
+        }
         allocated.map_err(|error| engine.append_error(error))
     }
 
+    /// With `on_reserve`, allocates as little as possible, even while the reserve is incomplete.
     fn allocate_position(
         &self,
         state: &mut LogState,
-        base: Offset,
-        bytes: u64,
+        (base, bytes): (Offset, u64),
+        on_reserve: bool,
         now_ms: i64,
     ) -> DiskResult<(Arc<OpenSegment>, u64)> {
         let (engine, log) = (&*self.engine, self.core.id);
         let rolls = state.segments.last().is_none_or(|active| must_roll(state, active, bytes, now_ms));
         let open = if rolls { None } else { active_file(engine, log, state)? };
-        let needs_space =
-            open.is_none() || state.segments.last().is_some_and(|active| active.needs_space(bytes));
-        if needs_space {
+        let needs_free_space = !on_reserve
+            && (open.is_none() || state.segments.last().is_some_and(|active| active.needs_space(bytes)));
+        if needs_free_space {
             engine.check_reserve()?;
         }
+        let steps = if on_reserve { (CHUNK_BYTES_MIN, CHUNK_BYTES_MIN) } else { engine.files.allocate_bytes };
+        let allocate = |segment: &mut Segment, open: &OpenSegment| {
+            segment.allocate(steps, open, bytes)?;
+            segment.is_on_reserve = on_reserve;
+            if needs_free_space {
+                engine.record_allocation();
+            }
+            DiskResult::Ok(())
+        };
         if let Some(open) = open
             && let Some(active) = state.segments.last_mut()
         {
-            active.allocate(&engine.files, &open, bytes)?;
-            if needs_space {
-                engine.record_allocation();
-            }
+            allocate(active, &open)?;
             return Ok((open, active.bytes));
         }
         let (mut segment, open) = new_segment(engine, log, state, base, now_ms)?;
-        segment.allocate(&engine.files, &open, bytes)?;
-        engine.record_allocation();
+        allocate(&mut segment, &open)?;
         state.snapshot_producers();
         state.segments.push(segment);
         state.roll_due = false;
@@ -241,6 +269,13 @@ impl Log {
         }
         Ok((open, 0))
     }
+}
+
+/// Returns the claim of a marker that ends an open transaction. Other markers free no space, and have no limit in number.
+pub(super) fn marker_claim(state: &LogState, header: &BatchHeader) -> Option<Claim> {
+    let ends_transaction =
+        header.is_control() && state.producers.transactions.open(header.producer_id).is_some();
+    ends_transaction.then_some(Claim::Marker)
 }
 
 /// Fails if the log cannot accept appends.

@@ -6,9 +6,11 @@
 
 use super::{
     Log,
-    append::{check_open, segment_room_bytes},
+    append::{check_open, marker_claim, segment_room_bytes},
 };
-use crate::{AppendError, Appended, journal::BatchLocation, options::StoreBug, state::LogState};
+use crate::{
+    AppendError, Appended, engine::reserve::Claim, journal::BatchLocation, options::StoreBug, state::LogState,
+};
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::Batch;
 use parking_lot::MutexGuard;
@@ -27,6 +29,9 @@ pub enum Urgency {
     Awaited,
     /// The batches were committed without this replica. The append may wait for a sync so that other appends need not.
     Backlog,
+    /// Like `Awaited`, and a transaction coordinator can decide nothing until this replica has the batches. The append
+    /// may use the reserve on a full disk.
+    BlocksDecisions,
 }
 
 impl Log {
@@ -57,9 +62,18 @@ impl Log {
             // The journal admits one batch beyond its capacity, so limit a run to the size of the largest such batch.
             let journal_bytes = self.engine.batch_bytes_now() as u64;
             let bytes_max = segment_room_bytes(&state, first.total_bytes() as u64, now_ms).min(journal_bytes);
-            let (run, remaining) = rest.split_at(run_length(rest, bytes_max));
-            self.write_run(&mut state, run, urgency, now_ms)?;
-            rest = remaining;
+            let mut length = run_length(rest, bytes_max);
+            let mut written = self.write_run(&mut state, rest.split_at(length).0, urgency, now_ms);
+            // A marker may use the reserve, but only for itself.
+            if matches!(written, Err(AppendError::NoSpace(_)))
+                && length > 1
+                && rest.iter().take(length).any(|batch| batch.header().is_control())
+            {
+                length = 1;
+                written = self.write_run(&mut state, std::slice::from_ref(first), urgency, now_ms);
+            }
+            written?;
+            rest = rest.split_at(length).1;
         }
         Ok(())
     }
@@ -86,7 +100,12 @@ impl Log {
         let engine = &self.engine;
         let base = run.first().map_or(state.end, |first| Offset(first.header().base_offset));
         let bytes: usize = run.iter().map(Batch::total_bytes).sum();
-        let (open, position) = self.reserve_position(state, base, bytes as u64, now_ms)?;
+        let claim = match run {
+            _ if urgency == Urgency::BlocksDecisions => Some(Claim::Decision),
+            [batch] => marker_claim(state, batch.header()),
+            _ => None,
+        };
+        let (open, position) = self.reserve_position(state, (base, bytes as u64), claim, now_ms)?;
         let is_large = bytes >= engine.options.journal.in_place_bytes_min / BACKLOG_SYNC_DIVISOR;
         let syncs = urgency == Urgency::Backlog && is_large && state.reused_by.is_none();
         let lease = self.buffer_lease(state, &open, bytes as u64);

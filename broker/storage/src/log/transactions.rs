@@ -66,6 +66,11 @@ impl Log {
         }
     }
 
+    /// Like [`Log::open_transactions`], but waits for a log that is blocked on disk I/O.
+    pub fn open_transactions_blocking(&self) -> Vec<OpenTransaction> {
+        self.core.state.lock().producers.transactions.all_open()
+    }
+
     /// Returns the open transactions, oldest first. Returns none while the log is blocked on disk I/O.
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
         let state = self.core.transactions.has_unstable().then(|| self.core.try_lock_state()).flatten();

@@ -56,6 +56,8 @@ pub(crate) struct Segment {
     pub(crate) index_on_disk: usize,
     /// Bytes allocated to the file; 0 until it is opened for an append.
     pub(crate) allocated: u64,
+    /// Whether the last allocation was on a full disk. What is left of it is only for appends that may use the reserve.
+    pub(crate) is_on_reserve: bool,
     /// The end of the last window that an append padded with zeros.
     pub(crate) filled_to: u64,
     /// Published bytes that have been synced.
@@ -86,6 +88,7 @@ impl Segment {
             index_complete: true,
             index_on_disk: 0,
             allocated: 0,
+            is_on_reserve: false,
             filled_to: 0,
             synced_bytes: 0,
             written_back: 0,
@@ -113,16 +116,11 @@ impl Segment {
         Ok(open)
     }
 
-    /// Ensures that `bytes` are allocated at the end, growing the file in doubling steps.
+    /// Ensures that `bytes` are allocated at the end, growing the file in steps that double within the given range.
     ///
     /// # Errors
     /// An I/O operation failed. Lack of space is retryable and changes nothing.
-    pub(crate) fn allocate(
-        &mut self,
-        files: &SegmentFiles,
-        open: &OpenSegment,
-        bytes: u64,
-    ) -> DiskResult<()> {
+    pub(crate) fn allocate(&mut self, steps: (u64, u64), open: &OpenSegment, bytes: u64) -> DiskResult<()> {
         if self.trim_due {
             // No journal frame records anything after the published end.
             if open.file.len()? > self.bytes {
@@ -130,7 +128,7 @@ impl Segment {
             }
             self.trim_due = false;
         }
-        self.extend(files, open, bytes)
+        self.extend(steps, open, bytes)
     }
 
     /// Like [`Segment::allocate`], for rewriting batches during replay. The space was allocated before, so the file is
@@ -145,7 +143,7 @@ impl Segment {
         open: &OpenSegment,
         bytes: u64,
     ) -> DiskResult<()> {
-        match self.extend(files, open, bytes) {
+        match self.extend(files.allocate_bytes, open, bytes) {
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 let end = self.bytes.saturating_add(bytes);
                 open.file.allocate(self.allocated, end - self.allocated)?;
@@ -158,10 +156,10 @@ impl Segment {
 
     /// Returns whether appending `bytes` may need more space than the file has.
     pub(crate) fn needs_space(&self, bytes: u64) -> bool {
-        self.allocated == 0 || self.bytes.saturating_add(bytes) > self.allocated
+        self.is_on_reserve || self.allocated == 0 || self.bytes.saturating_add(bytes) > self.allocated
     }
 
-    fn extend(&mut self, files: &SegmentFiles, open: &OpenSegment, bytes: u64) -> DiskResult<()> {
+    fn extend(&mut self, steps: (u64, u64), open: &OpenSegment, bytes: u64) -> DiskResult<()> {
         if self.allocated == 0 {
             self.allocated = open.file.len()?;
         }
@@ -169,7 +167,7 @@ impl Segment {
         if end <= self.allocated {
             return Ok(());
         }
-        let step = self.allocated.clamp(files.allocate_bytes.0, files.allocate_bytes.1);
+        let step = self.allocated.clamp(steps.0, steps.1);
         let wanted = (end - self.allocated).div_ceil(step).saturating_mul(step);
         open.file.allocate(self.allocated, wanted)?;
         self.allocated += wanted;

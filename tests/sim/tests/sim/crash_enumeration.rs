@@ -7,6 +7,7 @@ mod full_start;
 mod new_directory;
 mod planted;
 mod quorum_recovery;
+mod reserve_claims;
 
 use cairn_sim::storage::{CrashReport, CrashTest, Settings, enumerate_crashes};
 use parking_lot::Mutex;
