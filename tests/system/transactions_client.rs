@@ -1,6 +1,7 @@
 //! Transactions through the Rust client and the command line, against real brokers.
 
 mod command_line;
+mod deletion;
 #[path = "../../client/examples/exactly_once.rs"]
 mod exactly_once;
 mod failover;

@@ -309,14 +309,27 @@ pub enum DeleteRecordsError {
     /// Another broker is the leader, or there is no leader.
     #[error("this broker does not lead the partition: refresh the metadata")]
     NotLeader,
-    /// The offset is above the last stable offset.
+    /// The leader does not know yet what its predecessor has committed.
+    #[error("the partition has a new leader, which does not know the high watermark yet: retry")]
+    NewLeader,
+    /// A transaction without a committed marker has records below the offset.
+    #[error(
+        "cannot delete the records from offset {first_offset} to {offset}, because a transaction is open there: retry when it has ended, or abort it (cairn transaction list)"
+    )]
+    OpenTransaction {
+        /// The requested offset, or the high watermark.
+        offset: Offset,
+        /// Where the transaction begins. Earlier records can be deleted.
+        first_offset: Offset,
+    },
+    /// The offset is above the high watermark.
     #[error("offset {offset} is out of range: the allowed range is {start} to {high_watermark}")]
     OutOfRange {
         /// The requested offset.
         offset: Offset,
         /// The log start.
         start: Offset,
-        /// The greatest offset allowed: the high watermark, or the start of the oldest open transaction.
+        /// The greatest offset allowed.
         high_watermark: Offset,
     },
     /// The leader has deleted the records, but the ISR is below its minimum. A replica that still has them may become
@@ -359,7 +372,7 @@ pub enum DeleteRecordsError {
 impl DeleteRecordsError {
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
-        !matches!(self, Self::OutOfRange { .. } | Self::CompactOnly)
+        !matches!(self, Self::OutOfRange { .. } | Self::OpenTransaction { .. } | Self::CompactOnly)
     }
 }
 

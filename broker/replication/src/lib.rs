@@ -68,7 +68,7 @@ pub use status::{FollowerLag, PartitionStatus, ReplicasStatus};
 pub use traffic::Traffic;
 pub use transactions::{
     CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,
-    RequestGrant, TransactionRejection, TransactionalWriter,
+    RequestGrant, TRANSACTION_TOPIC, TransactionRejection, TransactionalWriter,
 };
 
 // Storage types that higher layers need, re-exported so that they do not import `storage`.

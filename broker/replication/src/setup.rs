@@ -60,6 +60,8 @@ pub enum ReplicationPlant {
     RejectionsIgnored,
     /// A leader accepts a grant although the log has its transaction's marker.
     GrantNotRechecked,
+    /// Deletion stops at a decided transaction even if its marker cannot be committed.
+    DeletionAwaitsMarkers,
     /// A leader appends a marker again, which may end the producer's next transaction.
     MarkerRepeated,
     /// A leader confirms a repeated marker before the first copy is committed.

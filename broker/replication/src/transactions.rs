@@ -148,3 +148,6 @@ pub enum TransactionRejection {
     #[error("the transaction coordinator is not available: retry")]
     Unavailable,
 }
+
+/// The internal topic in which the transaction coordinators store their state.
+pub const TRANSACTION_TOPIC: &str = "__transaction_state";

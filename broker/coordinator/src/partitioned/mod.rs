@@ -20,7 +20,7 @@ use cairn_base::{
 use cairn_metadata::ClusterState;
 use cairn_record::{BatchHeader, BatchOptions};
 use cairn_replication::{
-    Acks, CommittedMarker, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
+    Acks, CommittedMarker, OnProduced, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
 };
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -214,6 +214,30 @@ impl<M: Machine> Shard<M> {
         records: &[Record],
         action: M::AfterWrite,
     ) {
+        self.submit(context, (options, records), action, |request, done| {
+            context.host.replicas.produce_observed(request, writer, None, done);
+        });
+    }
+
+    /// Like [`Shard::write`], for records that end a transaction. They may use the reserve on a full disk.
+    pub(crate) fn write_decision(
+        self: &Arc<Self>,
+        context: &Context<M>,
+        records: &[Record],
+        action: M::AfterWrite,
+    ) {
+        self.submit(context, (BatchOptions::default(), records), action, |request, done| {
+            context.host.replicas.produce_decision(request, done);
+        });
+    }
+
+    fn submit(
+        self: &Arc<Self>,
+        context: &Context<M>,
+        (options, records): (BatchOptions, &[Record]),
+        action: M::AfterWrite,
+        produce: impl FnOnce(ProduceRequest, OnProduced),
+    ) {
         self.writes.fetch_add(1, Ordering::AcqRel);
         let (shard, events) = (Arc::clone(self), context.events.clone());
         let on_written = Arc::clone(&context.host.on_written);
@@ -228,7 +252,7 @@ impl<M: Machine> Shard<M> {
         };
         let (partition, leader_epoch) = (self.partition, Some(self.leader_epoch));
         let request = ProduceRequest { partition, leader_epoch, acks: Acks::All, batch };
-        context.host.replicas.produce_observed(request, writer, None, Box::new(done));
+        produce(request, Box::new(done));
     }
 
     fn resign(&self) {

@@ -127,6 +127,8 @@ pub(super) struct Ids {
     written: u64,
     durable: u64,
     decisions: VecDeque<Decision>,
+    /// The version of the newest write that lets partitions end a transaction.
+    ending_version: u64,
     held: Vec<Held>,
     effects: Vec<Effect>,
 }
@@ -172,6 +174,11 @@ impl Ids {
             self.effects.push(Effect::Write(self.written, records));
         }
         std::mem::take(&mut self.effects)
+    }
+
+    /// Whether partitions wait for the newest write to end a transaction.
+    pub(super) fn write_ends_transaction(&self) -> bool {
+        self.ending_version == self.written
     }
 
     /// Reports that all writes up to `version` are durable.
@@ -291,9 +298,12 @@ impl Ids {
         self.record_change(id);
         let decided = self.update(id, |entry| {
             entry.abort_at = None;
-            entry.state.ended.last().map(|last| (last.number, last.outcome))
+            entry.state.ended.last().map(|last| (last.number, last.outcome, !last.unmarked.is_empty()))
         });
-        let Some((number, outcome)) = decided.flatten() else { return };
+        let Some((number, outcome, has_partitions)) = decided.flatten() else { return };
+        if has_partitions {
+            self.ending_version = self.written + 1;
+        }
         self.decisions.push_back(Decision { version: self.written + 1, id: Arc::clone(id), number, outcome });
         if self.planted.is(CoordinatorBug::MarkerBeforeDecision) {
             self.send_markers(id, Some(number));

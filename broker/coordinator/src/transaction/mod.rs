@@ -30,7 +30,7 @@ use cairn_base::ids::{ProducerId, TopicPartition};
 use std::{collections::BTreeSet, time::Duration};
 
 /// The internal transaction topic. It has the same name as in Kafka, but its own record format.
-pub const TRANSACTION_TOPIC: &str = "__transaction_state";
+pub const TRANSACTION_TOPIC: &str = cairn_replication::TRANSACTION_TOPIC;
 /// The longest timeout that a producer may request. Flink's default is this long.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Maximum length of a transactional id in bytes. Record keys store it with a signed 16-bit length.

@@ -72,7 +72,9 @@ impl ShardState {
         }
         for effect in self.ids.take_effects(context.host.clock.wall_ms()) {
             match effect {
-                Effect::Write(version, records) => write(shard, context, version, &records),
+                Effect::Write(version, records) => {
+                    write(shard, context, version, &records, self.ids.write_ends_transaction())
+                }
                 // A send fails if the requester is no longer waiting.
                 Effect::Respond(waiter, response) => match (self.responders.remove(&waiter), response) {
                     (Some(Responder::Client(sender)), Response::Client(result)) => drop(sender.send(result)),
@@ -102,7 +104,7 @@ impl ShardState {
 }
 
 /// Writes records in as many batches as needed. The last one reports the version.
-fn write(shard: &Arc<Shard>, context: &ShardContext, version: u64, records: &[Record]) {
+fn write(shard: &Arc<Shard>, context: &ShardContext, version: u64, records: &[Record], is_decision: bool) {
     let mut bytes = 0;
     let mut batches = records
         .split_inclusive(|record| {
@@ -111,7 +113,12 @@ fn write(shard: &Arc<Shard>, context: &ShardContext, version: u64, records: &[Re
         })
         .peekable();
     while let Some(batch) = batches.next() {
-        shard.write(context, batch, batches.peek().is_none().then_some(version));
+        let version = batches.peek().is_none().then_some(version);
+        if is_decision {
+            shard.write_decision(context, batch, version);
+        } else {
+            shard.write(context, batch, version);
+        }
     }
 }
 

@@ -217,7 +217,7 @@ impl Replicas {
         }
     }
 
-    /// Advances the log start to `before`, or to the last stable offset. Never blocks. Calls `done` once the deletion is
+    /// Advances the log start to `before`, or to the high watermark. Never blocks. Calls `done` once the deletion is
     /// durable. A log start that is already beyond `before` is a success.
     pub fn delete_records(&self, partition: TopicPartition, before: Option<Offset>, done: OnDeleted) {
         if self.inner.stopping.load(Ordering::Acquire) {

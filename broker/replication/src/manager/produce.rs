@@ -103,7 +103,8 @@ impl JobRunner {
                 }
                 let writer = writer.filter(|_| batch.header().is_transactional());
                 let acks = if writer.is_some() { Acks::All } else { request.acks };
-                let accepted = Accepted { batch, sent: request.leader_epoch, acks, observer, done };
+                let accepted =
+                    Accepted { batch, sent: request.leader_epoch, acks, is_decision: false, observer, done };
                 match writer {
                     Some(writer) => partition.append_transactional(accepted, writer),
                     None => partition.append(accepted),
@@ -195,7 +196,7 @@ impl JobRunner {
     /// Blocks until the new log start is durable, so the worker's other partitions wait for one sync.
     fn delete_records(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         before: Option<Offset>,
     ) -> Result<Offset, DeleteRecordsError> {
         let start = {

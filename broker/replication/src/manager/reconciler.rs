@@ -200,9 +200,9 @@ impl Reconciler {
                 return;
             }
         };
-        let settings = Arc::new(Settings::of(&config, topic.earlier_producers_below));
+        let settings = Arc::new(Settings::of(topic, &config, topic.earlier_producers_below));
         // A partition that has lost records may have lost any producer's state with them.
-        let after_loss = Arc::new(Settings::of(&config, ProducerId(i64::MAX)));
+        let after_loss = Arc::new(Settings::of(topic, &config, ProducerId(i64::MAX)));
         let has_same_settings = |before: &&Arc<Topic>| {
             before.configs == topic.configs
                 && before.defaults == topic.defaults

@@ -2,18 +2,21 @@
 
 use super::{Replicas, produce::Job};
 use crate::{
-    Mark, MarkerWatcher, OnProduced, OpenTransactions, PeerCall, PeerResult, ProduceError, RequestGrant,
-    partition::Partition,
+    Mark, MarkerWatcher, OnProduced, OpenTransactions, PeerCall, PeerResult, ProduceError, ProduceRequest,
+    RequestGrant,
+    partition::{Accepted, Partition},
 };
 use cairn_base::ids::{ProducerId, TopicPartition};
+use cairn_record::Batch;
 use cairn_storage::OpenTransaction;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 /// Transaction work for an append worker.
 pub(crate) enum TransactionJob {
     Grant { producer_id: i64, ticket: u64, result: PeerResult },
     Mark { producer_id: i64, marks: Vec<Mark>, done: OnProduced },
     AbortHanging(OpenTransaction),
+    Decide { request: ProduceRequest, done: OnProduced },
 }
 
 impl TransactionJob {
@@ -22,6 +25,19 @@ impl TransactionJob {
             Self::Grant { producer_id, ticket, result } => partition.on_grant(producer_id, ticket, result),
             Self::Mark { producer_id, marks, done } => partition.mark(producer_id, &marks, done),
             Self::AbortHanging(open) => partition.abort_hanging(&open),
+            Self::Decide { request: ProduceRequest { batch, leader_epoch: sent, acks, .. }, done } => {
+                match Batch::parse(batch) {
+                    Ok(batch) => partition.append(Accepted {
+                        batch,
+                        sent,
+                        acks,
+                        is_decision: true,
+                        observer: None,
+                        done,
+                    }),
+                    Err(error) => done(Err(ProduceError::Corrupt(error))),
+                }
+            }
         }
     }
 
@@ -31,7 +47,7 @@ impl TransactionJob {
             Self::Grant { producer_id, ticket, .. } => {
                 partition.on_grant(producer_id, ticket, PeerResult::Unavailable);
             }
-            Self::Mark { done, .. } => done(Err(ProduceError::ShuttingDown)),
+            Self::Mark { done, .. } | Self::Decide { done, .. } => done(Err(ProduceError::ShuttingDown)),
             Self::AbortHanging(_) => {}
         }
     }
@@ -47,6 +63,15 @@ impl Replicas {
     pub fn on_grant(&self, call: &PeerCall, ticket: u64, result: PeerResult) {
         let producer_id = call.producer_id.get();
         self.submit_transaction_job(call.partition, TransactionJob::Grant { producer_id, ticket, result });
+    }
+
+    /// Like [`Replicas::produce`] and in order with it, for a coordinator's batch that ends a transaction. Retention
+    /// waits for that, so the batch may use the reserve on a full disk.
+    pub fn produce_decision(&self, request: ProduceRequest, done: OnProduced) {
+        if self.inner.stopping.load(Ordering::Acquire) {
+            return done(Err(ProduceError::ShuttingDown));
+        }
+        self.submit_transaction_job(request.partition, TransactionJob::Decide { request, done });
     }
 
     /// Appends the markers that the partition lacks, and calls `done` once all of them are committed.
@@ -71,7 +96,9 @@ impl Replicas {
     fn submit_transaction_job(&self, partition: TopicPartition, job: TransactionJob) {
         match (self.inner.table.get(partition), job) {
             (Some(partition), job) => self.submit(&partition.clone(), Job::Transaction { partition, job }),
-            (None, TransactionJob::Mark { done, .. }) => done(Err(ProduceError::UnknownPartition)),
+            (None, TransactionJob::Mark { done, .. } | TransactionJob::Decide { done, .. }) => {
+                done(Err(ProduceError::UnknownPartition))
+            }
             (None, _) => {}
         }
     }

@@ -16,6 +16,8 @@ pub(crate) struct Accepted {
     /// The leader epoch that the client knows.
     pub(crate) sent: Option<LeaderEpoch>,
     pub(crate) acks: Acks,
+    /// Whether the batch holds a coordinator's decision, which may use the reserve on a full disk.
+    pub(crate) is_decision: bool,
     pub(crate) observer: Option<Arc<dyn ProduceObserver>>,
     pub(crate) done: OnProduced,
 }
@@ -57,12 +59,14 @@ impl Partition {
 
     fn try_append(
         &self,
-        Accepted { batch, sent, acks, .. }: &Accepted,
+        Accepted { batch, sent, acks, is_decision, .. }: &Accepted,
         may_resume: bool,
     ) -> Result<(Appended, LeaderEpoch, &Log), ProduceError> {
         let epoch = self.admit(*sent, *acks)?;
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
-        let appended = match log.append(batch, epoch) {
+        let appended =
+            if *is_decision { log.append_decision(batch, epoch) } else { log.append(batch, epoch) };
+        let appended = match appended {
             Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => {
                 self.resume(log, batch, (epoch, may_resume))?
             }

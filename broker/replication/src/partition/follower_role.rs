@@ -210,7 +210,7 @@ impl Partition {
     ) -> bool {
         let mut last_epoch = follower.last_epoch;
         let appended = if pushed.from == follower.next_offset {
-            append_all(log, &pushed, &mut last_epoch)
+            append_all(log, &pushed, self.urgency(follower, &pushed), &mut last_epoch)
         } else {
             Err(AppendFailure::Retry(format!(
                 "received records from offset {}, expected {}",
@@ -262,6 +262,16 @@ impl Partition {
                     "cannot advance the log start yet");
                 is_unreported
             }
+        }
+    }
+
+    fn urgency(&self, follower: &FollowerState, pushed: &PushedRecords) -> Urgency {
+        if pushed.is_backlog() {
+            Urgency::Backlog
+        } else if follower.blocks_commits(pushed) && self.settings().holds_decisions {
+            Urgency::BlocksDecisions
+        } else {
+            Urgency::Awaited
         }
     }
 
@@ -417,12 +427,12 @@ fn replicated_offset(log: &Log, durability: Durability) -> Offset {
 fn append_all(
     log: &Log,
     pushed: &PushedRecords,
+    urgency: Urgency,
     last_epoch: &mut Option<LeaderEpoch>,
 ) -> Result<(), AppendFailure> {
     let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
     let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
         .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
-    let urgency = if pushed.is_backlog() { Urgency::Backlog } else { Urgency::Awaited };
     let end_before = log.end();
     let appended = log.append_all_as_follower(&batches, urgency);
     if log.end() > end_before {

@@ -1,4 +1,4 @@
-//! Partition maintenance and status: retention, the cleaning floor and the report for operators.
+//! Partition maintenance and status: the cleaning floor and the report for operators.
 
 use super::{Effects, Partition, Role, leader_role::LeaderRole};
 use crate::{FollowerLag, PartitionStatus};
@@ -17,27 +17,6 @@ impl Partition {
         records
             && !self.in_retention.load(Ordering::Relaxed)
             && !self.in_retention.swap(true, Ordering::Relaxed)
-    }
-
-    /// Deletes old segments below the last stable offset. Time-based retention is suspended while the wall clock is not
-    /// trusted.
-    pub(crate) fn apply_retention(self: &Arc<Self>) {
-        let Ok((log, leader)) = self.read_view(None, false) else { return };
-        match log.apply_retention(log.stable_offset(leader.high_watermark)) {
-            Ok(None) => {}
-            Ok(Some(_)) => self.notify_followers(),
-            Err(error) => {
-                tracing::warn!(topic_id = %self.id.topic, partition = self.id.partition.get(), %error,
-                "retention is postponed")
-            }
-        }
-    }
-
-    /// Sends the new log start to the followers, even if no append follows to carry it.
-    fn notify_followers(self: &Arc<Self>) {
-        if let Role::Leader(leading) = &mut self.state.lock().role {
-            self.watch(leading);
-        }
     }
 
     /// Corruption was found or repaired, or compaction advanced. A follower reports its position and a leader updates the cleaning

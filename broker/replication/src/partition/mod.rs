@@ -3,6 +3,7 @@
 //! briefly, so that the journal thread can always take it.
 
 mod append;
+mod deletion;
 mod follower_role;
 mod leader_role;
 mod maintenance;
@@ -150,6 +151,7 @@ impl Partition {
             log: LogOptions::default(),
             compression: None,
             deletes: true,
+            holds_decisions: false,
             timestamp_after_max_ms: None,
             timestamp_before_max_ms: None,
             earlier_producers_below: ProducerId(0),

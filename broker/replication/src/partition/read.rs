@@ -5,10 +5,10 @@
 mod records;
 
 use super::Partition;
-use crate::{DeleteRecordsError, FetchError, Isolation};
+use crate::{FetchError, Isolation};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
-use cairn_storage::{AbortedTransaction, DeletionCause, Log, ReadError, Residency, TruncateError};
+use cairn_storage::{AbortedTransaction, Log, ReadError, Residency};
 use records::read_with_aborted;
 
 /// A read of one partition.
@@ -216,28 +216,6 @@ impl Partition {
             _ => Ok(log.end_offset_for(epoch)),
         }
     }
-
-    /// Advances the log start, without waiting for durability. The caller blocks appends.
-    pub(crate) fn delete_before(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
-        let (log, leader) = self.read_view(None, false).map_err(|error| match error {
-            FetchError::Offline(reason) => DeleteRecordsError::Offline(reason),
-            FetchError::UnknownPartition => DeleteRecordsError::UnknownPartition,
-            _ => DeleteRecordsError::NotLeader,
-        })?;
-        if !self.settings().deletes {
-            return Err(DeleteRecordsError::CompactOnly);
-        }
-        let (start, high_watermark) = (log.start(), log.stable_offset(leader.high_watermark));
-        let before = before.unwrap_or(high_watermark);
-        if before > high_watermark || before < Offset::ZERO {
-            return Err(DeleteRecordsError::OutOfRange { offset: before, start, high_watermark });
-        }
-        if before > start {
-            let moved = log.advance_start(before, DeletionCause::DeleteRecords);
-            moved.map_err(|error| delete_error(error, high_watermark))?;
-        }
-        Ok(log.start())
-    }
 }
 
 /// Returns the end of what a consumer may read.
@@ -262,17 +240,5 @@ pub(crate) fn fetch_error(error: ReadError) -> FetchError {
         ReadError::WouldBlock => FetchError::WouldBlock,
         ReadError::Disk(error) => FetchError::Storage(error.to_string()),
         ReadError::Closed => FetchError::UnknownPartition,
-    }
-}
-
-/// Converts a failure to advance the log start.
-fn delete_error(error: TruncateError, high_watermark: Offset) -> DeleteRecordsError {
-    match error {
-        TruncateError::Failed(failure) => DeleteRecordsError::StorageFailed(failure.to_string()),
-        TruncateError::NoSpace(error) => DeleteRecordsError::StorageFull(error.to_string()),
-        TruncateError::OutOfRange { offset, start, .. } => {
-            DeleteRecordsError::OutOfRange { offset, start, high_watermark }
-        }
-        TruncateError::Closed => DeleteRecordsError::UnknownPartition,
     }
 }

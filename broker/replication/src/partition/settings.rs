@@ -1,7 +1,8 @@
 //! Translates a topic's configuration into the settings of its partitions.
 
+use crate::TRANSACTION_TOPIC;
 use cairn_base::ids::ProducerId;
-use cairn_metadata::{TimestampType, TopicConfig};
+use cairn_metadata::{TimestampType, Topic, TopicConfig};
 use cairn_record::{Compression, RecordRules};
 use cairn_storage::{CompactionOptions, LogOptions};
 
@@ -13,6 +14,8 @@ pub(crate) struct Settings {
     pub(crate) compression: Option<Compression>,
     /// Whether clients may delete records, which they may unless `cleanup.policy` is only `compact`.
     pub(crate) deletes: bool,
+    /// Whether the topic holds the transaction coordinators' decisions.
+    pub(crate) holds_decisions: bool,
     /// Client timestamps further in the future are rejected. `None` if the broker sets the timestamps.
     pub(crate) timestamp_after_max_ms: Option<i64>,
     /// Client timestamps further in the past are rejected. `None` if there is no limit or the broker sets the
@@ -23,7 +26,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn of(config: &TopicConfig, earlier_producers_below: ProducerId) -> Self {
+    pub(crate) fn of(topic: &Topic, config: &TopicConfig, earlier_producers_below: ProducerId) -> Self {
         let stamped = config.timestamp_type == TimestampType::LogAppendTime;
         let cleanup = config.cleanup;
         let compaction = cleanup.compact.then_some(CompactionOptions {
@@ -49,6 +52,7 @@ impl Settings {
             },
             compression: config.compression,
             deletes: cleanup.delete || !cleanup.compact,
+            holds_decisions: topic.internal && topic.name == TRANSACTION_TOPIC,
             timestamp_after_max_ms: (!stamped).then_some(config.timestamp_after_max_ms),
             timestamp_before_max_ms: config.timestamp_before_max_ms.filter(|_| !stamped),
             earlier_producers_below,

@@ -13,7 +13,7 @@ use crate::{
 };
 use cairn_base::ids::{LeaderEpoch, ProducerId};
 use cairn_record::Marker;
-use cairn_storage::{Appended, Log, OpenTransaction};
+use cairn_storage::{Appended, Log, OpenTransaction, TransactionalProducer};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -131,8 +131,21 @@ impl Partition {
                 let end = Appended { base_offset: before, end_offset, append_time_ms: None, duplicate: true };
                 self.ack_or_park(&end, (epoch, log), None, (Acks::All, done));
             }
-            Err(error) => done(Err(error)),
+            Err(error) => {
+                let known = self.log.as_ref().map(|log| log.transactional_producer(producer_id));
+                let decided = known.filter(|known| marks.iter().any(|mark| self.lacks_marker(known, mark)));
+                if let Some(open) = decided.and_then(|known| known.open) {
+                    self.on_marker_rejected(open);
+                }
+                done(Err(error));
+            }
         }
+    }
+
+    /// Whether the log needs this marker, which then ends the producer's open transaction.
+    fn lacks_marker(&self, known: &TransactionalProducer, mark: &Mark) -> bool {
+        let is_repeated = known.marked >= mark.number && !is_planted!(self.shared, MarkerRepeated);
+        !is_repeated && known.epoch <= Some(mark.data_epoch)
     }
 
     fn append_marks(
@@ -142,10 +155,9 @@ impl Partition {
         producer_id: i64,
         marks: &[Mark],
     ) -> Result<(), ProduceError> {
-        for Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch } in marks.iter().copied() {
-            let known = leader.0.transactional_producer(producer_id);
-            let is_repeated = known.marked >= number && !is_planted!(self.shared, MarkerRepeated);
-            if !is_repeated && known.epoch <= Some(data_epoch) {
+        for mark in marks {
+            let Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch } = *mark;
+            if self.lacks_marker(&leader.0.transactional_producer(producer_id), mark) {
                 self.abort_older(leader, producer_id, data_epoch)?;
                 let marker = Marker { commits, coordinator_epoch, number };
                 self.append_marker(leader, (producer_id, marker_epoch), marker)?;
@@ -173,11 +185,13 @@ impl Partition {
     /// Aborts a transaction that no coordinator will end, unless the producer has had a batch or a marker since `open`.
     pub(crate) fn abort_hanging(self: &Arc<Self>, open: &OpenTransaction) {
         let mut grants = self.appending.lock();
-        let Ok(leader) = self.leader_log(None) else { return };
-        if leader.0.transactional_producer(open.producer_id).open.as_ref() == Some(open) {
+        let Some(log) = &self.log else { return };
+        if log.transactional_producer(open.producer_id).open.as_ref() == Some(open) {
             grants.granted.remove(&open.producer_id);
             // After a failure the transaction is still open, so the caller checks it again.
-            let _ = self.abort(leader, open);
+            if self.leader_log(None).and_then(|leader| self.abort(leader, open)).is_err() {
+                self.on_marker_rejected(*open);
+            }
         }
     }
 

@@ -14,6 +14,10 @@ pub(crate) struct FollowerState {
     /// The committed ISR.
     pub(crate) isr: BrokerSet,
     pub(crate) durability: Durability,
+    is_below_min_isr: bool,
+    /// Whether the ISR has been below its minimum since this follower's last append. A follower can rejoin the ISR
+    /// without appending, so `is_below_min_isr` may hold only for moments.
+    is_needed: bool,
     /// Leader epochs that began with a recorded loss.
     losses: Vec<LeaderEpoch>,
     /// Stream number of the current position. The leader's pushes must carry it.
@@ -44,6 +48,8 @@ impl FollowerState {
             leader_epoch: record.leader_epoch,
             isr: record.isr.clone(),
             durability: record.durability,
+            is_below_min_isr: is_below_min_isr(record),
+            is_needed: is_below_min_isr(record),
             losses: record.loss_events.iter().map(|event| event.leader_epoch).collect(),
             number: 0,
             high_watermark,
@@ -56,6 +62,14 @@ impl FollowerState {
     pub(crate) fn update_metadata(&mut self, record: &PartitionRecord) {
         self.isr = record.isr.clone();
         self.durability = record.durability;
+        self.is_below_min_isr = is_below_min_isr(record);
+        self.is_needed |= self.is_below_min_isr;
+    }
+
+    /// Whether the partition can commit nothing until this follower, or another one, has appended the push. A follower
+    /// that lacks committed records leaves that to the others.
+    pub(crate) fn blocks_commits(&self, pushed: &PushedRecords) -> bool {
+        self.is_needed && pushed.from >= pushed.high_watermark
     }
 
     /// Whether a push belongs to the current stream.
@@ -96,6 +110,7 @@ impl FollowerState {
     /// out the new records, and no later event would report them.
     pub(crate) fn on_appended(&mut self, end: Offset, replicated: Offset) -> bool {
         let needs_report = replicated > self.next_offset;
+        self.is_needed &= self.is_below_min_isr || end == self.next_offset;
         self.next_offset = end;
         needs_report
     }
@@ -125,6 +140,10 @@ impl FollowerState {
         let start = pushed.log_start.min(self.high_watermark);
         (start > own_start).then_some(start)
     }
+}
+
+fn is_below_min_isr(record: &PartitionRecord) -> bool {
+    u32::try_from(record.isr.len()).is_ok_and(|in_sync| in_sync < record.min_isr)
 }
 
 #[cfg(test)]

@@ -106,8 +106,8 @@ impl ToErrorCode for DeleteRecordsError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-            Self::NotLeader | Self::Offline(_) => ErrorCode::NotLeader,
-            Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            Self::NotLeader | Self::NewLeader | Self::Offline(_) => ErrorCode::NotLeader,
+            Self::OutOfRange { .. } | Self::OpenTransaction { .. } => ErrorCode::OffsetOutOfRange,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::CompactOnly => ErrorCode::InvalidRequest,
             Self::StorageFailed(_) => ErrorCode::StorageFailed,

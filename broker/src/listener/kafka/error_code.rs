@@ -194,7 +194,8 @@ impl ToErrorCode for DeleteRecordsError {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::NotLeader | Self::ShuttingDown => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Self::OutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
+            Self::NewLeader => ErrorCode::LEADER_NOT_AVAILABLE,
+            Self::OutOfRange { .. } | Self::OpenTransaction { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::CompactOnly => ErrorCode::POLICY_VIOLATION,
             Self::StorageFailed(_) | Self::StorageFull(_) | Self::Offline(_) => {

@@ -12,8 +12,14 @@ use cairn_base::{
 };
 use cairn_metadata::{BrokerSet, ClusterState};
 use cairn_replication::{DeleteRecordsError, FetchError, ProducerInfo};
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::sync::oneshot;
+
+/// How long a deletion waits for transaction markers, or for a new leader's high watermark. A commit is acknowledged
+/// before its markers are written.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The first delay before such a deletion is tried again. It doubles each time.
+const DELETION_RETRY_AFTER: Duration = Duration::from_millis(2);
 
 /// Records to be deleted from one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +30,20 @@ pub struct Deletion {
     pub partition: PartitionIndex,
     /// The first offset to keep; `None` is the high watermark.
     pub before: Option<Offset>,
+}
+
+impl Deletion {
+    /// Returns the request to repeat if `error` usually ends within moments. It keeps the high watermark of the first
+    /// attempt, so that later transactions neither delay it nor lose records.
+    fn retry_after(&self, error: &DeleteError) -> Option<Self> {
+        match error {
+            DeleteError::Partition(DeleteRecordsError::OpenTransaction { offset, .. }) => {
+                Some(Self { before: Some(*offset), ..self.clone() })
+            }
+            DeleteError::Partition(DeleteRecordsError::NewLeader) => Some(self.clone()),
+            _ => None,
+        }
+    }
 }
 
 /// Why records were not deleted.
@@ -102,8 +122,8 @@ impl Broker {
     /// request order once the deletions are durable.
     ///
     /// # Errors
-    /// The broker is shutting down. A single deletion fails for an unknown partition, an out-of-range offset or a
-    /// storage error.
+    /// The broker is shutting down. A single deletion fails for an unknown partition, an out-of-range offset, a
+    /// transaction that stays open, or a storage error.
     pub async fn delete_records(
         &self,
         context: &Context,
@@ -116,9 +136,41 @@ impl Broker {
             let before = deletion.before.map_or("the high watermark".into(), |offset| offset.to_string());
             format!("{}/{} before {before}", deletion.topic, deletion.partition)
         }));
+        let retry_until = Monotonic(self.clock().now().0 + DELETION_WAIT_MAX.min(timeout / 2));
+        let mut outcomes = self.try_deletions(context, &deletions, end).await;
+        let mut delay = DELETION_RETRY_AFTER;
+        while self.clock().now() < retry_until {
+            let (retries, slots): (Vec<_>, Vec<_>) = deletions
+                .iter()
+                .zip(&mut outcomes)
+                .filter_map(|(deletion, outcome)| {
+                    Some((deletion.retry_after(outcome.as_ref().err()?)?, outcome))
+                })
+                .unzip();
+            if retries.is_empty() {
+                break;
+            }
+            tokio::time::sleep(delay.min(retry_until.since(self.clock().now()))).await;
+            delay = delay.saturating_mul(2);
+            let retried = self.try_deletions(context, &retries, end).await;
+            for (slot, outcome) in slots.into_iter().zip(retried) {
+                *slot = outcome;
+            }
+        }
+        audit.finish_items(&outcomes);
+        self.maintenance().wake();
+        Ok(outcomes)
+    }
+
+    async fn try_deletions(
+        &self,
+        context: &Context,
+        deletions: &[Deletion],
+        end: Monotonic,
+    ) -> Vec<Result<Offset, DeleteError>> {
         // Start all deletions before waiting for the first.
         let pending: Vec<_> =
-            deletions.into_iter().map(|deletion| self.begin_deletion(context, &deletion)).collect();
+            deletions.iter().map(|deletion| self.begin_deletion(context, deletion)).collect();
         let mut outcomes = Vec::with_capacity(pending.len());
         for deletion in pending {
             outcomes.push(match deletion {
@@ -130,9 +182,7 @@ impl Broker {
                 },
             });
         }
-        audit.finish_items(&outcomes);
-        self.maintenance().wake();
-        Ok(outcomes)
+        outcomes
     }
 
     fn begin_deletion(

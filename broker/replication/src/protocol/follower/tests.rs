@@ -9,6 +9,8 @@ fn follower(losses: &[i32]) -> FollowerState {
         leader_epoch: LeaderEpoch(6),
         isr: BrokerSet::one(BrokerId(1)),
         durability: Durability::Fsync,
+        is_below_min_isr: false,
+        is_needed: false,
         losses: losses.iter().copied().map(LeaderEpoch).collect(),
         number: 1,
         high_watermark: Offset(5),

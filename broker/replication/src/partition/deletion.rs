@@ -1,0 +1,133 @@
+//! Deletes a leader's oldest records, by retention or on request.
+//!
+//! Deletion stops at the last stable offset, with one exception. On full disks, a marker may be impossible to commit
+//! until records are deleted. While markers are blocked, deletion therefore passes the transactions that are decided.
+
+use super::{Partition, Role};
+use crate::{DeleteRecordsError, FetchError, setup::is_planted};
+use cairn_base::ids::Offset;
+use cairn_storage::{DeletionCause, Log, OpenTransaction, TruncateError};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// What a leader knows about markers that it cannot commit.
+#[derive(Default)]
+pub(super) struct BlockedMarkers {
+    /// The decided transactions whose markers it could not append, by producer id.
+    rejected: BTreeMap<i64, OpenTransaction>,
+    /// The high watermark when the ISR was last below its minimum. A follower with a full disk can rejoin the ISR
+    /// without any progress, so markers count as blocked until the high watermark moves.
+    pub(super) stalled_at: Option<Offset>,
+}
+
+impl BlockedMarkers {
+    /// Returns where the oldest undecided transaction of `open` begins, at most the high watermark. Returns `None` if
+    /// no marker is blocked.
+    fn decided_end(&mut self, open: &[OpenTransaction], high_watermark: Offset) -> Option<Offset> {
+        self.rejected.retain(|_, decided| open.contains(decided));
+        let undecided = open.iter().filter(|open| !self.rejected.contains_key(&open.producer_id));
+        let is_blocked = !self.rejected.is_empty() || self.stalled_at == Some(high_watermark);
+        is_blocked.then(|| undecided.map(|open| open.first_offset).fold(high_watermark, Offset::min))
+    }
+}
+
+impl Partition {
+    /// Records that a transaction is decided, and that its marker could not be appended.
+    pub(super) fn on_marker_rejected(&self, decided: OpenTransaction) {
+        if let Role::Leader(leading) = &mut self.state.lock().role {
+            leading.blocked_markers.rejected.insert(decided.producer_id, decided);
+        }
+    }
+
+    /// Returns the offset below which records may be deleted. May block.
+    fn deletable_end(&self, log: &Log, high_watermark: Offset) -> Offset {
+        let stable = log.stable_offset(high_watermark);
+        if stable == high_watermark || is_planted!(self.shared, DeletionAwaitsMarkers) {
+            return stable;
+        }
+        let open = log.open_transactions_blocking();
+        let Role::Leader(leading) = &mut self.state.lock().role else { return stable };
+        leading.blocked_markers.decided_end(&open, high_watermark).map_or(stable, |end| end.max(stable))
+    }
+
+    /// Deletes old segments. Time-based retention is suspended while the wall clock is not trusted.
+    pub(crate) fn apply_retention(self: &Arc<Self>) {
+        let Ok((log, leader)) = self.read_view(None, false) else { return };
+        match log.apply_retention(self.deletable_end(log, leader.high_watermark)) {
+            Ok(None) => {}
+            Ok(Some(_)) => self.notify_followers(),
+            Err(error) => {
+                tracing::warn!(topic_id = %self.id.topic, partition = self.id.partition.get(), %error,
+                "retention is postponed")
+            }
+        }
+    }
+
+    /// Advances the log start to `before` or the high watermark, without waiting for durability. Without `before`, a
+    /// request that fails still deletes what it can, because the disk may be full. The caller blocks appends.
+    pub(crate) fn delete_before(
+        self: &Arc<Self>,
+        before: Option<Offset>,
+    ) -> Result<Offset, DeleteRecordsError> {
+        let (log, leader) = self.read_view(None, false).map_err(|error| match error {
+            FetchError::Offline(reason) => DeleteRecordsError::Offline(reason),
+            FetchError::UnknownPartition => DeleteRecordsError::UnknownPartition,
+            _ => DeleteRecordsError::NotLeader,
+        })?;
+        if !self.settings().deletes {
+            return Err(DeleteRecordsError::CompactOnly);
+        }
+        let (start, high_watermark) = (log.start(), leader.high_watermark);
+        let deletable_end = self.deletable_end(log, high_watermark);
+        if let Some(end) =
+            Some(before.unwrap_or(deletable_end)).filter(|end| start < *end && *end <= deletable_end)
+        {
+            let moved = log.advance_start(end, DeletionCause::DeleteRecords);
+            moved.map_err(|error| delete_error(error, high_watermark))?;
+            self.notify_followers();
+        }
+        let offset = before.unwrap_or(high_watermark);
+        if leader.visible_high_watermark.is_none() && before.is_none_or(|before| before > high_watermark) {
+            return Err(self.unknown_high_watermark());
+        }
+        if offset > high_watermark || offset < Offset::ZERO {
+            return Err(DeleteRecordsError::OutOfRange { offset, start, high_watermark });
+        }
+        if offset > deletable_end {
+            return Err(DeleteRecordsError::OpenTransaction { offset, first_offset: deletable_end });
+        }
+        Ok(log.start())
+    }
+
+    /// Returns why a new leader does not know yet what its predecessor has committed.
+    fn unknown_high_watermark(&self) -> DeleteRecordsError {
+        match &self.state.lock().role {
+            Role::Leader(leading) if leading.state.is_below_min_isr() => {
+                let metadata = &leading.state.metadata;
+                DeleteRecordsError::NotEnoughReplicas {
+                    in_sync: metadata.isr.len(),
+                    min_isr: metadata.min_isr,
+                }
+            }
+            _ => DeleteRecordsError::NewLeader,
+        }
+    }
+
+    /// Sends the new log start to the followers, even if no append follows to carry it.
+    fn notify_followers(self: &Arc<Self>) {
+        if let Role::Leader(leading) = &mut self.state.lock().role {
+            self.watch(leading);
+        }
+    }
+}
+
+/// Converts a failure to advance the log start.
+fn delete_error(error: TruncateError, high_watermark: Offset) -> DeleteRecordsError {
+    match error {
+        TruncateError::Failed(failure) => DeleteRecordsError::StorageFailed(failure.to_string()),
+        TruncateError::NoSpace(error) => DeleteRecordsError::StorageFull(error.to_string()),
+        TruncateError::OutOfRange { offset, start, .. } => {
+            DeleteRecordsError::OutOfRange { offset, start, high_watermark }
+        }
+        TruncateError::Closed => DeleteRecordsError::UnknownPartition,
+    }
+}
