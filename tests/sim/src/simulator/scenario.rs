@@ -35,6 +35,8 @@ pub struct Scenario {
     pub full_trace: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
+    /// Whether the only fault is that disks fill up and stay full. Requires `transactions`.
+    pub full_disks: bool,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.

@@ -25,6 +25,8 @@ pub(super) struct Settings {
     /// The fraction of topics that are compacted.
     pub(super) compacted_fraction: f64,
     pub(super) faults: FaultProfile,
+    /// See [`Scenario::full_disks`].
+    pub(super) full_disks: bool,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// The duration of the fault phase.
@@ -56,6 +58,10 @@ impl Settings {
             lag_time: Duration::from_millis(random.random_range(500..3_000)),
             ..ReplicasOptions::default()
         };
+        if scenario.full_disks {
+            // Each new segment takes a whole block, and simulated logs begin one every few appends.
+            replicas.store.reserve_bytes = 512 << 10;
+        }
         if let Some(plant) = plants.replicas {
             plant(&mut replicas);
         }
@@ -73,6 +79,7 @@ impl Settings {
             },
             compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
             faults: *faults,
+            full_disks: scenario.full_disks,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             fault_phase: Duration::from_secs(random.random_range(10..=25)),

@@ -175,6 +175,7 @@ impl World {
                 elections::publish(&mut self.env);
             }
             Event::Administration => self.run_admin_action()?,
+            Event::Fault if self.env.settings.full_disks => self.keep_disks_full()?,
             Event::Fault => self.inject_fault()?,
         }
         Ok(None)

@@ -4,6 +4,7 @@
 //! Clients are futures that the simulator polls. `history` checks what they observe, and `model` checks the logs.
 
 mod broker;
+mod full_disks;
 mod history;
 mod member;
 mod model;
@@ -75,6 +76,7 @@ struct Task {
 #[derive(Default)]
 pub(super) struct Clients {
     layout: Option<Layout>,
+    full_disks: Option<full_disks::FullDisks>,
     tasks: Vec<Task>,
     /// Since when the cluster has been healthy after the last fault.
     healthy_since: Option<Duration>,
@@ -134,6 +136,10 @@ impl World {
         {
             return;
         }
+        self.request_deletion(partition);
+    }
+
+    fn request_deletion(&mut self, partition: TopicPartition) {
         self.env.oracle.partition(partition).delete_requested_to = Offset(i64::MAX);
         let Some(leader) = self.env.quorum.latest().partition(partition).and_then(|record| record.leader)
         else {

@@ -117,6 +117,9 @@ impl Model {
             !is_compacted && start == Offset::ZERO && replica.log.stored_high_watermark() <= high_watermark;
         let limit = if is_exact {
             expected
+        } else if self.open().any(|(_, first)| first < start) {
+            // A deletion has passed a transaction whose marker is blocked. The later ones still count.
+            self.open().map(|(_, first)| first).filter(|first| *first >= start).fold(self.end, Offset::min)
         } else {
             self.stable.get(&self.end).map_or(start, |stable| start.max(*stable))
         };
