@@ -38,6 +38,9 @@ impl World {
         };
         let command = if wants_topic {
             self.new_topic(&latest, self.env.settings.compacted_fraction)
+        } else if self.env.settings.full_disks {
+            // A reassignment or a higher minimum ISR needs space that the disks do not have.
+            None
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)
         } else {

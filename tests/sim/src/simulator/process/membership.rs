@@ -13,7 +13,7 @@ use cairn_base::{
     clock::Clock,
     ids::{BrokerEpoch, BrokerId},
 };
-use cairn_disk::CleanShutdown;
+use cairn_disk::{CleanShutdown, DirectoryError};
 use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection};
 
 impl Process {
@@ -97,7 +97,12 @@ impl Process {
         }
         let Ok(Committed { outcome: Outcome::Registered { epoch }, .. }) = response else { return };
         let Some(cluster) = self.image.cluster else { return };
-        match self.directory.write_registration(cluster, *epoch) {
+        let written =
+            self.replicas.with_reserve(|| match self.directory.write_registration(cluster, *epoch) {
+                Err(DirectoryError::Disk(error)) => Err(error),
+                other => Ok(other),
+            });
+        match written.map_err(DirectoryError::Disk).flatten() {
             Ok(()) => {
                 env.log(format_args!("b{} is registered: epoch {epoch}", self.id));
                 self.epoch = Some(*epoch);
