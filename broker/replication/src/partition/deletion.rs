@@ -9,32 +9,14 @@ use cairn_base::ids::Offset;
 use cairn_storage::{DeletionCause, Log, OpenTransaction, TruncateError};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What a leader knows about markers that it cannot commit.
-#[derive(Default)]
-pub(super) struct BlockedMarkers {
-    /// The decided transactions whose markers it could not append, by producer id.
-    rejected: BTreeMap<i64, OpenTransaction>,
-    /// The high watermark when the ISR was last below its minimum. A follower with a full disk can rejoin the ISR
-    /// without any progress, so markers count as blocked until the high watermark moves.
-    pub(super) stalled_at: Option<Offset>,
-}
-
-impl BlockedMarkers {
-    /// Returns where the oldest undecided transaction of `open` begins, at most the high watermark. Returns `None` if
-    /// no marker is blocked.
-    fn decided_end(&mut self, open: &[OpenTransaction], high_watermark: Offset) -> Option<Offset> {
-        self.rejected.retain(|_, decided| open.contains(decided));
-        let undecided = open.iter().filter(|open| !self.rejected.contains_key(&open.producer_id));
-        let is_blocked = !self.rejected.is_empty() || self.stalled_at == Some(high_watermark);
-        is_blocked.then(|| undecided.map(|open| open.first_offset).fold(high_watermark, Offset::min))
-    }
-}
+/// The decided transactions whose markers a leader could not append, by producer id.
+pub(super) type RejectedMarkers = BTreeMap<i64, OpenTransaction>;
 
 impl Partition {
     /// Records that a transaction is decided, and that its marker could not be appended.
     pub(super) fn on_marker_rejected(&self, decided: OpenTransaction) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
-            leading.blocked_markers.rejected.insert(decided.producer_id, decided);
+            leading.rejected_markers.insert(decided.producer_id, decided);
         }
     }
 
@@ -46,7 +28,13 @@ impl Partition {
         }
         let open = log.open_transactions_blocking();
         let Role::Leader(leading) = &mut self.state.lock().role else { return stable };
-        leading.blocked_markers.decided_end(&open, high_watermark).map_or(stable, |end| end.max(stable))
+        let rejected = &mut leading.rejected_markers;
+        rejected.retain(|_, decided| open.contains(decided));
+        if rejected.is_empty() && !leading.state.is_below_min_isr() {
+            return stable;
+        }
+        let undecided = open.iter().filter(|open| !rejected.contains_key(&open.producer_id));
+        undecided.map(|open| open.first_offset).fold(high_watermark, Offset::min).max(stable)
     }
 
     /// Deletes old segments. Time-based retention is suspended while the wall clock is not trusted.

@@ -2,7 +2,7 @@
 //! Calls that need the log's own lock are made before the state is locked.
 
 use super::{
-    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters, deletion::BlockedMarkers,
+    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters, deletion::RejectedMarkers,
     fail_all, leave_role, streams::PartitionStream,
 };
 use crate::{
@@ -27,7 +27,7 @@ pub(super) struct LeaderRole {
     pub(super) state: LeaderState,
     /// One stream per follower that has reported in this epoch.
     pub(super) streams: Vec<PartitionStream>,
-    pub(super) blocked_markers: BlockedMarkers,
+    pub(super) rejected_markers: RejectedMarkers,
     /// Deletions that wait for every in-sync replica to apply them.
     deletes: Vec<(Offset, OnDeleted)>,
     /// Whether the partition is scheduled for the next tick.
@@ -140,7 +140,7 @@ impl Partition {
         let leading = LeaderRole {
             state: leader,
             streams: Vec::new(),
-            blocked_markers: BlockedMarkers::default(),
+            rejected_markers: RejectedMarkers::default(),
             deletes: Vec::new(),
             watched: false,
         };
@@ -164,9 +164,6 @@ impl Partition {
         complete_waiters(state, log, effects);
         let Role::Leader(leading) = &mut state.role else { return };
         self.update_floor(leading);
-        if leading.state.is_below_min_isr() {
-            leading.blocked_markers.stalled_at = Some(leading.state.high_watermark());
-        }
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
             self.shared.queue_isr_change(self);
         }

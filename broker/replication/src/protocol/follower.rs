@@ -15,9 +15,6 @@ pub(crate) struct FollowerState {
     pub(crate) isr: BrokerSet,
     pub(crate) durability: Durability,
     is_below_min_isr: bool,
-    /// Whether the ISR has been below its minimum since this follower's last append. A follower can rejoin the ISR
-    /// without appending, so `is_below_min_isr` may hold only for moments.
-    is_needed: bool,
     /// Leader epochs that began with a recorded loss.
     losses: Vec<LeaderEpoch>,
     /// Stream number of the current position. The leader's pushes must carry it.
@@ -49,7 +46,6 @@ impl FollowerState {
             isr: record.isr.clone(),
             durability: record.durability,
             is_below_min_isr: is_below_min_isr(record),
-            is_needed: is_below_min_isr(record),
             losses: record.loss_events.iter().map(|event| event.leader_epoch).collect(),
             number: 0,
             high_watermark,
@@ -63,13 +59,12 @@ impl FollowerState {
         self.isr = record.isr.clone();
         self.durability = record.durability;
         self.is_below_min_isr = is_below_min_isr(record);
-        self.is_needed |= self.is_below_min_isr;
     }
 
     /// Whether the partition can commit nothing until this follower, or another one, has appended the push. A follower
     /// that lacks committed records leaves that to the others.
     pub(crate) fn blocks_commits(&self, pushed: &PushedRecords) -> bool {
-        self.is_needed && pushed.from >= pushed.high_watermark
+        self.is_below_min_isr && pushed.from >= pushed.high_watermark
     }
 
     /// Whether a push belongs to the current stream.
@@ -110,7 +105,6 @@ impl FollowerState {
     /// out the new records, and no later event would report them.
     pub(crate) fn on_appended(&mut self, end: Offset, replicated: Offset) -> bool {
         let needs_report = replicated > self.next_offset;
-        self.is_needed &= self.is_below_min_isr || end == self.next_offset;
         self.next_offset = end;
         needs_report
     }

@@ -128,7 +128,8 @@ impl LeaderState {
             });
             let is_complete = |replicated: Offset| {
                 let is_current = reporter == Some(follower.broker) || replicated >= log_end;
-                is_current && replicated >= *high_watermark && replicated >= *epoch_start
+                let has_advanced = follower.removed_at < Some(replicated);
+                is_current && has_advanced && replicated >= *high_watermark && replicated >= *epoch_start
             };
             // A replica that still has permanently deleted records could bring them back.
             joined.extend(
@@ -157,6 +158,9 @@ impl LeaderState {
             || !isr.iter().any(|(member, _)| *member == self.broker)
         {
             return;
+        }
+        for follower in self.followers.iter_mut().filter(|follower| left.contains(follower.broker)) {
+            follower.removed_at = follower.report.map(|report| report.replicated);
         }
         isr.extend(joined.iter().map(|report| (report.broker, report.broker_epoch)));
         self.pending =

@@ -10,7 +10,6 @@ fn follower(losses: &[i32]) -> FollowerState {
         isr: BrokerSet::one(BrokerId(1)),
         durability: Durability::Fsync,
         is_below_min_isr: false,
-        is_needed: false,
         losses: losses.iter().copied().map(LeaderEpoch).collect(),
         number: 1,
         high_watermark: Offset(5),

@@ -117,6 +117,20 @@ fn lagging_follower_is_removed_and_counts_until_the_change_commits() {
 }
 
 #[test]
+fn removed_follower_rejoins_only_after_it_has_advanced() {
+    let mut state = leader(&[1, 2]);
+    report_offset(&mut state, 2, 10, 12, 0);
+    state.observe(Offset(12), context_at(11));
+    assert_eq!(proposed(&mut state, 11), Some(vec![1]));
+    let committed = Reply::Committed { leader_epoch: EPOCHS.0, partition_epoch: PartitionEpoch(6) };
+    assert!(reply(&mut state, committed, 11));
+    report_offset(&mut state, 2, 10, 12, 12);
+    assert_eq!(proposed(&mut state, 12), None, "it is at the high watermark, but cannot append");
+    report_offset(&mut state, 2, 11, 12, 13);
+    assert_eq!(proposed(&mut state, 13), Some(vec![1, 2]));
+}
+
+#[test]
 fn follower_with_a_small_constant_lag_stays_in_the_isr() {
     let mut state = leader(&[1, 2]);
     for second in 0..100i64 {

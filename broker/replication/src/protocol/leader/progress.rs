@@ -30,6 +30,9 @@ pub(crate) struct Progress {
     /// Whether the follower meets every condition for joining the ISR except its offset. The high watermark then waits
     /// for it, so that it can catch up.
     pub(crate) is_joining: bool,
+    /// The follower's replicated offset when this leader last proposed to remove it from the ISR. It must pass that
+    /// offset to rejoin. Otherwise followers with full disks would leave and rejoin at every tick.
+    pub(crate) removed_at: Option<Offset>,
     reported_at: Monotonic,
     lag: Lag,
 }
@@ -50,7 +53,7 @@ impl Progress {
     pub(super) fn new(broker: BrokerId, in_sync: bool, log_end: Offset, now: Monotonic) -> Self {
         let caught_up_at = in_sync.then_some(now);
         let lag = Lag { mark: log_end, marked_at: now, caught_up_at, was_at_end: false };
-        Self { broker, report: None, is_joining: false, reported_at: now, lag }
+        Self { broker, report: None, is_joining: false, removed_at: None, reported_at: now, lag }
     }
 
     /// Records a report from the follower.
