@@ -8,6 +8,7 @@ mod early_format;
 mod exit_code;
 mod health_check;
 mod paths;
+mod safe_stop;
 mod service_manager;
 mod signals;
 
@@ -24,7 +25,7 @@ use crate::{
 use cairn_disk::{OsDisk, SharedDisk};
 use service_manager::ServiceManager;
 use signals::Signals;
-use std::{ffi::OsString, process::ExitCode};
+use std::{ffi::OsString, process::ExitCode, time::Duration};
 
 /// The broker's `main`. The first of `arguments` is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -171,9 +172,12 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };
     banner::print(&banner::ready(&node, printer(&resolved.config)));
+    let safe_stop_timeout = Duration::from_millis(resolved.config.safe_stop_timeout_ms);
     tokio::select! {
         never = manager.report_readiness(node.broker().clone()) => match never {},
-        name = signals.next() => tracing::info!(signal = %name, "shutting down"),
+        name = safe_stop::wait_for_request(&mut signals, node.broker().clone(), safe_stop_timeout) => {
+            tracing::info!(signal = %name, "shutting down");
+        }
         failure = node.failed() => match failure {
             NodeFailure::Metadata(problem) => return Err((Exit::Metadata, problem)),
             NodeFailure::Listener(problem) => return Err((Exit::Runtime, problem)),

@@ -123,6 +123,7 @@ pub const KEYS: &[Key] = &[
     key("keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that makes no progress for this long after a keepalive probe is closed"),
     key("handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection that has not begun its protocol within this time is closed"),
     key("shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "How long a controlled shutdown waits for requests in flight"),
+    key("safe-stop-timeout-ms", Kind::Number(0, 604_800_000), "0", "After SIGTERM, the broker keeps serving until /safe-to-stop?allow-downtime=true would succeed, for at most this long; 0: it stops without that check"),
 
     key("election-timeout-ms", Kind::Number(50, 600_000), "1000", "Voters start an election after one to two times this long without contact with the quorum's leader"),
     key("session-timeout-ms", Kind::Number(100, 600_000), "2000", "A broker that sends no heartbeat for this long is fenced and loses its leaderships"),

@@ -147,6 +147,7 @@ pub struct Config {
     pub keepalive_timeout_ms: u64,
     pub handshake_timeout_ms: u64,
     pub shutdown_timeout_ms: u64,
+    pub safe_stop_timeout_ms: u64,
     pub election_timeout_ms: u64,
     pub session_timeout_ms: u64,
     pub reconnect_grace_ms: u64,

@@ -4,6 +4,7 @@ use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_client::{NewTopic, Record};
 use cairn_tests::cluster::{Cluster, ClusterOptions};
+use rustix::process::Signal;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -128,6 +129,44 @@ async fn safe_to_stop_notices_a_frozen_peer_before_the_metadata_does() -> Result
     let (code, body) = get(&cluster, 1, "/safe-to-stop").await?;
     assert!(code == 503 && body.contains("single/"), "{body}");
     wait_until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await
+}
+
+async fn wait_until_logged(cluster: &Cluster, broker: u8, text: &str) -> Result<()> {
+    eventually(text, async || Ok(cluster.broker(broker)?.output().contains(text).then_some(()))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn safe_stop_keeps_the_broker_serving_until_its_peer_is_back_or_a_second_signal() -> Result<()> {
+    let fixture = fixture()?;
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--safe-stop-timeout-ms", "1h");
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    let client = cluster.client().await?;
+    create_replicated(&client, "orders", 1).await?;
+    cluster.kill(3)?;
+    cluster.broker(1)?.signal(Signal::TERM)?;
+    wait_until_logged(&cluster, 1, "delaying the shutdown").await?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    client.producer().build().await?.send(Record::to("orders").value("a")).await?.await?;
+    assert_eq!(get(&cluster, 1, "/readyz").await?.1, "not ready: waiting until it is safe to stop\n");
+
+    block_in_place(|| cluster.start_one(3))?;
+    eventually("broker 1 exits", async || Ok(get(&cluster, 1, "/livez").await.err().map(drop))).await?;
+
+    cluster.broker(2)?.signal(Signal::TERM)?;
+    wait_until_logged(&cluster, 2, "delaying the shutdown").await?;
+    block_in_place(|| cluster.stop(2))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn safe_stop_ends_in_a_clean_shutdown_after_its_timeout() -> Result<()> {
+    let fixture = fixture()?;
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--safe-stop-timeout-ms", "1s");
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    cluster.kill(3)?;
+    let started = std::time::Instant::now();
+    block_in_place(|| cluster.stop(1))?;
+    assert!(started.elapsed() >= Duration::from_secs(1));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

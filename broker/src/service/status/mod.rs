@@ -103,6 +103,7 @@ impl Broker {
         let checked = tokio::task::spawn_blocking(check).await;
         self.readiness()
             .not_ready_reason()
+            .or_else(|| self.readiness().pending_stop_reason())
             .or_else(|| checked.unwrap_or_else(|_| Some("shutting down".into())))
     }
 

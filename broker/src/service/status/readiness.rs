@@ -26,6 +26,7 @@ pub enum Phase {
 pub struct Readiness {
     phase: Arc<Mutex<Phase>>,
     caught_up: Arc<AtomicBool>,
+    stop_pending: Arc<AtomicBool>,
 }
 
 impl Default for Readiness {
@@ -33,6 +34,7 @@ impl Default for Readiness {
         Self {
             phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))),
             caught_up: Arc::default(),
+            stop_pending: Arc::default(),
         }
     }
 }
@@ -55,6 +57,16 @@ impl Readiness {
 
     pub(in crate::service) fn has_caught_up(&self) -> bool {
         self.caught_up.load(Ordering::Relaxed)
+    }
+
+    /// Records that the broker will stop as soon as that is safe. It keeps serving but is not ready, so that an orchestrator does
+    /// not count on it and stop another broker.
+    pub(crate) fn set_stop_pending(&self) {
+        self.stop_pending.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::service) fn pending_stop_reason(&self) -> Option<String> {
+        self.stop_pending.load(Ordering::Relaxed).then(|| "waiting until it is safe to stop".into())
     }
 
     /// Why the phase makes the broker unready, or `None` while it is serving.

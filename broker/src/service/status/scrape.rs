@@ -148,6 +148,7 @@ impl Broker {
         let compaction = status.store.compaction;
         Scrape {
             ready: self.readiness().not_ready_reason().is_none()
+                && self.readiness().pending_stop_reason().is_none()
                 && status.failure.is_none()
                 && self.catch_up_reason().is_none(),
             directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none()),
