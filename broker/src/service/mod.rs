@@ -219,6 +219,11 @@ impl Broker {
         self.inner.parts.tracer.as_ref()
     }
 
+    /// The id of the cluster that this broker has joined.
+    pub(crate) fn cluster_id(&self) -> Option<cairn_base::ids::ClusterId> {
+        self.metadata().image().cluster
+    }
+
     fn metadata(&self) -> &Handle {
         &self.inner.parts.metadata
     }

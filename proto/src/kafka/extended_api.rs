@@ -10,8 +10,9 @@ use super::{
 /// The bodies of the rows that continue an API of the first release.
 mod later {
     pub(super) use crate::kafka::{
+        api_versions::ApiVersionsResponse,
         describe_groups::DescribeGroupsRequest,
-        later_versions::{DescribeGroupsResponse, OffsetFetchRequest},
+        later_versions::{ApiVersionsRequest, DescribeGroupsResponse, OffsetFetchRequest},
         offset_fetch::OffsetFetchResponse,
     };
 }
@@ -29,6 +30,7 @@ api_table! {
     OffsetFetch = 9, 9-9, 0, later::{OffsetFetchRequest, OffsetFetchResponse};
     DescribeGroups = 15, 6-6, 0, later::{DescribeGroupsRequest, DescribeGroupsResponse};
     SaslHandshake = 17, 0-1, NEVER, sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
+    ApiVersions = 18, 5-5, 0, later::{ApiVersionsRequest, ApiVersionsResponse};
     AddPartitionsToTxn = 24, 0-3, 3, transactions::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
     AddOffsetsToTxn = 25, 0-4, 3, transactions::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
     EndTxn = 26, 0-5, 3, transactions::{EndTxnRequest, EndTxnResponse};

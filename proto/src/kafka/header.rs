@@ -191,6 +191,10 @@ impl RequestBody {
 }
 
 impl ExtendedResponse {
+    fn has_tagged_header(api: ExtendedApi, version: i16) -> bool {
+        api != ExtendedApi::ApiVersions && api.flexible(version)
+    }
+
     /// Encodes a complete response frame.
     ///
     /// # Errors
@@ -198,7 +202,7 @@ impl ExtendedResponse {
     pub fn frame(&self, correlation_id: i32, version: i16) -> Result<Frame, EncodeError> {
         let mut sink = Sink::for_frame();
         sink.field("ResponseHeader.correlation_id", &correlation_id, CLASSIC)?;
-        if self.api().flexible(version) {
+        if Self::has_tagged_header(self.api(), version) {
             sink.put_tagged_fields(TaggedFields::default());
         }
         self.encode(version, &mut sink)?;
@@ -215,7 +219,7 @@ impl ExtendedResponse {
         reader: &mut Reader,
     ) -> Result<(ResponseHeader, Self), DecodeError> {
         let correlation_id = reader.field("ResponseHeader.correlation_id", CLASSIC)?;
-        if api.flexible(version) {
+        if Self::has_tagged_header(api, version) {
             reader.tagged_fields("ResponseHeader", |_, _| Ok(false))?;
         }
         Ok((ResponseHeader { correlation_id }, Self::decode(api, version, reader)?))

@@ -6,6 +6,18 @@ use super::{
 };
 
 message! {
+    /// A request for the served APIs, from version 5 on. It names both the cluster and the broker, or neither (KIP-1242).
+    pub struct ApiVersionsRequest {
+        /// Name of the client's library.
+        client_software_name: String,
+        /// Version of the client's library.
+        client_software_version: String,
+        /// The cluster that the client expects at this address, or null.
+        cluster_id: Option<String>,
+        /// The broker that the client expects at this address, or -1.
+        node_id: i32 = -1,
+    }
+
     /// Groups and partitions to look up, from version 9 on.
     pub struct OffsetFetchRequest {
         /// The groups.

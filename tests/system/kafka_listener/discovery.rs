@@ -3,9 +3,10 @@
 use super::TestServer;
 use anyhow::{Context as _, Result, ensure};
 use cairn_proto::kafka::{
-    ApiKey, ErrorCode, Message as _, Reader, ResponseHeader,
+    ApiKey, ErrorCode, ExtendedResponse, Message as _, Reader, ResponseHeader,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
     describe_cluster::DescribeClusterRequest,
+    later_versions,
     metadata::{MetadataRequest, MetadataRequestTopic},
 };
 use cairn_tests::kafka::{expect_code, metadata_request};
@@ -34,11 +35,43 @@ async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
         expect_code(response.error_code, ErrorCode::NONE, "ApiVersions")?;
         for api in TIER_1 {
             let row = response.api_keys.iter().find(|row| row.api_key == api.number()).context(api)?;
-            let expected = if api == ApiKey::Produce { 0..=12 } else { api.served() };
+            let expected = match api {
+                ApiKey::Produce => 0..=12,
+                ApiKey::ApiVersions => 0..=5,
+                _ => api.served(),
+            };
             ensure!((row.min_version..=row.max_version) == expected, "{api}: {row:?}");
         }
         // Other tests call every advertised version of every API.
         ensure!(response.api_keys.len() >= TIER_1.len(), "{response:?}");
+    }
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn api_versions_5_rejects_a_misrouted_connection() -> Result<()> {
+    let mut server = TestServer::start().await?;
+    let described = server.kafka.call(0, &DescribeClusterRequest::default()).await?;
+    let (cluster, node) = (Some(described.cluster_id.as_str()), described.brokers[0].broker_id);
+    for (cluster_id, node_id, expected) in [
+        (None, -1, ErrorCode::NONE),
+        (cluster, node, ErrorCode::NONE),
+        (cluster, -1, ErrorCode::INVALID_REQUEST),
+        (None, node, ErrorCode::INVALID_REQUEST),
+        (cluster, node + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
+        (Some("other"), node, ErrorCode::REBOOTSTRAP_REQUIRED),
+    ] {
+        let request = later_versions::ApiVersionsRequest {
+            client_software_name: "raw".into(),
+            client_software_version: "1.0".into(),
+            cluster_id: cluster_id.map(str::to_owned),
+            node_id,
+        };
+        let ExtendedResponse::ApiVersions(response) = server.kafka.call_extended(5, request).await? else {
+            anyhow::bail!("the response belongs to another API");
+        };
+        assert_eq!(response.error_code, expected, "{cluster_id:?} {node_id}");
+        assert_eq!(response.api_keys.is_empty(), expected != ErrorCode::NONE);
     }
     server.stop().await
 }
@@ -57,7 +90,7 @@ async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() -
     expect_code(response.error_code, ErrorCode::UNSUPPORTED_VERSION, "version 99")?;
     let entry = response.api_keys.iter().find(|row| row.api_key == ApiKey::ApiVersions.number());
     let entry = entry.context("the row of ApiVersions")?;
-    ensure!((entry.min_version..=entry.max_version) == ApiKey::ApiVersions.served(), "{entry:?}");
+    ensure!((entry.min_version..=entry.max_version) == (0..=5), "{entry:?}");
     // The client retries on the same connection.
     let response = server.kafka.call(0, &ApiVersionsRequest::default()).await?;
     expect_code(response.error_code, ErrorCode::NONE, "version 0")?;

@@ -86,7 +86,9 @@ impl Tester {
         let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
         let rows = server.kafka.call(0, &ApiVersionsRequest::default()).await?.api_keys;
         // `bad_input` corrupts the requests of the extended APIs.
-        let rows = rows.iter().filter(|row| ExtendedApi::from_number(row.api_key).is_none());
+        let rows = rows.iter().filter(|row| {
+            ExtendedApi::from_number(row.api_key).is_none_or(|api| api == ExtendedApi::ApiVersions)
+        });
         let apis: Option<Vec<ApiKey>> = rows.map(|row| ApiKey::from_number(row.api_key)).collect();
         let apis = apis.context("an advertised API has no codec")?;
         let apis = apis.into_iter().flat_map(|api| api.served().map(move |version| (api, version))).collect();
@@ -381,7 +383,7 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
     }
     tester.run_cases(cases).await?;
     // ApiVersions responds to any version.
-    for version in [i16::MIN, -1, 5, 99, i16::MAX] {
+    for version in [i16::MIN, -1, 6, 99, i16::MAX] {
         let bytes = raw_request(ApiKey::ApiVersions.number(), version, b"\xff\xfe\xfd")?;
         let received = exchange(tester.server.broker.kafka_address(), &bytes, TIMEOUT).await?.response;
         let frame = frames(&received)?.into_iter().next().context("an answer")?;

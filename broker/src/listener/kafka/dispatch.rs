@@ -18,8 +18,8 @@ use bytes::Bytes;
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
-    ApiKey, DecodeError, EncodeError, ExtendedRequest, ExtendedResponse, Frame, Reader, RequestBody,
-    RequestHeader, ResponseBody, api_versions::ApiVersionsResponse, response_frame,
+    ApiKey, DecodeError, EncodeError, ExtendedApi, ExtendedRequest, ExtendedResponse, Frame, Reader,
+    RequestBody, RequestHeader, ResponseBody, api_versions::ApiVersionsResponse, response_frame,
 };
 use parking_lot::Mutex;
 use std::{
@@ -279,10 +279,9 @@ impl Call {
         let (response, mut delay) = match body {
             // Version 0 is one that every client can read, and it lists the versions to use.
             Body::UnknownApiVersions => {
-                return Ok((
-                    response_frame(self.correlation_id, 0, &ApiVersionsResponse::unsupported_version())?,
-                    None,
-                ));
+                let body =
+                    ApiVersionsResponse::unsupported_version().and_extended([ExtendedApi::ApiVersions]);
+                return Ok((response_frame(self.correlation_id, 0, &body)?, None));
             }
             body => security.run_metered(&self.context, caller.scope(handlers::answer(self, body))).await,
         };

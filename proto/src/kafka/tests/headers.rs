@@ -40,6 +40,26 @@ fn api_versions_request_of_unknown_version_needs_only_the_header_prefix() {
 }
 
 #[test]
+fn api_versions_5_adds_two_request_fields_and_keeps_the_response() {
+    use crate::kafka::{ExtendedApi, ExtendedRequest, ExtendedResponse, later_versions::ApiVersionsRequest};
+    let request = ExtendedRequest::from(ApiVersionsRequest {
+        client_software_name: "a".into(),
+        client_software_version: "1".into(),
+        cluster_id: Some("cd".into()),
+        node_id: 3,
+    });
+    let bytes = hex("0012 0005 00000009 ffff 00 02 61 02 31 03 6364 00000003 00");
+    assert_eq!(content(request.frame(9, None, 5).unwrap()), bytes);
+
+    let body = ApiVersionsResponse::advertise([ApiKey::Fetch]);
+    let (bytes, body) = (content(response_frame(9, 4, &body).unwrap()), ExtendedResponse::from(body));
+    assert_eq!(content(body.frame(9, 5).unwrap()), bytes);
+    let decoded =
+        ExtendedResponse::decode_frame(ExtendedApi::ApiVersions, 5, &mut Reader::new(bytes, usize::MAX));
+    assert_eq!(decoded.unwrap().1, body);
+}
+
+#[test]
 fn client_id_and_tagged_fields() {
     let (plain, unread_bytes) = header("000c 0003 00000009 0002 6162 01");
     assert_eq!((plain.client_id.as_deref(), unread_bytes), (Some("ab"), 1));

@@ -225,6 +225,7 @@ macro_rules! extended_oracle {
                     header_and_body::<messages::RequestHeader, messages::$request>(&frames[0], version)?,
                     header_and_body::<messages::ResponseHeader, messages::$response>(&frames[1], version)?,
                 ]),)*
+                crate::kafka::ExtendedApi::ApiVersions => anyhow::bail!("the oracle lacks version 5"),
             }
         }
     };
@@ -255,8 +256,9 @@ extended_oracle! {
 #[test]
 fn extended_apis_encode_like_the_oracle() -> anyhow::Result<()> {
     use crate::kafka::{ExtendedApi, ExtendedRequest, ExtendedResponse, fuzz};
-    for (api, version) in ExtendedApi::ALL.iter().flat_map(|api| api.served().map(|version| (*api, version)))
-    {
+    // The oracle lacks ApiVersions 5, whose bytes `headers` checks.
+    let apis = ExtendedApi::ALL.iter().filter(|api| **api != ExtendedApi::ApiVersions);
+    for (api, version) in apis.flat_map(|api| api.served().map(|version| (*api, version))) {
         for seed in 1..=40_u8 {
             let entropy: Vec<u8> =
                 (0..=u8::MAX).map(|index| index.wrapping_mul(seed).rotate_left(3) ^ seed).collect();

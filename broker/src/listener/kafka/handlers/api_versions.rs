@@ -1,4 +1,4 @@
-//! `ApiVersions`: lists the supported APIs and their versions.
+//! `ApiVersions`: lists the supported APIs and their versions, and checks that the client reached the broker that it expects.
 
 use super::{Call, SERVED, SERVED_EXTENDED};
 use crate::service::AdmissionError;
@@ -6,6 +6,7 @@ use cairn_base::levels::Feature;
 use cairn_proto::kafka::{
     ErrorCode, ExtendedApi,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey},
+    later_versions,
 };
 
 /// The first version in which clients send their software name and version.
@@ -21,9 +22,33 @@ pub(super) async fn handle(
     call: &Call,
     request: ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, AdmissionError> {
-    let names = [&request.client_software_name, &request.client_software_version];
-    if call.version >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
-        return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
+    Ok(respond(call, [&request.client_software_name, &request.client_software_version]))
+}
+
+/// From version 5, a client that reached the wrong broker is sent back to its bootstrap addresses (KIP-1242).
+#[expect(clippy::unused_async, reason = "handlers are called alike")]
+pub(super) async fn handle_later(call: &Call, request: later_versions::ApiVersionsRequest) -> ApiVersionsResponse {
+    let broker = &call.shared.broker;
+    let is_this_broker = |cluster: &str, node: i32| {
+        u32::try_from(node) == Ok(broker.id().get()) && broker.cluster_id().is_none_or(|own| own.to_string() == cluster)
+    };
+    let response = respond(call, [&request.client_software_name, &request.client_software_version]);
+    match (request.cluster_id.as_deref(), request.node_id) {
+        _ if !response.error_code.is_none() => response,
+        (None, -1) => response,
+        (None, _) | (_, -1) => rejection(ErrorCode::INVALID_REQUEST),
+        (Some(cluster), node) if is_this_broker(cluster, node) => response,
+        _ => rejection(ErrorCode::REBOOTSTRAP_REQUIRED),
+    }
+}
+
+fn rejection(error_code: ErrorCode) -> ApiVersionsResponse {
+    ApiVersionsResponse { error_code, ..Default::default() }
+}
+
+fn respond(call: &Call, software: [&str; 2]) -> ApiVersionsResponse {
+    if call.version >= SOFTWARE_NAME_SINCE && !software.into_iter().all(is_software_name) {
+        return rejection(ErrorCode::INVALID_REQUEST);
     }
     let level = call.shared.broker.feature_level();
     let is_usable = |api: &ExtendedApi| needed_feature(*api).is_none_or(|feature| level.allows(feature));
@@ -45,7 +70,7 @@ pub(super) async fn handle(
             response.finalized_features.extend(level.allows(feature).then_some(finalized));
         }
     }
-    Ok(response)
+    response
 }
 
 /// Returns the feature without which an API is not advertised, so that clients fail at once or choose another protocol.

@@ -101,6 +101,7 @@ handlers! {
         AddPartitionsToTxn => transactions::add_partitions,
         AlterClientQuotas => client_quotas::alter,
         AlterUserScramCredentials => scram_credentials::alter,
+        ApiVersions => api_versions::handle_later,
         ConsumerGroupDescribe => consumer_group_describe::handle,
         ConsumerGroupHeartbeat => consumer_group_heartbeat::handle,
         CreateAcls => acls::create,
