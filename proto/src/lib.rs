@@ -6,6 +6,7 @@
 pub mod access;
 pub mod framing;
 pub mod fuzz;
+pub mod identity;
 pub mod kafka;
 pub mod keepalive;
 pub mod partitioning;

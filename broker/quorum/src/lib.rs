@@ -34,7 +34,7 @@ pub use lifecycle::{
     ControlledShutdownError, JoinError, Joined, controlled_shutdown, join, unfence_if_single_broker,
 };
 pub use raft::{QuorumHealth, VoterHealth};
-pub use transport::{BoxFuture, BoxStream, PeerTransport, TransportError};
+pub use transport::{BoxFuture, BoxStream, PeerAddress, PeerTransport, TransportError};
 pub use verify::{DamagedFile, METADATA_DIRECTORY, MetadataDamage, verify};
 pub use view::{QuorumLoss, QuorumView, Voter};
 

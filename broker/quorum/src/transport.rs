@@ -2,6 +2,8 @@
 //! [`PeerTransport`] only carries bytes between internal addresses, and delivers each message completely or not at all.
 
 use bytes::Bytes;
+use cairn_base::ids::{BrokerId, ClusterId};
+use cairn_metadata::ClusterState;
 use std::{future::Future, pin::Pin, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
@@ -11,6 +13,28 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
 /// A boxed `Send + 'static` stream.
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
 
+/// An address, and the broker that the caller expects there. Any other broker rejects the call without effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerAddress {
+    /// The host and port.
+    pub address: String,
+    /// The expected broker.
+    pub broker: BrokerId,
+    /// The expected cluster, or `None` while the caller has no metadata.
+    pub cluster: Option<ClusterId>,
+}
+
+impl PeerAddress {
+    /// Returns the internal address that `broker` has registered.
+    pub fn of(image: &ClusterState, broker: BrokerId) -> Option<Self> {
+        Some(Self {
+            address: image.broker(broker)?.endpoints.internal.clone()?,
+            broker,
+            cluster: image.cluster,
+        })
+    }
+}
+
 /// Carries messages to another broker's internal address. Its futures may be polled on the metadata's own runtime,
 /// which drives timers and sockets.
 pub trait PeerTransport: Send + Sync + 'static {
@@ -18,7 +42,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// takes longer than `timeout`.
     fn call(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>>;
@@ -27,17 +51,17 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// `outgoing` is closed or the returned stream is dropped, and with an error when the connection is lost.
     fn open_peer_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>>;
 
     /// Like [`PeerTransport::open_peer_stream`], for bulk data that must not delay heartbeats and votes.
     fn open_bulk_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        self.open_peer_stream(address, outgoing)
+        self.open_peer_stream(peer, outgoing)
     }
 
     /// Whether the host refuses connections to this address, which proves that the listening process has exited. No
@@ -48,7 +72,7 @@ pub trait PeerTransport: Send + Sync + 'static {
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// No connection: the message was certainly not delivered.
+    /// No connection, or one to the wrong broker: the message was certainly not delivered.
     #[error("cannot reach {address}: {detail}")]
     Unreachable {
         /// The peer's address.

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_console::{Backend, Call, Connection, Console, Login, Site, Ticket, Topology};
 use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
+use cairn_quorum::PeerAddress;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -186,6 +187,7 @@ impl Backend for Caller {
             request,
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         };
-        peers.call(&self.internal_address(remote)?, call).await
+        let (address, cluster) = (self.internal_address(remote)?, local.broker.cluster_id());
+        peers.call(&PeerAddress { address, broker: remote, cluster }, call).await
     }
 }

@@ -4,6 +4,7 @@ use super::channels::{Channels, Purpose};
 use crate::service::Certificates;
 use bytes::Bytes;
 use cairn_proto::internal_v1::{DelegatedCall, delegation_client::DelegationClient};
+use cairn_quorum::PeerAddress;
 use std::{error::Error, time::Duration};
 use tokio::time::timeout;
 use tonic::Status;
@@ -19,9 +20,10 @@ impl Delegator {
         Self(Channels::new(certificates))
     }
 
-    /// Calls the broker with this internal address. Without a response, the status is `UNAVAILABLE`.
-    pub(crate) async fn call(&self, address: &str, call: DelegatedCall) -> Result<Bytes, Status> {
-        let channel = self.0.get(address, Purpose::Records).map_err(Status::unavailable)?;
+    /// Calls another broker. Without a response, the status is `UNAVAILABLE`.
+    pub(crate) async fn call(&self, peer: &PeerAddress, call: DelegatedCall) -> Result<Bytes, Status> {
+        let address = &peer.address;
+        let channel = self.0.get(peer, Purpose::Records).map_err(Status::unavailable)?;
         let mut client = DelegationClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let limit = Duration::from_millis(call.timeout_ms.into());
         match timeout(limit, client.call(call)).await {

@@ -1,14 +1,15 @@
 //! Calls the `Log` service of a partition's leader on behalf of a client. The leader applies its own limits and never forwards
 //! the calls again.
 
-use super::channels::{Channels, Purpose};
+use super::channels::{Channel, Channels, Purpose};
 use crate::service::Certificates;
 use cairn_proto::v1::{self, log_client::LogClient};
+use cairn_quorum::PeerAddress;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 /// Concurrent calls on one connection, far below the default of `streams-per-connection-max`. A call above the leader's
 /// limit would wait behind reads that are waiting for records.
@@ -50,11 +51,11 @@ impl LeaderClient {
     /// Sends one batch, and calls `on_send` just before the leader can receive it.
     pub(crate) async fn produce(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         request: v1::ProduceRequest,
         on_send: impl FnOnce(),
     ) -> Result<v1::ProduceResponse, ForwardError> {
-        let (mut log, _lease) = self.connect(address)?;
+        let (mut log, _lease) = self.connect(peer)?;
         // Open the stream before sending the batch, so that a dead leader is a definite failure.
         let (requests, stream) = mpsc::channel(1);
         let mut responses = log.produce(ReceiverStream::new(stream)).await.map_err(unreachable)?.into_inner();
@@ -74,11 +75,11 @@ impl LeaderClient {
     /// Reads one run of batches. If the partition has none, waits up to `wait` for some.
     pub(crate) async fn fetch(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         subscribe: v1::Subscribe,
         wait: Duration,
     ) -> Result<v1::FetchResponse, ForwardError> {
-        let (mut log, _lease) = self.connect(address)?;
+        let (mut log, _lease) = self.connect(peer)?;
         let add_credit_bytes = subscribe.batch_bytes_max.into();
         let request =
             v1::FetchRequest { subscribe: vec![subscribe], unsubscribe: Vec::new(), add_credit_bytes };
@@ -97,19 +98,19 @@ impl LeaderClient {
     /// Looks up one offset.
     pub(crate) async fn list_offset(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         query: v1::OffsetQuery,
     ) -> Result<v1::OffsetAnswer, ForwardError> {
-        let (mut log, _lease) = self.connect(address)?;
+        let (mut log, _lease) = self.connect(peer)?;
         let request = v1::ListOffsetsRequest { queries: vec![query] };
         let mut response = log.list_offsets(request).await.map_err(unreachable)?.into_inner();
         response.answers.pop().ok_or_else(|| ForwardError::Unreachable("the response is empty".into()))
     }
 
     /// Returns a client, and a lease that the caller holds for the duration of its call.
-    fn connect(&self, address: &str) -> Result<(LogClient<Channel>, Arc<Channels>), ForwardError> {
+    fn connect(&self, peer: &PeerAddress) -> Result<(LogClient<Channel>, Arc<Channels>), ForwardError> {
         let lease = self.lease();
-        let channel = lease.get(address, Purpose::Records).map_err(ForwardError::Unreachable)?;
+        let channel = lease.get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
         // The leader bounds its responses, but always sends at least one batch of any size.
         Ok((LogClient::new(channel).max_decoding_message_size(usize::MAX), lease))
     }

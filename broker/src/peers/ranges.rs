@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1::{self as wire, peer_client::PeerClient};
+use cairn_quorum::PeerAddress;
 use cairn_replication::{Range, RangeRequest, RangeSource};
 use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::watch};
@@ -33,14 +34,14 @@ impl GrpcRangeSource {
 
 impl RangeSource for GrpcRangeSource {
     fn range(&self, broker: BrokerId, request: RangeRequest) -> Result<Range, String> {
-        let address = {
+        let peer = {
             let image = self.images.borrow();
             let record = image.broker(broker).filter(|record| !record.fenced);
             record
-                .and_then(|record| record.endpoints.internal.clone())
+                .and_then(|_| PeerAddress::of(&image, broker))
                 .ok_or("the broker is fenced or has no known address")?
         };
-        let channel = self.channels.get(&address, Purpose::Records)?;
+        let channel = self.channels.get(&peer, Purpose::Records)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let call = client.read_range(encode_range_request(&request));
         let response = self.runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, call).await });

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1 as wire;
+use cairn_quorum::PeerAddress;
 use cairn_replication::{Replicas, stream::ReplicaReceiver};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -158,7 +159,7 @@ impl ReplicationStreams {
         let first = wire::Report { opening: Some(opening), ..wire::Report::default() };
         // The channel has room for it.
         let _ = reports.try_send(first);
-        let mut pushes = self.open(&peer.address, outgoing).await?;
+        let mut pushes = self.open(peer, outgoing).await?;
         let notify = Arc::new(NotifyWaker::default());
         let (replicas, leader, waker) = (self.replicas.clone(), peer.broker, Arc::clone(&notify));
         let receiver = tokio::task::spawn_blocking(move || replicas.open_receiver(leader, waker)).await;
@@ -178,10 +179,12 @@ impl ReplicationStreams {
 
     async fn open(
         &self,
-        address: &str,
+        peer: &Peer,
         reports: mpsc::Receiver<wire::Report>,
     ) -> Result<Messages<wire::Push>, Status> {
-        let mut channel = self.channels.get(address, Purpose::Records).map_err(Status::unavailable)?;
+        let peer =
+            PeerAddress { address: peer.address.clone(), broker: peer.broker, cluster: Some(self.cluster) };
+        let mut channel = self.channels.get(&peer, Purpose::Records).map_err(Status::unavailable)?;
         poll_fn(|context| channel.poll_ready(context)).await.map_err(to_status)?;
         let encoder = ProstEncoder::new(BufferSettings::default());
         let reports = ReceiverStream::new(reports).map(Ok);

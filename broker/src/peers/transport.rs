@@ -7,18 +7,21 @@ mod probe;
 mod transactions;
 
 use super::{
-    channels::{Channels, Purpose},
+    channels::{Channel, Channels, Purpose},
     dialer::CONNECT_TIMEOUT,
 };
 use crate::service::Certificates;
 use bytes::Bytes;
-use cairn_proto::internal_v1::{Envelope, peer_client::PeerClient};
-use cairn_quorum::{BoxFuture, BoxStream, PeerTransport, TransportError};
+use cairn_proto::{
+    identity::is_misrouted,
+    internal_v1::{Envelope, peer_client::PeerClient},
+};
+use cairn_quorum::{BoxFuture, BoxStream, PeerAddress, PeerTransport, TransportError};
 use futures_util::{TryStreamExt as _, stream};
 use std::{error::Error as _, io::ErrorKind, time::Duration};
 use tokio::{net::TcpStream, sync::mpsc};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Status};
 
 /// Size limit of a message: one snapshot chunk, or a command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -37,8 +40,9 @@ impl GrpcTransport {
         Self { channels: Channels::new(certificates) }
     }
 
-    fn client(&self, address: &str, purpose: Purpose) -> Result<PeerClient<Channel>, TransportError> {
-        let channel = self.channels.get(address, purpose).map_err(|detail| unreachable(address, detail))?;
+    fn client(&self, peer: &PeerAddress, purpose: Purpose) -> Result<PeerClient<Channel>, TransportError> {
+        let channel =
+            self.channels.get(peer, purpose).map_err(|detail| unreachable(&peer.address, detail))?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -46,18 +50,19 @@ impl GrpcTransport {
 
     fn open_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         purpose: Purpose,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        let (this, address) = (self.clone(), address.to_owned());
+        let (this, peer) = (self.clone(), peer.clone());
         let opened = async move {
-            let mut client = this.client(&address, purpose)?;
+            let mut client = this.client(&peer, purpose)?;
             let outgoing = ReceiverStream::new(outgoing).map(|payload| Envelope { payload });
-            let responses = client.converse(outgoing).await.map_err(|status| failure(&address, &status))?;
+            let responses =
+                client.converse(outgoing).await.map_err(|status| failure(&peer.address, &status))?;
             let responses = responses.into_inner().map(move |response| match response {
                 Ok(envelope) => Ok(envelope.payload),
-                Err(status) => Err(failure(&address, &status)),
+                Err(status) => Err(failure(&peer.address, &status)),
             });
             Ok(responses)
         };
@@ -68,22 +73,22 @@ impl GrpcTransport {
 impl PeerTransport for GrpcTransport {
     fn call(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
-        let (this, address) = (self.clone(), address.to_owned());
+        let (this, peer) = (self.clone(), peer.clone());
         Box::pin(async move {
             let is_small = message.len() <= SMALL_MESSAGE_BYTES_MAX;
             let purpose = if is_small { Purpose::Metadata } else { Purpose::BulkMetadata };
-            let mut client = this.client(&address, purpose)?;
+            let mut client = this.client(&peer, purpose)?;
             let response = client.call(Envelope { payload: message });
             match tokio::time::timeout(timeout, response).await {
                 Ok(Ok(response)) => Ok(response.into_inner().payload),
-                Ok(Err(status)) => Err(failure(&address, &status)),
+                Ok(Err(status)) => Err(failure(&peer.address, &status)),
                 Err(_) => {
                     let detail = format!("no response within {timeout:?}");
-                    Err(TransportError::NoResponse { address, detail })
+                    Err(TransportError::NoResponse { address: peer.address, detail })
                 }
             }
         })
@@ -91,18 +96,18 @@ impl PeerTransport for GrpcTransport {
 
     fn open_peer_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        self.open_stream(address, Purpose::Metadata, outgoing)
+        self.open_stream(peer, Purpose::Metadata, outgoing)
     }
 
     fn open_bulk_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        self.open_stream(address, Purpose::BulkMetadata, outgoing)
+        self.open_stream(peer, Purpose::BulkMetadata, outgoing)
     }
 
     fn is_port_closed(&self, address: &str) -> BoxFuture<bool> {
@@ -129,6 +134,7 @@ fn failure(address: &str, status: &Status) -> TransportError {
         source = error.source();
     }
     match status.code() {
+        _ if is_misrouted(status) => unreachable(address, detail),
         Code::FailedPrecondition => TransportError::Rejected(status.message().to_owned()),
         _ => TransportError::NoResponse { address: address.to_owned(), detail },
     }

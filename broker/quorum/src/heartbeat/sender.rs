@@ -2,7 +2,7 @@
 //! idle while this is the only broker.
 
 use super::{HeartbeatResponse, encode};
-use crate::{BoxStream, Handle, PeerStreamKind, PeerTransport, TransportError};
+use crate::{BoxStream, Handle, PeerAddress, PeerStreamKind, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
 use cairn_metadata::{ClusterState, DiskCondition, DiskLoad, Heartbeat, LivenessOptions};
@@ -124,10 +124,12 @@ impl Task {
         let address = self.setup.metadata.addresses_of(leader).into_iter().next();
         let address = address.ok_or("the controller's address is not known")?;
         let transport = self.setup.transport.as_ref().ok_or("no transport to other brokers is configured")?;
-        let (responses, mut has_response) = (transport.open_peer_stream(&address, sent), false);
+        let peer =
+            PeerAddress { address, broker: leader.broker, cluster: self.setup.metadata.image().cluster };
+        let (responses, mut has_response) = (transport.open_peer_stream(&peer, sent), false);
         let ended = self.run_stream(view.term, outgoing, responses, &mut has_response).await;
         if !has_response {
-            self.setup.metadata.mark_address_failed(leader, &address);
+            self.setup.metadata.mark_address_failed(leader, &peer.address);
         }
         ended
     }

@@ -145,7 +145,9 @@ async fn check_peer(shared: &Shared, voter: &Voter, cleared: &BTreeSet<NodeId>) 
     }
     let fetch = async {
         let address = shared.network.find_address(peer.node, voter, timeout).await?;
-        observer::fetch_snapshot(shared, &address, own_cluster(shared)).await.ok()
+        observer::fetch_snapshot(shared, &shared.network.peer_at(voter, &address), own_cluster(shared))
+            .await
+            .ok()
     };
     shared.fencing.fetches.fetch_add(1, Ordering::Relaxed);
     let harmless = fetch

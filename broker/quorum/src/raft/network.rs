@@ -9,9 +9,9 @@ use super::codec::{
     types::{NodeId, Snapshot, Types, Vote},
     wire::Malformed,
 };
-use crate::{PeerTransport, TransportError, Voter, snapshot};
+use crate::{PeerAddress, PeerTransport, TransportError, Voter, snapshot};
 use bytes::Bytes;
-use cairn_base::ids::BrokerId;
+use cairn_base::ids::{BrokerId, ClusterId};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     OptionalSend, RaftNetwork, RaftNetworkFactory,
@@ -42,12 +42,15 @@ const TRANSFER_TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
 /// Returns a broker's candidate addresses, the most likely first.
 pub(crate) type Addresses = Arc<dyn Fn(&Voter) -> Vec<String> + Send + Sync>;
+/// Returns the cluster that this broker's metadata belongs to.
+pub(crate) type OwnCluster = Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>;
 
 /// Creates the clients for other nodes. Without a transport, every node is unreachable.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) transport: Option<Arc<dyn PeerTransport>>,
     addresses: Addresses,
+    cluster: OwnCluster,
     /// For each broker, the address to try first: the one after the last that failed.
     first_address: Arc<Mutex<BTreeMap<BrokerId, String>>>,
     step_down: Arc<Mutex<StepDown>>,
@@ -74,10 +77,11 @@ impl Network {
     pub(super) fn new(
         transport: Option<Arc<dyn PeerTransport>>,
         addresses: Addresses,
+        cluster: OwnCluster,
         election_timeout: Duration,
     ) -> Self {
         let (first_address, step_down, saw_newer_log) = (Arc::default(), Arc::default(), Arc::default());
-        Self { transport, addresses, first_address, step_down, election_timeout, saw_newer_log }
+        Self { transport, addresses, cluster, first_address, step_down, election_timeout, saw_newer_log }
     }
 
     /// Returns whether a vote request has met a more up-to-date log since the last call.
@@ -117,6 +121,11 @@ impl Network {
         addresses
     }
 
+    /// Names `voter` as the broker that must respond at `address`.
+    pub(super) fn peer_at(&self, voter: &Voter, address: &str) -> PeerAddress {
+        PeerAddress { address: address.to_owned(), broker: voter.broker, cluster: (self.cluster)() }
+    }
+
     /// Records that the broker did not respond at `address`, so that the next attempt starts at another one.
     pub(crate) fn mark_address_failed(&self, voter: &Voter, address: &str) {
         let addresses = (self.addresses)(voter);
@@ -142,7 +151,7 @@ impl Network {
         let (message, mut response) = (request.encode(), Err(unreachable("it has no address")));
         let timeout = timeout + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
         for address in self.addresses_of(voter) {
-            response = transport.call(&address, message.clone(), timeout).await;
+            response = transport.call(&self.peer_at(voter, &address), message.clone(), timeout).await;
             if response.is_err() {
                 self.mark_address_failed(voter, &address);
             }
@@ -162,7 +171,10 @@ impl Network {
     ) -> Option<String> {
         let transport = self.transport.as_ref()?;
         let probes = self.addresses_of(voter).into_iter().map(|address| async move {
-            let reply = transport.call(&address, Request::Identify.encode(), timeout).await.ok()?;
+            let reply = transport
+                .call(&self.peer_at(voter, &address), Request::Identify.encode(), timeout)
+                .await
+                .ok()?;
             Identity::decode(reply).is_ok_and(|identity| identity.node == node).then_some(address)
         });
         probes.collect::<FuturesUnordered<_>>().filter_map(std::future::ready).next().await

@@ -14,7 +14,7 @@ use super::{
     view,
 };
 use crate::{
-    PeerStreamKind, PeerTransport, ResponseStream,
+    PeerAddress, PeerStreamKind, PeerTransport, ResponseStream,
     snapshot::{self, SNAPSHOT_FORMAT, SnapshotDecodeError},
 };
 use bytes::Bytes;
@@ -55,7 +55,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         voters.rotate_left(first);
         for voter in voters {
             for address in shared.addresses_of(&voter) {
-                if let Err(reason) = observer.follow(&shared, &*transport, &address).await {
+                let peer = shared.network.peer_at(&voter, &address);
+                if let Err(reason) = observer.follow(&shared, &*transport, &peer).await {
                     tracing::debug!("metadata: cannot follow broker {}: {reason}", voter.broker);
                 }
             }
@@ -79,11 +80,11 @@ impl Observer {
         &mut self,
         shared: &Shared,
         transport: &dyn PeerTransport,
-        address: &str,
+        peer: &PeerAddress,
     ) -> Result<(), String> {
         let timeout = shared.options.election_timeout;
         let request = FollowRequest { last: self.machine.last, cluster: self.machine.state.cluster };
-        let mut stream = MetadataStream::open(transport, address, &request)?;
+        let mut stream = MetadataStream::open(transport, peer, &request)?;
         while let Some(frame) = stream.next(timeout).await? {
             self.apply_frame(shared, frame)?;
             *shared.last_observed.lock() = shared.now();
@@ -141,14 +142,14 @@ impl Observer {
     }
 }
 
-/// Fetches the committed state of the voter at `address`, without applying it.
+/// Fetches the committed state of a voter, without applying it.
 pub(super) async fn fetch_snapshot(
     shared: &Shared,
-    address: &str,
+    peer: &PeerAddress,
     cluster: Option<ClusterId>,
 ) -> Result<AppliedState, String> {
     let transport = shared.network.transport.as_deref().ok_or("there is no transport")?;
-    let mut stream = MetadataStream::open(transport, address, &FollowRequest { last: None, cluster })?;
+    let mut stream = MetadataStream::open(transport, peer, &FollowRequest { last: None, cluster })?;
     let mut parts = SnapshotParts::default();
     while let Some(Frame::Snapshot { offset, total, bytes }) =
         stream.next(shared.options.election_timeout).await?
@@ -168,12 +169,16 @@ struct MetadataStream {
 }
 
 impl MetadataStream {
-    fn open(transport: &dyn PeerTransport, address: &str, request: &FollowRequest) -> Result<Self, String> {
+    fn open(
+        transport: &dyn PeerTransport,
+        peer: &PeerAddress,
+        request: &FollowRequest,
+    ) -> Result<Self, String> {
         let (outgoing, messages) = mpsc::channel(1);
         outgoing
             .try_send(PeerStreamKind::Follow.first_message(&request.encode()))
             .map_err(|error| error.to_string())?;
-        Ok(Self { frames: transport.open_bulk_stream(address, messages), _outgoing: outgoing })
+        Ok(Self { frames: transport.open_bulk_stream(peer, messages), _outgoing: outgoing })
     }
 
     async fn next(&mut self, election_timeout: Duration) -> Result<Option<Frame>, String> {

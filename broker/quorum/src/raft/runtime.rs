@@ -147,11 +147,13 @@ fn network(
     shared: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>>,
     election_timeout: Duration,
 ) -> Network {
+    let owner = Arc::clone(&shared);
+    let cluster = move || owner.get()?.upgrade()?.publisher.images.borrow().cluster;
     let addresses = move |voter: &Voter| match shared.get().and_then(std::sync::Weak::upgrade) {
         Some(shared) => shared.addresses_of(voter),
         None => vec![voter.address.clone()],
     };
-    Network::new(transport, Arc::new(addresses), election_timeout)
+    Network::new(transport, Arc::new(addresses), Arc::new(cluster), election_timeout)
 }
 
 /// Completes the proposals in flight and makes everything durable.

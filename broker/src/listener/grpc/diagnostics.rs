@@ -21,6 +21,7 @@ use cairn_proto::v1::{
     self,
     diagnostics_server::{Diagnostics, DiagnosticsServer},
 };
+use cairn_quorum::PeerAddress;
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
@@ -89,19 +90,15 @@ impl DiagnosticsService {
     async fn probe_peers(&self, image: &ClusterState) -> Vec<v1::PeerProbe> {
         let broker = &self.services.broker;
         let peers = image.brokers.iter().filter(|(id, _)| **id != broker.id());
-        let peers: Vec<(u32, String)> =
-            peers.filter_map(|(id, record)| Some((id.get(), record.endpoints.internal.clone()?))).collect();
-        let probes =
-            peers.into_iter().map(|(broker_id, address)| async move {
-                let (round_trip_us, error) =
-                    match GrpcTransport::probe(&address, broker.security().certificates(), broker.clock())
-                        .await
-                    {
-                        Ok(round_trip) => (microseconds(round_trip), String::new()),
-                        Err(error) => (0, error),
-                    };
-                v1::PeerProbe { broker_id, address, error, round_trip_us }
-            });
+        let peers: Vec<PeerAddress> = peers.filter_map(|(id, _)| PeerAddress::of(image, *id)).collect();
+        let probes = peers.into_iter().map(|peer| async move {
+            let (round_trip_us, error) =
+                match GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await {
+                    Ok(round_trip) => (microseconds(round_trip), String::new()),
+                    Err(error) => (0, error),
+                };
+            v1::PeerProbe { broker_id: peer.broker.get(), address: peer.address, error, round_trip_us }
+        });
         join_all(probes).await
     }
 }

@@ -13,6 +13,7 @@ mod error_code;
 mod fetch;
 mod groups;
 mod guard;
+mod identity;
 pub mod internal;
 mod leader_hint;
 mod log;
@@ -147,7 +148,8 @@ pub async fn serve(
         .add_service(reflection().build_v1().map_err(invalid_descriptors)?)
         .add_service(reflection().build_v1alpha().map_err(invalid_descriptors)?)
         .add_service(health_service);
-    let router = server(&options).add_routes(guard::guarded(routes, broker.security()));
+    let (routes, cluster) = (guard::guarded(routes, broker.security()), broker.cluster_id());
+    let router = server(&options).add_routes(identity::checked(routes, broker.id(), move || cluster));
     let incoming = incoming(listeners, &options, broker.security().clone(), broker.metrics());
     let until = async {
         stop.cancelled().await;

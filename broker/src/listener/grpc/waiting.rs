@@ -1,6 +1,8 @@
 //! The gRPC service of a broker that is waiting for the quorum. It serves `Status` and rejects all other calls.
 
-use super::{GrpcOptions, call::context_of, cluster::status_response, guard::guarded, incoming, server};
+use super::{
+    GrpcOptions, call::context_of, cluster::status_response, guard::guarded, identity, incoming, server,
+};
 use crate::{service::WaitingBroker, socket::BoundListener, telemetry::metrics::Metrics};
 use cairn_proto::v1::{
     StatusRequest, StatusResponse, WatchRequest, WatchResponse,
@@ -40,11 +42,12 @@ pub async fn serve_waiting(
         .map(clone_listener)
         .collect::<io::Result<_>>()
         .map_err(|error| failed(error.to_string()))?;
-    let security = broker.security.clone();
+    let (security, id, metadata) = (broker.security.clone(), broker.id, broker.metadata.clone());
     let routes = guarded(
         axum::Router::new().fallback_service(StatusOnly(ClusterServer::new(broker))).into(),
         &security,
     );
+    let routes = identity::checked(routes, id, move || metadata.image().cluster);
     let incoming = incoming(listeners, &options, security, &metrics);
     // Passing a shutdown signal makes connections close gracefully when this future is dropped.
     let served = server(&options).add_routes(routes).serve_with_incoming_shutdown(incoming, pending());

@@ -1,17 +1,18 @@
 //! Sends the balancer's queries to other brokers.
 
-use super::{GrpcTransport, MESSAGE_BYTES_MAX, Purpose};
+use super::{Channel, GrpcTransport, MESSAGE_BYTES_MAX, Purpose};
 use crate::service::{BalancerPeers, BalancerProgress, LoadReport};
 use cairn_balancer::{Disk, Load, Progress};
 use cairn_proto::internal_v1::{self as wire, balancing_client::BalancingClient};
+use cairn_quorum::PeerAddress;
 use futures_util::future::BoxFuture;
-use tonic::{Response, Status, transport::Channel};
+use tonic::{Response, Status};
 
 impl GrpcTransport {
-    /// Calls the broker at `address`, and decodes its response.
+    /// Calls a broker, and decodes its response.
     fn query_balancing<W, T, F>(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         call: impl FnOnce(BalancingClient<Channel>) -> F + Send + 'static,
         decode: fn(W) -> T,
     ) -> BoxFuture<'static, Option<T>>
@@ -20,18 +21,18 @@ impl GrpcTransport {
         T: 'static,
         F: Future<Output = Result<Response<W>, Status>> + Send + 'static,
     {
-        let (channels, address) = (self.channels.clone(), address.to_owned());
+        let (channels, peer) = (self.channels.clone(), peer.clone());
         Box::pin(async move {
-            let channel = channels.get(&address, Purpose::BulkMetadata).ok()?;
+            let channel = channels.get(&peer, Purpose::BulkMetadata).ok()?;
             match call(BalancingClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)).await {
                 Ok(response) => Some(decode(response.into_inner())),
                 Err(status) => {
                     tracing::debug!(
-                        address,
+                        address = peer.address,
                         error = status.message(),
                         "a broker did not respond to the balancer"
                     );
-                    channels.evict(&address, Purpose::BulkMetadata);
+                    channels.evict(&peer.address, Purpose::BulkMetadata);
                     None
                 }
             }
@@ -40,17 +41,17 @@ impl GrpcTransport {
 }
 
 impl BalancerPeers for GrpcTransport {
-    fn load(&self, address: &str) -> BoxFuture<'static, Option<LoadReport>> {
+    fn load(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<LoadReport>> {
         let call =
             |mut client: BalancingClient<Channel>| async move { client.get_load(wire::LoadRequest {}).await };
-        self.query_balancing(address, call, decode_load)
+        self.query_balancing(peer, call, decode_load)
     }
 
-    fn progress(&self, address: &str) -> BoxFuture<'static, Option<BalancerProgress>> {
+    fn progress(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<BalancerProgress>> {
         let call = |mut client: BalancingClient<Channel>| async move {
             client.get_progress(wire::ProgressRequest {}).await
         };
-        self.query_balancing(address, call, decode_progress)
+        self.query_balancing(peer, call, decode_progress)
     }
 }
 

@@ -5,6 +5,7 @@ use crate::service::{LagSource, UnreadResults};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_proto::internal_v1::{self as wire, lag_client::LagClient};
+use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 impl LagSource for GrpcTransport {
-    fn unread(&self, address: &str, queries: &[UnreadQuery]) -> UnreadResults {
+    fn unread(&self, peer: &PeerAddress, queries: &[UnreadQuery]) -> UnreadResults {
         let request = wire::UnreadRequest { queries: queries.iter().map(encode_query).collect() };
-        let (channels, address) = (self.channels.clone(), address.to_owned());
+        let (channels, peer) = (self.channels.clone(), peer.clone());
         Box::pin(async move {
-            let channel = channels.get(&address, Purpose::BulkMetadata).ok()?;
+            let channel = channels.get(&peer, Purpose::BulkMetadata).ok()?;
             let mut client = LagClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get_unread(request)).await;
             match response
@@ -25,11 +26,11 @@ impl LagSource for GrpcTransport {
                 Ok(response) => Some(response.into_inner().results.into_iter().map(decode_unread).collect()),
                 Err(status) => {
                     tracing::debug!(
-                        address,
+                        address = peer.address,
                         error = status.message(),
                         "cannot measure group lag at a leader"
                     );
-                    channels.evict(&address, Purpose::BulkMetadata);
+                    channels.evict(&peer.address, Purpose::BulkMetadata);
                     None
                 }
             }

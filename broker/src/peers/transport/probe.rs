@@ -2,8 +2,16 @@
 //! a connection of its own, so records in flight do not delay it and an established connection cannot hide a firewall.
 
 use super::GrpcTransport;
-use crate::{peers::dialer::Dialer, service::Certificates};
+use crate::{
+    peers::{
+        channels::{Channel, expecting},
+        dialer::Dialer,
+    },
+    service::Certificates,
+};
 use cairn_base::clock::SharedClock;
+use cairn_proto::identity::is_misrouted;
+use cairn_quorum::PeerAddress;
 use std::{error::Error, time::Duration};
 use tonic::{Code, transport::Endpoint};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
@@ -16,26 +24,28 @@ const ROUND_TRIPS_MAX: usize = 8;
 const FAST_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 impl GrpcTransport {
-    /// Returns the shortest round trip to the broker at `address`.
+    /// Returns the shortest round trip to a broker.
     ///
     /// # Errors
     /// A description of the failure, if no round trip completed.
     pub(crate) async fn probe(
-        address: &str,
+        peer: &PeerAddress,
         certificates: &Certificates,
         clock: &SharedClock,
     ) -> Result<Duration, String> {
         let mut shortest: Option<Duration> = None;
         let measure = async {
-            let endpoint =
-                Endpoint::from_shared(format!("http://{address}")).map_err(|error| root_cause(&error))?;
+            let endpoint = Endpoint::from_shared(format!("http://{}", peer.address))
+                .map_err(|error| root_cause(&error))?;
             let connected = endpoint.connect_with_connector(Dialer(certificates.clone())).await;
-            let mut client = HealthClient::new(connected.map_err(|error| root_cause(&error))?);
+            let channel = Channel::new(connected.map_err(|error| root_cause(&error))?);
+            let mut client = HealthClient::new(expecting(&channel, peer));
             for _ in 0..ROUND_TRIPS_MAX {
                 let sent = clock.now();
                 // The internal listener of every version rejects this call at once, which is a round trip without side effects.
                 match client.check(HealthCheckRequest::default()).await {
                     Err(status) if status.code() == Code::Unimplemented => {}
+                    Err(status) if is_misrouted(&status) => return Err(status.message().to_owned()),
                     Err(status) => return Err(root_cause(&status)),
                     Ok(_) => {
                         return Err(

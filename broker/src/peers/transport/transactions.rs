@@ -6,6 +6,7 @@ use crate::{
     service::{Exchanged, TransactionPeers},
 };
 use cairn_proto::internal_v1::{TransactionCalls, transaction_peer_client::TransactionPeerClient};
+use cairn_quorum::PeerAddress;
 use cairn_replication::PeerCall;
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use std::time::Duration;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl TransactionPeers for GrpcTransport {
-    fn exchange(&self, address: &str, calls: Vec<PeerCall>) -> Exchanged {
+    fn exchange(&self, peer: &PeerAddress, calls: Vec<PeerCall>) -> Exchanged {
         let request = TransactionCalls { calls: calls.into_iter().map(encode_call).collect() };
-        let (channels, address) = (self.channels.clone(), address.to_owned());
+        let (channels, peer) = (self.channels.clone(), peer.clone());
         Box::pin(async move {
-            let Ok(channel) = channels.get(&address, Purpose::Metadata) else { return Vec::new() };
+            let Ok(channel) = channels.get(&peer, Purpose::Metadata) else { return Vec::new() };
             let mut client = TransactionPeerClient::new(channel);
             let error = match tokio::time::timeout(REQUEST_TIMEOUT, client.exchange(request)).await {
                 Ok(Ok(response)) => {
@@ -26,8 +27,8 @@ impl TransactionPeers for GrpcTransport {
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(elapsed) => elapsed.to_string(),
             };
-            tracing::debug!(address, error, "cannot send transaction calls");
-            channels.evict(&address, Purpose::Metadata);
+            tracing::debug!(address = peer.address, error, "cannot send transaction calls");
+            channels.evict(&peer.address, Purpose::Metadata);
             Vec::new()
         })
     }

@@ -3,6 +3,7 @@
 use crate::service::{Broker, with_timeout};
 use cairn_balancer::{Counters, Disk, Load, Progress, TrafficMeter};
 use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_quorum::PeerAddress;
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -37,9 +38,9 @@ pub struct BalancerProgress {
 /// Queries other brokers at their internal addresses. A failed query returns `None`.
 pub trait BalancerPeers: Send + Sync {
     /// Requests a broker's measurements.
-    fn load(&self, address: &str) -> BoxFuture<'static, Option<LoadReport>>;
+    fn load(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<LoadReport>>;
     /// Requests the controller's progress.
-    fn progress(&self, address: &str) -> BoxFuture<'static, Option<BalancerProgress>>;
+    fn progress(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<BalancerProgress>>;
 }
 
 impl Broker {
@@ -75,9 +76,8 @@ impl Broker {
     pub(in crate::service) async fn collect_loads(&self) -> LoadReports {
         let image = self.metadata().image();
         let live = image.brokers.iter().filter(|(_, record)| record.is_live());
-        let live: Vec<_> =
-            live.map(|(broker, record)| (*broker, record.endpoints.internal.clone())).collect();
-        let query = |(broker, address): (BrokerId, Option<String>)| async move {
+        let live: Vec<_> = live.map(|(broker, _)| (*broker, PeerAddress::of(&image, *broker))).collect();
+        let query = |(broker, address): (BrokerId, Option<PeerAddress>)| async move {
             let report = match broker == self.id() {
                 true => with_timeout(QUERY_TIMEOUT, self.load_report()).await,
                 false => with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.load(&address?)).await,
@@ -95,8 +95,8 @@ impl Broker {
             return self.balancer_progress().await;
         }
         let query = async {
-            let address = image.broker(controller?)?.endpoints.internal.as_deref()?;
-            with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.progress(address)).await?
+            let address = PeerAddress::of(&image, controller?)?;
+            with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.progress(&address)).await?
         };
         query.await.unwrap_or_default()
     }

@@ -11,6 +11,7 @@ pub use measurements::{GroupStats, PartitionLag};
 use crate::service::{Broker, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_metadata::ClusterState;
+use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
 use futures_util::future::{BoxFuture, join_all};
 use measurements::{LeaderRequest, Measurements};
@@ -28,8 +29,8 @@ pub type UnreadResults = BoxFuture<'static, Option<Vec<Option<Unread>>>>;
 
 /// Sends [`UnreadQuery`]s to other brokers.
 pub trait LagSource: Send + Sync {
-    /// Queries the broker with this internal address. The future must end within a timeout.
-    fn unread(&self, address: &str, queries: &[UnreadQuery]) -> UnreadResults;
+    /// Queries another broker. The future must end within a timeout.
+    fn unread(&self, peer: &PeerAddress, queries: &[UnreadQuery]) -> UnreadResults;
 }
 
 /// The latest measurements, and the requests that will update them.
@@ -103,9 +104,9 @@ impl Broker {
             let lookup = tokio::task::spawn_blocking(move || replicas.unread(&queries));
             return Box::pin(async { lookup.await.ok() });
         }
-        match image.broker(leader).and_then(|record| record.endpoints.internal.as_deref()) {
-            Some(address) if image.feature_level.allows(Feature::LagQueries) => {
-                self.inner.parts.lag_source.unread(address, queries)
+        match PeerAddress::of(image, leader) {
+            Some(peer) if image.feature_level.allows(Feature::LagQueries) => {
+                self.inner.parts.lag_source.unread(&peer, queries)
             }
             _ => Box::pin(std::future::ready(None)),
         }

@@ -4,6 +4,7 @@
 use crate::service::Broker;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::transaction::{Outgoing, Route, TransactionCoordinator, route};
+use cairn_quorum::PeerAddress;
 use cairn_replication::{CallKind, PeerCall, PeerResult};
 use futures_util::future::BoxFuture;
 use std::{collections::BTreeMap, time::Duration};
@@ -20,8 +21,8 @@ pub type Exchanged = BoxFuture<'static, Vec<PeerResult>>;
 
 /// Sends calls to other brokers.
 pub trait TransactionPeers: Send + Sync {
-    /// Sends one request to the internal listener at `address`. The future must complete within a few seconds.
-    fn exchange(&self, address: &str, calls: Vec<PeerCall>) -> Exchanged;
+    /// Sends one request to another broker. The future must complete within a few seconds.
+    fn exchange(&self, peer: &PeerAddress, calls: Vec<PeerCall>) -> Exchanged;
 }
 
 /// Starts serving calls that were routed to this broker. The future yields one result per call.
@@ -68,12 +69,11 @@ impl Broker {
             }
             for ((broker, _), request) in requests {
                 let calls = request.iter().map(|outgoing| outgoing.call.clone()).collect();
-                let results =
-                    match image.broker(broker).and_then(|record| record.endpoints.internal.as_deref()) {
-                        _ if broker == self.id() => serve_calls(coordinator, calls),
-                        Some(address) => peers.exchange(address, calls),
-                        None => Box::pin(std::future::ready(Vec::new())),
-                    };
+                let results = match PeerAddress::of(&image, broker) {
+                    _ if broker == self.id() => serve_calls(coordinator, calls),
+                    Some(peer) => peers.exchange(&peer, calls),
+                    None => Box::pin(std::future::ready(Vec::new())),
+                };
                 let coordinator = coordinator.clone();
                 in_flight.spawn(async move {
                     let mut results = results.await.into_iter();

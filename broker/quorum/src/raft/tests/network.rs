@@ -1,7 +1,7 @@
 //! An in-memory network of brokers, keyed by address. A disconnected link drops messages silently, like an unreachable
 //! host. An address without a listener refuses immediately, like a closed port.
 
-use crate::{BoxFuture, BoxStream, Handle, PeerTransport, TransportError};
+use crate::{BoxFuture, BoxStream, Handle, PeerAddress, PeerTransport, TransportError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::{
@@ -65,11 +65,11 @@ fn no_response(address: &str) -> TransportError {
 impl PeerTransport for MemoryTransport {
     fn call(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
-        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), address.to_string());
+        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), peer.address.clone());
         Box::pin(async move {
             if network.is_blocked(&from, &to) {
                 tokio::time::sleep(timeout).await;
@@ -90,10 +90,10 @@ impl PeerTransport for MemoryTransport {
 
     fn open_peer_stream(
         &self,
-        address: &str,
+        peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), address.to_string());
+        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), peer.address.clone());
         let handle = network.listening.lock().get(&to).cloned();
         let Some(handle) = handle.filter(|_| !network.is_blocked(&from, &to)) else {
             return Box::pin(tokio_stream::once(Err(no_response(&to))));

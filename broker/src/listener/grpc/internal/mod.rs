@@ -15,6 +15,7 @@ pub use forwarded_log::ForwardedLog;
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADER_BYTES_MAX, STREAM_WINDOW_BYTES,
     connection::{self, Connection},
+    identity,
 };
 use crate::{
     listener::{Acceptor, ConnectionLimits},
@@ -42,7 +43,7 @@ use std::{
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_stream::StreamExt as _;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::{Request, Response, Status, Streaming, transport::Server};
+use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Server};
 
 /// The size limit of a message, which holds one snapshot chunk or one command.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -108,6 +109,16 @@ pub async fn serve(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let streams = services.streams.clone();
+    let (broker, metadata) = (services.broker, services.metadata.clone());
+    let routes = Routes::new(peer)
+        .add_service(services.forwarded.clone())
+        .add_service(DelegationServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(BalancingServer::new(services.clone()))
+        .add_service(LagServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(
+            TransactionPeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
+        )
+        .add_service(ReplicaService::new(services, stop.clone()));
     let outcome = Server::builder()
         .accept_http1(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -116,15 +127,7 @@ pub async fn serve(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
-        .add_service(peer)
-        .add_service(services.forwarded.clone())
-        .add_service(DelegationServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(BalancingServer::new(services.clone()))
-        .add_service(LagServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_service(
-            TransactionPeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
-        )
-        .add_service(ReplicaService::new(services, stop.clone()))
+        .add_routes(identity::checked(routes, broker, move || metadata.image().cluster))
         .serve_with_incoming_shutdown(incoming, stop.cancelled())
         .await;
     streams.close();

@@ -16,6 +16,7 @@ use cairn_base::{
     levels::Feature,
 };
 use cairn_proto::v1::{self, ErrorCode, offset_query::At};
+use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, OffsetQuery, ProduceRequest, ReadRequest};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -51,7 +52,7 @@ pub(super) enum Lookup {
 
 /// Another broker that leads a partition.
 struct Leader {
-    address: String,
+    peer: PeerAddress,
     is_internal: bool,
 }
 
@@ -122,8 +123,8 @@ impl Call<'_> {
             batch,
         };
         let response =
-            self.client_for(leader).produce(&leader.address, request, || sent.store(true, Ordering::Relaxed));
-        let response = response.await.map_err(|error| forward_failure(&leader.address, error))?;
+            self.client_for(leader).produce(&leader.peer, request, || sent.store(true, Ordering::Relaxed));
+        let response = response.await.map_err(|error| forward_failure(&leader.peer.address, error))?;
         check(response.error, &response.message)?;
         let append_time_ms = (response.append_time_ms != -1).then_some(response.append_time_ms);
         Ok(Appended { base_offset: response.base_offset, append_time_ms })
@@ -159,8 +160,8 @@ impl Call<'_> {
                 isolation: v1::Isolation::ReadCommitted.into(),
                 at: Some(at),
             };
-            let found = self.client_for(&leader).list_offset(&leader.address, query).await;
-            let found = found.map_err(|error| forward_failure(&leader.address, error))?;
+            let found = self.client_for(&leader).list_offset(&leader.peer, query).await;
+            let found = found.map_err(|error| forward_failure(&leader.peer.address, error))?;
             check(found.error, &found.message)?;
             Ok((found.offset >= 0).then_some(found.offset))
         };
@@ -189,11 +190,11 @@ impl Call<'_> {
                         batch_bytes_max: saturating_u32(bytes_max),
                         ..v1::Subscribe::default()
                     };
-                    let response = self.client_for(&leader).fetch(&leader.address, subscribe, wait());
+                    let response = self.client_for(&leader).fetch(&leader.peer, subscribe, wait());
                     let response = self.broker().admission().draining().run_until_cancelled(response).await;
                     response
                         .ok_or(AdmissionError::ShuttingDown)?
-                        .map_err(|error| forward_failure(&leader.address, error))?
+                        .map_err(|error| forward_failure(&leader.peer.address, error))?
                 }
             };
             if !matches!(response.error(), ErrorCode::OffsetOutOfRange | ErrorCode::Damaged) {
@@ -284,10 +285,9 @@ impl Call<'_> {
         let remote = |leader| {
             let (endpoints, is_internal) =
                 (&view.broker(leader)?.endpoints, view.feature_level().allows(Feature::Security));
-            Some(Route::Remote(Leader {
-                address: if is_internal { &endpoints.internal } else { &endpoints.grpc }.clone()?,
-                is_internal,
-            }))
+            let address = if is_internal { &endpoints.internal } else { &endpoints.grpc }.clone()?;
+            let peer = PeerAddress { address, broker: leader, cluster: self.broker().cluster_id() };
+            Some(Route::Remote(Leader { peer, is_internal }))
         };
         Ok(match view.leader_of(partition).ok_or_else(deleted)? {
             Some(leader) if leader == self.broker().id() => Some(Route::Local),
