@@ -1,24 +1,23 @@
-//! A gRPC channel that adds the client's credentials to each call.
+//! A gRPC channel that adds the client's credentials and the expected broker to each call.
 
 use crate::security::Credentials;
-use cairn_proto::access::NOT_AUTHENTICATED;
-use futures_util::future::Either;
+use cairn_proto::{access::NOT_AUTHENTICATED, identity::CheckedChannel};
 use std::{
     fmt,
-    future::{Ready, ready},
+    future::ready,
     task::{Context, Poll},
 };
 use tonic::{
     Status,
     body::Body,
-    codegen::{Service, http},
-    transport::{self, channel::ResponseFuture},
+    codegen::{BoxFuture, Service, http},
+    transport,
 };
 
 /// A channel to one broker, from [`Security::channel`](crate::Security::channel). Cheap to clone.
 #[derive(Clone)]
 pub struct Channel {
-    pub(crate) transport: transport::Channel,
+    pub(crate) transport: CheckedChannel<transport::Channel>,
     pub(crate) credentials: Option<Credentials>,
 }
 
@@ -31,7 +30,7 @@ impl fmt::Debug for Channel {
 impl Service<http::Request<Body>> for Channel {
     type Response = http::Response<Body>;
     type Error = transport::Error;
-    type Future = Either<ResponseFuture, Ready<Result<Self::Response, Self::Error>>>;
+    type Future = BoxFuture<Self::Response, Self::Error>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.transport.poll_ready(context)
@@ -43,10 +42,10 @@ impl Service<http::Request<Body>> for Channel {
             Some(Err(error)) => {
                 let status =
                     Status::unauthenticated(format!("{NOT_AUTHENTICATED}the client has no token: {error}"));
-                return Either::Right(ready(Ok(status.into_http())));
+                return Box::pin(ready(Ok(status.into_http())));
             }
             None => {}
         }
-        Either::Left(self.transport.call(request))
+        self.transport.call(request)
     }
 }

@@ -8,10 +8,14 @@ use crate::{
     connection::{CallError, Connections, call, check_address, cluster_client},
     hedge::{HEDGE_DELAY, first_success},
     response::Answer,
+    responsiveness::Responsiveness,
     retry::Backoff,
     routing::{self, RouteError, Routing, TopicRoute},
 };
-use cairn_proto::v1::{ErrorCode, StatusRequest};
+use cairn_proto::{
+    identity::OTHER_CLUSTER,
+    v1::{ErrorCode, StatusRequest},
+};
 use std::{sync::Arc, time::Duration};
 use tokio::{runtime, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -46,6 +50,7 @@ impl Drop for Handle {
 pub(crate) struct Core {
     pub(crate) options: ClientOptions,
     pub(crate) connections: Connections,
+    pub(crate) responsiveness: Responsiveness,
     pub(crate) routing: Routing,
     tasks: TaskTracker,
     /// The runtime in which the client was created. A caller may be in another, shorter-lived runtime.
@@ -70,21 +75,48 @@ impl Core {
         self.tasks.spawn_on(task, &self.runtime)
     }
 
-    /// Returns the addresses to try, in order: the last one that responded, the bootstrap addresses, the addresses from
-    /// the cluster metadata, and finally the bootstrap addresses of brokers reported as down.
+    /// Returns the addresses to try, in order: the last one that responded, the bootstrap addresses, and the addresses from
+    /// the cluster metadata. Those that have stalled follow, and those of brokers reported as down come last.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        let table = self.routing.table();
-        let bootstrap = self.options.addresses.iter().filter(|address| !table.is_down(address)).cloned();
+        let (table, preferred) = (self.routing.table(), self.responsiveness.last_responsive());
         let discovered = table.addresses().map(|address| address.to_string());
         let mut addresses: Vec<String> = Vec::new();
-        for address in self.connections.last_responsive().into_iter().chain(bootstrap).chain(discovered) {
+        for address in preferred.iter().chain(&self.options.addresses).cloned().chain(discovered) {
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
         }
-        let down = self.options.addresses.iter().filter(|address| table.is_down(address));
-        addresses.extend(down.cloned());
+        addresses.sort_by_cached_key(|address| {
+            (
+                Some(address) != preferred.as_ref(),
+                table.is_down(address),
+                self.responsiveness.stalled_at(address),
+            )
+        });
         addresses
+    }
+
+    /// Moves to a cluster that has replaced the known one, and returns whether it did. `failures` holds the errors of a request
+    /// that failed at every address. At least half of the bootstrap addresses must lead to another cluster, so that one stale
+    /// name during an outage does not move the client.
+    pub(crate) async fn rebootstrap(&self, failures: &[String]) -> bool {
+        let bootstrap = &self.options.addresses;
+        let is_foreign = |address: &&String| failures.contains(&format!("{address}: {OTHER_CLUSTER}"));
+        let foreign: Vec<&String> = bootstrap.iter().filter(is_foreign).collect();
+        let Some(address) = foreign.first().filter(|_| 2 * foreign.len() >= bootstrap.len()) else {
+            return false;
+        };
+        let Ok(mut client) = self.connections.unchecked_channel(address).map(cluster_client) else {
+            return false;
+        };
+        let status = Box::pin(client.status(StatusRequest {}));
+        let Ok(status) = call(address, self.options.request_timeout, status).await else { return false };
+        tracing::warn!(
+            "the bootstrap addresses lead to another cluster, continuing with {}",
+            status.cluster_id
+        );
+        self.connections.expect_cluster(&status.cluster_id);
+        true
     }
 
     /// Returns a topic's route.
@@ -115,6 +147,28 @@ impl Core {
         T: Answer,
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let mut may_rebootstrap = true;
+        loop {
+            let failures = match self.try_addresses(idempotent, &mut request).await {
+                Ok(result) => return result,
+                Err(failures) => failures,
+            };
+            if !(std::mem::take(&mut may_rebootstrap) && self.rebootstrap(&failures).await) {
+                return Err(CallError::NotSent(format!("no broker reachable: {}", failures.join("; "))));
+            }
+        }
+    }
+
+    /// Tries each address at most once. Fails with all their errors.
+    async fn try_addresses<T, F>(
+        &self,
+        idempotent: bool,
+        mut request: impl FnMut(Channel) -> F,
+    ) -> Result<Result<T, CallError>, Vec<String>>
+    where
+        T: Answer,
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         // Any response, even a rejection, ends the search. A failed attempt moves on to the next broker.
         let attempts = self.addresses().into_iter().map(|address: String| {
             let prepared = self.connections.channel(&address).map(&mut request);
@@ -131,9 +185,7 @@ impl Core {
             }
         });
         let hedge_delay = if idempotent { HEDGE_DELAY } else { Duration::MAX };
-        let unreachable = |failures: Vec<String>| format!("no broker reachable: {}", failures.join("; "));
-        let response = first_success(attempts, hedge_delay).await;
-        response.unwrap_or_else(|failures| Err(CallError::NotSent(unreachable(failures))))
+        first_success(attempts, hedge_delay).await
     }
 
     /// Sends a request to one broker and records whether it responded.
@@ -142,11 +194,9 @@ impl Core {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let request = prepared.map_err(|error| CallError::NotSent(error.to_string()))?;
+        let attempt = self.responsiveness.attempt(address);
         let response = call(address, self.options.request_timeout, request).await;
-        self.connections.record_result(
-            address,
-            !matches!(response, Err(CallError::NotSent(_) | CallError::OutcomeUnknown(_))),
-        );
+        attempt.finish(!matches!(response, Err(CallError::NotSent(_) | CallError::OutcomeUnknown(_))));
         response
     }
 }
@@ -269,6 +319,7 @@ impl ClientBuilder {
         let core = Arc::new(Core {
             options: ClientOptions { addresses, request_timeout: self.request_timeout },
             connections: Connections::new(self.client_id, self.timeouts, self.security, runtime.clone()),
+            responsiveness: Responsiveness::default(),
             routing: Routing::new(),
             tasks: TaskTracker::new(),
             runtime,
@@ -279,11 +330,13 @@ impl ClientBuilder {
         let mut backoff = Backoff::connecting();
         // Without `wait_for_broker`, accept a broker that is waiting for the quorum and serves only status requests.
         let must_serve = !self.wait.is_zero();
+        let connections = &core.connections;
         let probe = |channel| async move {
             let response = cluster_client(channel).status(StatusRequest {}).await?;
             if must_serve && response.get_ref().is_waiting {
                 return Err(Status::resource_exhausted("the broker is waiting for the metadata quorum"));
             }
+            connections.expect_cluster(&response.get_ref().cluster_id);
             Ok(response)
         };
         while let Err(error) = core.request_any(true, probe).await {

@@ -2,7 +2,7 @@
 //! "sent, but no response".
 //!
 //! Invariants: no connection carries so many streams that a new one has to wait; every connection runs in the client's
-//! runtime, not in that of the first caller that needed it.
+//! runtime, not in that of the first caller that needed it; a connection that reached the wrong broker gets no new callers.
 
 use crate::{
     Channel, ConnectError, Security,
@@ -10,6 +10,7 @@ use crate::{
     config::{DECODED_MESSAGE_BYTES_MAX, Timeouts},
     socket::Connector,
 };
+use cairn_proto::identity::{CheckedChannel, is_misrouted};
 use cairn_proto::v1::{
     admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
     log_client::LogClient, transactions_client::TransactionsClient,
@@ -53,6 +54,13 @@ struct Channels {
     overflow: Vec<Weak<Channel>>,
 }
 
+/// A channel with a slot for one long-lived stream. Dropping it frees the slot.
+#[derive(Clone, Debug)]
+pub(crate) struct StreamSlot {
+    pub(crate) channel: Channel,
+    _connection: Arc<Channel>,
+}
+
 /// All channels of one client.
 #[derive(Debug)]
 pub(crate) struct Connections {
@@ -62,8 +70,8 @@ pub(crate) struct Connections {
     /// The runtime for the connections' tasks.
     runtime: Handle,
     channels: Mutex<HashMap<(String, Traffic), Channels>>,
-    /// The address that responded last, which is tried first next time.
-    last_responsive: Mutex<Option<String>>,
+    /// The cluster that all calls are meant for, once the client knows its id.
+    cluster: Mutex<Option<String>>,
 }
 
 impl Connections {
@@ -74,26 +82,58 @@ impl Connections {
             security,
             runtime,
             channels: Mutex::new(HashMap::new()),
-            last_responsive: Mutex::new(None),
+            cluster: Mutex::new(None),
         }
     }
 
-    /// Returns the channel for unary calls to this address. It connects on first use and reconnects after a failure.
+    /// Makes later calls expect this cluster. Ignores the empty id of a broker that has not joined one.
+    pub(crate) fn expect_cluster(&self, cluster: &str) {
+        if !cluster.is_empty() {
+            *self.cluster.lock() = Some(cluster.to_owned());
+        }
+    }
+
+    /// Returns the channel for unary calls that any broker of the cluster may serve. It connects on first use and reconnects
+    /// after a failure.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
+        Ok(self.expecting(&self.unchecked_channel(address)?, None))
+    }
+
+    /// Returns the channel for unary calls to one broker.
+    pub(crate) fn channel_to(&self, broker: u32, address: &str) -> Result<Channel, ConnectError> {
+        Ok(self.expecting(&self.unchecked_channel(address)?, Some(broker)))
+    }
+
+    /// Returns the channel for unary calls that a broker of any cluster may serve.
+    pub(crate) fn unchecked_channel(&self, address: &str) -> Result<Channel, ConnectError> {
         self.with_channels(address, Traffic::Control, |channels| Ok(Channel::clone(&channels.first)))
     }
 
-    /// Returns a channel to this address for a long-lived stream or for long-polling calls. The caller has a stream
-    /// slot for as long as it holds the `Arc`.
-    pub(crate) fn channel_for_stream(
+    /// Returns a channel for a long-lived stream or for long-polling calls. Without `broker`, any broker of the cluster may
+    /// serve them.
+    pub(crate) fn stream_slot(
         &self,
+        broker: Option<u32>,
         address: &str,
         traffic: Traffic,
-    ) -> Result<Arc<Channel>, ConnectError> {
+    ) -> Result<StreamSlot, ConnectError> {
+        let connection = self.channel_for_stream(address, traffic)?;
+        Ok(StreamSlot { channel: self.expecting(&connection, broker), _connection: connection })
+    }
+
+    fn expecting(&self, channel: &Channel, broker: Option<u32>) -> Channel {
+        let transport = channel.transport.expecting(self.cluster.lock().as_deref(), broker);
+        Channel { transport, credentials: channel.credentials.clone() }
+    }
+
+    /// Returns a connection with room for a stream. Each holder of the `Arc` counts as one.
+    fn channel_for_stream(&self, address: &str, traffic: Traffic) -> Result<Arc<Channel>, ConnectError> {
         // Other references count as streams too, which at worst leaves a slot or two unused.
         let has_room = |channel: &Arc<Channel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
         self.with_channels(address, traffic, |channels| {
-            channels.overflow.retain(|channel| channel.strong_count() > 0);
+            channels
+                .overflow
+                .retain(|channel| channel.upgrade().is_some_and(|open| open.transport.mismatch().is_none()));
             let overflow = channels.overflow.iter().filter_map(Weak::upgrade);
             if let Some(channel) = once(Arc::clone(&channels.first)).chain(overflow).find(has_room) {
                 return Ok(channel);
@@ -113,6 +153,9 @@ impl Connections {
         let key = (address.to_owned(), traffic);
         let mut all = self.channels.lock();
         if let Some(channels) = all.get_mut(&key) {
+            if channels.first.transport.mismatch().is_some() {
+                channels.first = Arc::new(self.connect(address)?);
+            }
             return choose(channels);
         }
         let first = Arc::new(self.connect(address)?);
@@ -131,22 +174,10 @@ impl Connections {
             self.timeouts,
             self.security.clone(),
         ));
-        Ok(Channel { transport, credentials: self.security.credentials.clone() })
-    }
-
-    /// Returns the address that responded last, unless it has failed since.
-    pub(crate) fn last_responsive(&self) -> Option<String> {
-        self.last_responsive.lock().clone()
-    }
-
-    /// Records whether this address responded.
-    pub(crate) fn record_result(&self, address: &str, responded: bool) {
-        let mut known = self.last_responsive.lock();
-        match (responded, known.as_deref() == Some(address)) {
-            (true, false) => *known = Some(address.to_owned()),
-            (false, true) => *known = None,
-            _ => {}
-        }
+        Ok(Channel {
+            transport: CheckedChannel::new(transport),
+            credentials: self.security.credentials.clone(),
+        })
     }
 
     /// Drops all cached channels. Each connection closes once it has no other users.
@@ -238,7 +269,7 @@ pub(crate) async fn call<T>(
 fn classify(address: &str, status: &Status) -> CallError {
     let reason = describe(address, status);
     match status.code() {
-        _ if never_connected(status) => CallError::NotSent(reason),
+        _ if never_connected(status) || is_misrouted(status) => CallError::NotSent(reason),
         Code::InvalidArgument
         | Code::Unimplemented
         | Code::PermissionDenied

@@ -6,7 +6,7 @@ use crate::{
     Channel, GroupError,
     client::Core,
     clock,
-    connection::{CallError, Traffic, call, groups_client, transactions_client},
+    connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
     response::Answer,
     retry::{Backoff, is_retryable, rejection_code},
 };
@@ -23,6 +23,9 @@ use std::{
     time::{Duration, Instant},
 };
 use tonic::{Code, Response, Status};
+
+/// How long a request waits before the client first checks whether the coordinator has moved. The interval then doubles.
+const MOVE_CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// Why one attempt failed.
 #[derive(Clone, Debug)]
@@ -49,8 +52,8 @@ pub(crate) enum RequestError {
 pub(crate) enum Subject {
     Group,
     TransactionalId,
-    /// The address of a broker, for a request about everything that it coordinates or leads.
-    Broker,
+    /// The address of the broker with this id, for a request about everything that it coordinates or leads.
+    Broker(u32),
 }
 
 /// Sends requests to one coordinator.
@@ -60,7 +63,7 @@ pub(crate) struct Coordinator {
     subject: Subject,
     pub(crate) name: String,
     /// The cached address and channel of the coordinator. Heartbeats long-poll, so the channel holds a stream slot.
-    cached: Mutex<Option<(String, Arc<Channel>)>>,
+    cached: Mutex<Option<(String, StreamSlot)>>,
     /// Some request was sent whose outcome is unknown.
     had_unknown_outcome: AtomicBool,
 }
@@ -83,19 +86,26 @@ impl Coordinator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.attempt_call(timeout, |channel| request(groups_client(channel))).await
+        self.attempt_call(timeout, false, |channel| request(groups_client(channel))).await
     }
 
+    /// With `follows_moves`, the attempt ends early if the cluster names another coordinator.
     async fn attempt_call<T: Answer, F>(
         &self,
         timeout: Duration,
+        follows_moves: bool,
         request: impl FnOnce(Channel) -> F,
     ) -> Result<T, AttemptError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (address, channel) = self.find().await?;
-        let result = call(&address, timeout, request(Channel::clone(&channel))).await;
+        let (address, slot) = self.find().await?;
+        let result = tokio::select! {
+            result = call(&address, timeout, request(slot.channel.clone())) => result,
+            () = self.wait_for_move(&address), if follows_moves => {
+                Err(CallError::OutcomeUnknown(format!("{address} did not respond and is no longer the coordinator")))
+            }
+        };
         self.had_unknown_outcome.fetch_or(is_outcome_unknown(&result), Ordering::Relaxed);
         let outcome = classify(result);
         if matches!(outcome, Err(AttemptError::Retry(_))) {
@@ -131,7 +141,7 @@ impl Coordinator {
             let left = deadline.saturating_duration_since(clock::now());
             let outcome = tokio::select! {
                 () = self.core.stop.cancelled() => return Err(RequestError::Closed),
-                outcome = self.attempt_call(left, &mut request) => outcome,
+                outcome = self.attempt_call(left, true, &mut request) => outcome,
             };
             let reason = match outcome {
                 Ok(response) => return Ok(response),
@@ -177,23 +187,44 @@ impl Coordinator {
         }
     }
 
-    async fn find(&self) -> Result<(String, Arc<Channel>), AttemptError> {
+    async fn find(&self) -> Result<(String, StreamSlot), AttemptError> {
         if let Some(known) = self.cached.lock().clone() {
             return Ok(known);
         }
-        let address = match self.subject {
-            Subject::Group => self.look_up("group", find_for_group).await?,
-            Subject::TransactionalId => self.look_up("transaction", find_for_transactional_id).await?,
-            Subject::Broker => self.name.clone(),
-        };
-        let channel = self.core.connections.channel_for_stream(&address, Traffic::Control);
-        let found = (address, channel.map_err(|error| AttemptError::Retry(error.to_string()))?);
+        let (broker, address) = self.locate().await?;
+        let slot = self.core.connections.stream_slot(Some(broker), &address, Traffic::Control);
+        let found = (address, slot.map_err(|error| AttemptError::Retry(error.to_string()))?);
         *self.cached.lock() = Some(found.clone());
         Ok(found)
     }
 
-    /// Requests the coordinator's address from any broker.
-    async fn look_up<F>(&self, noun: &str, find: fn(Channel, String) -> F) -> Result<String, AttemptError>
+    /// Returns once the coordinator is no longer at `address`. A restarted broker's old address may drop packets, and the
+    /// request would otherwise wait for the connect timeout.
+    async fn wait_for_move(&self, address: &str) {
+        let mut delay = MOVE_CHECK_DELAY;
+        loop {
+            tokio::time::sleep(delay).await;
+            if Box::pin(self.locate()).await.is_ok_and(|(_, current)| current != address) {
+                return;
+            }
+            delay = delay.saturating_mul(2);
+        }
+    }
+
+    async fn locate(&self) -> Result<(u32, String), AttemptError> {
+        match self.subject {
+            Subject::Group => self.look_up("group", find_for_group).await,
+            Subject::TransactionalId => self.look_up("transaction", find_for_transactional_id).await,
+            Subject::Broker(broker) => Ok((broker, self.name.clone())),
+        }
+    }
+
+    /// Requests the coordinator's id and address from any broker.
+    async fn look_up<F>(
+        &self,
+        noun: &str,
+        find: fn(Channel, String) -> F,
+    ) -> Result<(u32, String), AttemptError>
     where
         F: Future<Output = Result<Response<FindCoordinatorResponse>, Status>>,
     {
@@ -205,7 +236,7 @@ impl Coordinator {
             );
             return Err(AttemptError::Retry(text));
         }
-        Ok(found.grpc_address)
+        Ok((found.broker_id, found.grpc_address))
     }
 }
 

@@ -52,6 +52,7 @@ mod producer;
 mod reconnect_log;
 mod record;
 mod response;
+mod responsiveness;
 mod retry;
 mod routing;
 mod security;

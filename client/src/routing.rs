@@ -18,6 +18,8 @@ use tokio::sync::{Notify, watch};
 
 /// In a healthy cluster, a committed metadata change reaches all brokers within this time.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(100);
+/// The interval between refreshes while a stream does not open.
+const SLOW_OPENING: Duration = Duration::from_millis(500);
 
 /// Why a route lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +99,18 @@ impl Routing {
         self.refresh(None);
         // This cannot fail, because `self` owns the sender.
         let _ = tables.wait_for(|table| table.metadata_index != known).await;
+    }
+
+    /// Waits for a stream to open, and reports the table as stale while that is slow. The broker's address may drop packets,
+    /// and the watch that would report the next leader may be on the same broker.
+    pub(crate) async fn refresh_while<T>(&self, opening: impl Future<Output = T>) -> T {
+        let mut opening = std::pin::pin!(opening);
+        loop {
+            if let Ok(opened) = tokio::time::timeout(SLOW_OPENING, &mut opening).await {
+                return opened;
+            }
+            self.refresh(None);
+        }
     }
 
     /// Records a metadata index seen in a response. Later watches must not return older metadata.

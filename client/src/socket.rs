@@ -29,6 +29,8 @@ use tonic::codegen::{BoxFuture, Service, http::Uri};
 const SILENT_ROUND_TRIPS: u32 = 12;
 /// The round-trip time extends the silence timeout to at most this.
 const EXTENDED_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The interval between DNS lookups while a TCP handshake gets no response.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A connection in plain text or with TLS.
 #[cfg(feature = "tls")]
@@ -55,12 +57,9 @@ impl Connector {
     async fn connect(self) -> io::Result<TokioIo<Stream>> {
         let limit = self.timeouts.connect;
         let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
-        let attempts = lookup_host(&*self.address).await?.map(handshake);
-        let connected =
-            timeout(limit, first_success(attempts, HEDGE_DELAY)).await.map_err(|_elapsed| timed_out())?;
-        let (stream, elapsed) = connected.map_err(|failures| {
-            failures.into_iter().next().unwrap_or_else(|| io::Error::other("the host name has no address"))
-        })?;
+        let resolve = || async { lookup_host(&*self.address).await.map(Vec::from_iter) };
+        let connecting = follow_name(resolve().await?, resolve);
+        let (stream, elapsed) = timeout(limit, connecting).await.map_err(|_elapsed| timed_out())??;
         stream.set_nodelay(true)?;
         let round_trip = {
             let mut fastest = self.round_trip.lock();
@@ -76,6 +75,37 @@ impl Connector {
         };
         Ok(TokioIo::new(socket))
     }
+}
+
+/// Connects to one of `addresses`. While that is slow, resolves the name again and also tries the new addresses: a restarted
+/// broker's old address may drop packets.
+async fn follow_name<F>(
+    addresses: Vec<SocketAddr>,
+    resolve: impl Fn() -> F,
+) -> io::Result<(TcpStream, Duration)>
+where
+    F: Future<Output = io::Result<Vec<SocketAddr>>>,
+{
+    let at_new_address = async {
+        loop {
+            sleep(RESOLVE_INTERVAL).await;
+            let mut current = resolve().await.unwrap_or_default();
+            current.retain(|address| !addresses.contains(address));
+            if let Ok(connected) = connect_any(current).await {
+                return connected;
+            }
+        }
+    };
+    tokio::select! {
+        result = connect_any(addresses.clone()) => result,
+        connected = at_new_address => Ok(connected),
+    }
+}
+
+async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<(TcpStream, Duration)> {
+    first_success(addresses.into_iter().map(handshake), HEDGE_DELAY).await.map_err(|failures| {
+        failures.into_iter().next().unwrap_or_else(|| io::Error::other("the host name has no address"))
+    })
 }
 
 async fn handshake(address: SocketAddr) -> io::Result<(TcpStream, Duration)> {
@@ -214,6 +244,20 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         (Socket::new(stream, "broker".into(), TIMEOUT), listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn stalled_handshake_follows_the_name_to_a_new_address() {
+        // A listener with a full backlog drops handshakes.
+        let old = tokio::net::TcpSocket::new_v4().unwrap();
+        old.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let old = old.listen(0).unwrap();
+        let _queued = TcpStream::connect(old.local_addr().unwrap()).await.unwrap();
+        let new = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let resolve = || async { new.local_addr().map(|address| vec![address]) };
+        let connecting = follow_name(vec![old.local_addr().unwrap()], resolve);
+        let (stream, _) = timeout(Duration::from_secs(20), connecting).await.unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), new.local_addr().unwrap());
     }
 
     #[test]

@@ -72,26 +72,27 @@ impl Admin {
         let is_silent = |broker: &&v1::BrokerStatus| {
             broker.version.is_empty() && !broker.fenced && !broker.grpc_address.is_empty()
         };
-        let silent: Vec<String> =
-            status.brokers.iter().filter(is_silent).map(|broker| broker.grpc_address.clone()).collect();
-        for (address, report) in
-            silent.iter().zip(join_all(silent.iter().map(|address| self.fetch_status(address))).await)
+        let silent: Vec<v1::BrokerStatus> = status.brokers.iter().filter(is_silent).cloned().collect();
+        for (broker, report) in
+            silent.iter().zip(join_all(silent.iter().map(|broker| self.fetch_status(broker))).await)
         {
+            let address = &broker.grpc_address;
             match report {
-                Some(report) => merge(&mut status, report),
-                None => status.problems.push(format!(
+                Ok(report) => merge(&mut status, report),
+                Err(reason) => status.problems.push(format!(
                     "the broker at {address} does not answer clients: check its log, and that {address} is reachable \
-                     from here"
+                     from here ({reason})"
                 )),
             }
         }
         Ok(status)
     }
 
-    async fn fetch_status(&self, address: &str) -> Option<v1::StatusResponse> {
-        let channel = self.handle.core.connections.channel(address).ok()?;
-        let mut client = cluster_client(channel);
-        call(address, STATUS_TIMEOUT, client.status(quorum_check_request())).await.ok()
+    async fn fetch_status(&self, broker: &v1::BrokerStatus) -> Result<v1::StatusResponse, String> {
+        let channel = self.handle.core.connections.channel_to(broker.broker_id, &broker.grpc_address);
+        let mut client = cluster_client(channel.map_err(|error| error.to_string())?);
+        let status = call(&broker.grpc_address, STATUS_TIMEOUT, client.status(quorum_check_request())).await;
+        status.map_err(|error| error.reason().to_owned())
     }
 
     /// Returns the voters and observers of the metadata quorum.
@@ -140,8 +141,8 @@ impl Admin {
         let mut backoff = Backoff::retrying();
         loop {
             let reply = match self.controller_address().await? {
-                Some(address) => {
-                    let channel = core.connections.channel(&address);
+                Some((controller, address)) => {
+                    let channel = core.connections.channel_to(controller, &address);
                     let channel = channel.map_err(|error| AdminError::Unreachable(error.to_string()))?;
                     call(&address, core.options.request_timeout, request(admin_client(channel))).await
                 }
@@ -167,8 +168,8 @@ impl Admin {
         }
     }
 
-    /// Returns the controller's gRPC address, or `None` if there is no controller.
-    async fn controller_address(&self) -> Result<Option<String>, AdminError> {
+    /// Returns the controller's id and gRPC address, or `None` if there is no controller.
+    async fn controller_address(&self) -> Result<Option<(u32, String)>, AdminError> {
         let request = |channel| async move { cluster_client(channel).status(StatusRequest {}).await };
         let status = self.handle.core.request_any(true, request).await.map_err(|error| call_error(&error))?;
         let controller = u32::try_from(status.controller).ok();
@@ -178,7 +179,7 @@ impl Admin {
                 let subject = format!("broker {} is the controller", broker.broker_id);
                 Err(AdminError::Unreachable(no_grpc_message(&subject)))
             }
-            known => Ok(known.map(|broker| broker.grpc_address)),
+            known => Ok(known.map(|broker| (broker.broker_id, broker.grpc_address))),
         }
     }
 }

@@ -107,19 +107,19 @@ impl Admin {
                 let subject = format!("broker {} may coordinate groups", broker.broker_id);
                 return Err(GroupError::Unreachable(no_grpc_message(&subject)));
             }
-            let response = self.list_groups_at(&broker.grpc_address).await?;
+            let response = self.list_groups_at(broker.broker_id, &broker.grpc_address).await?;
             groups.extend(response.groups.into_iter().map(|group| (group.group.clone(), summary(group))));
         }
         Ok(groups.into_values().collect())
     }
 
     /// Lists the groups that one broker coordinates.
-    async fn list_groups_at(&self, address: &str) -> Result<ListGroupsResponse, GroupError> {
+    async fn list_groups_at(&self, broker: u32, address: &str) -> Result<ListGroupsResponse, GroupError> {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
         let mut backoff = Backoff::retrying();
         loop {
-            let channel = core.connections.channel(address);
+            let channel = core.connections.channel_to(broker, address);
             let channel = channel.map_err(|error| GroupError::Unreachable(error.to_string()))?;
             let call = async { groups_client(channel).list_groups(ListGroupsRequest {}).await };
             let result = tokio::select! {

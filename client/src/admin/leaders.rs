@@ -55,7 +55,7 @@ impl Admin {
     async fn describe_at(&self, broker: u32, topic: &str) -> Option<Vec<PartitionDescription>> {
         let core = &self.handle.core;
         let Some(address) = core.routing.table().address(broker).cloned() else { return Some(Vec::new()) };
-        let mut client = admin_client(core.connections.channel(&address).ok()?);
+        let mut client = admin_client(core.connections.channel_to(broker, &address).ok()?);
         let request = DescribeTopicRequest { name: topic.to_owned() };
         let reply = call(&address, DESCRIBE_TIMEOUT, client.describe_topic(request)).await.ok()?;
         Some(reply.partitions.into_iter().filter(|entry| is_led_by(entry, broker)).collect())
@@ -104,7 +104,7 @@ impl Admin {
             || CallError::NotSent(format!("{}/{} has no leader", request.name, request.partition));
         let leader = partition.leader.ok_or_else(no_leader)?;
         let address = core.routing.table().address(leader).cloned().ok_or_else(no_leader)?;
-        let channel = core.connections.channel(&address);
+        let channel = core.connections.channel_to(leader, &address);
         let mut client = admin_client(channel.map_err(|error| CallError::NotSent(error.to_string()))?);
         call(&address, core.options.request_timeout, client.delete_records(request.clone())).await
     }

@@ -183,7 +183,8 @@ async fn call_leader(
     let table = core.routing.table();
     let address =
         table.address(leader).ok_or_else(|| retry(format!("broker {leader} has no address"), true))?;
-    let channel = core.connections.channel(address).map_err(|error| retry(error.to_string(), true))?;
+    let channel =
+        core.connections.channel_to(leader, address).map_err(|error| retry(error.to_string(), true))?;
     let partitions: Vec<u32> = queries.iter().map(|query| query.partition).collect();
     let mut client = log_client(channel);
     let request = client.list_offsets(ListOffsetsRequest { queries });

@@ -200,7 +200,7 @@ impl Admin {
         let (core, address) = (&self.handle.core, &broker.grpc_address);
         let timeout =
             if broker.fenced { FENCED_TIMEOUT } else { LIVE_TIMEOUT }.min(core.options.request_timeout);
-        let result = match core.connections.channel(address) {
+        let result = match core.connections.channel_to(broker.broker_id, address) {
             _ if address.is_empty() => Err(CallError::NotSent("its gRPC listener is off".into())),
             Err(error) => Err(CallError::NotSent(error.to_string())),
             Ok(channel) => {

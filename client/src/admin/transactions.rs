@@ -173,7 +173,7 @@ impl Admin {
                 let subject = format!("broker {} may have transactions", broker.broker_id);
                 return Err(AdminError::Unreachable(no_grpc_message(&subject)));
             }
-            calls.push(self.call(Subject::Broker, &broker.grpc_address, or_empty));
+            calls.push(self.call(Subject::Broker(broker.broker_id), &broker.grpc_address, or_empty));
         }
         try_join_all(calls).await.map_err(admin_error)
     }

@@ -9,7 +9,7 @@ use super::{
     truncation,
 };
 use crate::{
-    Channel, clock,
+    clock,
     connection::{Traffic, describe},
     reconnect_log::ReconnectLog,
     retry::Backoff,
@@ -132,8 +132,8 @@ async fn connect(
     let Some(address) = shared.core.routing.table().address(broker).cloned() else {
         return format!("broker {broker} has no address");
     };
-    let channel = match shared.core.connections.channel_for_stream(&address, Traffic::Fetch) {
-        Ok(channel) => channel,
+    let slot = match shared.core.connections.stream_slot(Some(broker), &address, Traffic::Fetch) {
+        Ok(slot) => slot,
         Err(error) => return error.to_string(),
     };
     // Bounded in practice: there is one message per subscription change or per quarter of the credit.
@@ -141,7 +141,8 @@ async fn connect(
     shared.state.lock().begin_session(broker);
     let first = shared.state.lock().next_request(broker, clock::now());
     first.into_iter().for_each(|request| drop(requests.send(request)));
-    let mut responses = match FetchResponses::open(Channel::clone(&channel), stream).await {
+    let opening = FetchResponses::open(slot.channel.clone(), stream);
+    let mut responses = match shared.core.routing.refresh_while(opening).await {
         Ok(responses) => responses,
         Err(status) => return describe(&address, &status),
     };

@@ -3,12 +3,14 @@
 
 use super::{Effects, Shared, state::Job};
 use crate::{
-    Channel, clock,
+    clock,
     connection::{Traffic, describe, log_client},
     reconnect_log::ReconnectLog,
     retry::Backoff,
 };
-use cairn_proto::{keepalive, transactions::TRANSACTIONAL_ID_HEADER, v1::ProduceRequest};
+use cairn_proto::{
+    identity::is_misrouted, keepalive, transactions::TRANSACTIONAL_ID_HEADER, v1::ProduceRequest,
+};
 use futures_core::Stream;
 use std::{
     future::poll_fn,
@@ -65,8 +67,8 @@ async fn connect(
     let Some(address) = shared.core.routing.table().address(broker).cloned() else {
         return format!("broker {broker} has no address");
     };
-    let channel = match shared.core.connections.channel_for_stream(&address, Traffic::Produce) {
-        Ok(channel) => channel,
+    let slot = match shared.core.connections.stream_slot(Some(broker), &address, Traffic::Produce) {
+        Ok(slot) => slot,
         Err(error) => return error.to_string(),
     };
     let mut requests = Request::new(Requests { shared: Arc::clone(shared), broker, session });
@@ -77,9 +79,15 @@ async fn connect(
     if let Some(id) = &shared.options.transactional_id {
         requests.metadata_mut().insert_bin(TRANSACTIONAL_ID_HEADER, MetadataValue::from_bytes(id.as_bytes()));
     }
-    let mut responses = match log_client(Channel::clone(&channel)).produce(requests).await {
+    let mut client = log_client(slot.channel.clone());
+    let mut responses = match shared.core.routing.refresh_while(client.produce(requests)).await {
         Ok(response) => response.into_inner(),
-        Err(status) => return describe(&address, &status),
+        Err(status) => {
+            if is_misrouted(&status) {
+                shared.change(|state, effects| state.reject_session(broker, session, effects));
+            }
+            return describe(&address, &status);
+        }
     };
     loop {
         match responses.message().await {

@@ -284,6 +284,11 @@ impl Slot {
     /// Handles the loss of the connection.
     pub(crate) fn disconnected(&mut self, reason: &str) {
         self.window.disconnected();
+        self.record_error(reason);
+    }
+
+    /// Records why the batches wait, for the error that they get if they time out.
+    pub(crate) fn record_error(&mut self, reason: &str) {
         reason.clone_into(&mut self.last_error);
     }
 

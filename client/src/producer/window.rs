@@ -286,6 +286,13 @@ impl<B> Window<B> {
         }
     }
 
+    /// Marks all batches in flight for a retry, when no broker has read them.
+    pub(crate) fn mark_unsent(&mut self) {
+        for entry in &mut self.entries {
+            entry.sent = None;
+        }
+    }
+
     /// Stops sending under the current identity.
     pub(crate) fn require_renewal(&mut self) {
         self.renewal |= self.identity.is_some();

@@ -6,7 +6,7 @@ use crate::{
     Channel,
     client::Core,
     clock,
-    connection::{Traffic, cluster_client, describe},
+    connection::{StreamSlot, Traffic, cluster_client, describe},
     hedge::{HEDGE_DELAY, first_success},
     retry::Backoff,
 };
@@ -26,7 +26,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(60);
 struct Watch {
     address: String,
     stream: Streaming<WatchResponse>,
-    _channel: Arc<Channel>,
+    _slot: StreamSlot,
     /// The wish version that the watch covers.
     version: u64,
     /// The watch covers all topics.
@@ -104,7 +104,7 @@ async fn follow(core: &Core, watch: &mut Option<Watch>) {
             }
             Err(reason) => {
                 tracing::warn!("metadata stream failed, reconnecting: {reason}");
-                core.connections.record_result(&current.address, false);
+                core.responsiveness.record_failure(&current.address);
                 *watch = None;
             }
         }
@@ -132,8 +132,14 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
         opened = opening => opened,
         never = follow_old => match never {},
     };
-    let (watch, image) = opened.map_err(|failures| failures.join("; "))?;
-    core.connections.record_result(&watch.address, true);
+    let (watch, image) = match opened {
+        Ok(opened) => opened,
+        Err(failures) => {
+            core.rebootstrap(&failures).await;
+            return Err(failures.join("; "));
+        }
+    };
+    core.connections.expect_cluster(&image.cluster_id);
     if core.routing.table().is_ahead_of(&image) {
         // This image would discard updates from the old watch, even whole topics, which would reset their producers.
         return Err(format!("{} has older metadata than another broker", watch.address));
@@ -143,24 +149,27 @@ async fn open(core: &Core, old: &mut Option<Watch>) -> Result<Watch, String> {
 }
 
 async fn open_at(core: &Core, address: String, spec: &WatchSpec) -> Result<(Watch, WatchResponse), String> {
-    let channel =
-        core.connections.channel_for_stream(&address, Traffic::Control).map_err(|error| error.to_string())?;
+    let slot =
+        core.connections.stream_slot(None, &address, Traffic::Control).map_err(|error| error.to_string())?;
     let timeout = core.options.request_timeout;
     let names = spec.names.iter().cloned().collect();
     let opening = async {
-        match start_watch(core, &channel, names, spec.seen_index).await {
+        match start_watch(core, &slot.channel, names, spec.seen_index).await {
             // An empty list means all topics.
             Err(status) if !spec.all_topics && is_topic_limit_error(&status) => {
-                let result = start_watch(core, &channel, Vec::new(), spec.seen_index).await;
+                let result = start_watch(core, &slot.channel, Vec::new(), spec.seen_index).await;
                 result.map(|(stream, image)| (stream, image, true))
             }
             result => result.map(|(stream, image)| (stream, image, spec.all_topics)),
         }
     };
-    match tokio::time::timeout(timeout, opening).await {
+    let attempt = core.responsiveness.attempt(&address);
+    let opened = tokio::time::timeout(timeout, opening).await;
+    attempt.finish(matches!(opened, Ok(Ok((_, Some(_), _)))));
+    match opened {
         Ok(Ok((stream, Some(image), all_topics))) => {
             let version = spec.version;
-            Ok((Watch { address, stream, _channel: channel, version, all_topics }, image))
+            Ok((Watch { address, stream, _slot: slot, version, all_topics }, image))
         }
         Ok(Ok((_, None, _))) => Err(format!("{address} ended the watch")),
         Ok(Err(status)) => Err(describe(&address, &status)),

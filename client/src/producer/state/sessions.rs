@@ -107,6 +107,19 @@ impl State {
         session
     }
 
+    /// Handles a stream that the receiver rejected without reading it, so that its batches certainly were not appended.
+    pub(crate) fn reject_session(&mut self, broker: u32, session: u64, effects: &mut Effects) {
+        if let Some(queue) = self.queues.get_mut(&broker) {
+            queue.session = 0;
+        }
+        for index in 0..self.slots.len() {
+            if let Some(slot) = self.slots.get_mut(index).filter(|slot| slot.session == session) {
+                slot.window.mark_unsent();
+                self.advance(index, effects);
+            }
+        }
+    }
+
     /// Handles the loss of a connection and of its in-flight batches.
     pub(crate) fn end_session(&mut self, broker: u32, session: u64, reason: &str, effects: &mut Effects) {
         if let Some(queue) = self.queues.get_mut(&broker) {
@@ -119,6 +132,8 @@ impl State {
             if slot.session == session && slot.window.is_sending() {
                 slot.disconnected(reason);
                 self.advance(index, effects);
+            } else if slot.queued && slot.route.leader == Some(broker) {
+                slot.record_error(reason);
             }
         }
     }
