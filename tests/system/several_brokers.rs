@@ -6,6 +6,7 @@ mod failover;
 mod health;
 mod kafka;
 mod kafka_group;
+mod misrouted;
 mod probes;
 mod rebuild;
 mod recovery;

@@ -194,6 +194,11 @@ impl Cluster {
         self.members.iter_mut().find(|member| member.id == id).with_context(|| format!("no broker {id}"))
     }
 
+    /// The relays to the brokers' internal listeners, in order of id. Empty without [`ClusterOptions::round_trip`].
+    pub fn relays(&self) -> &[Relay] {
+        &self.relays
+    }
+
     /// The ids of all brokers.
     pub fn ids(&self) -> Vec<u8> {
         self.members.iter().map(|member| member.id).collect()
