@@ -23,6 +23,8 @@ x-environment: &environment
   CAIRN_QUORUM: 1@broker-1,2@broker-2,3@broker-3
   CAIRN_LISTEN_INTERNAL: ":9096"
   CAIRN_INSECURE: "true"
+  # A recreated container may have a new address. Clients get this long to find it before its leaderships return.
+  CAIRN_PREFERRED_LEADER_DELAY_MS: 65s
 
 services:
   broker-1:

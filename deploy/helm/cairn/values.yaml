@@ -92,6 +92,15 @@ upgrade:
   # An upgrade fails, and changes nothing, unless the cluster is healthy or becomes so within healthTimeout.
   requireHealthy: true
   healthTimeout: 2m
+  # A restarted broker has a new address. For this long it is not ready and does not regain its leaderships, so that clients
+  # can find it. Allow for the DNS cache (30 s in CoreDNS) and one connection attempt to the old address (30 s in librdkafka).
+  # It does not apply with one voter.
+  settleSeconds: 65
+  # The broker of a deleted pod keeps serving until /safe-to-stop agrees, for at most this long. 0 turns the check off.
+  safeStopSeconds: 3600
+  # Installs a ValidatingAdmissionPolicy that rejects the deletion of a ready broker's pod while another one is not ready.
+  # Installing it needs cluster-wide permissions, so the default is the value of scaleDownGuard.
+  # restartGuard: true
 
 podAnnotations: {}
 podLabels: {}
@@ -103,5 +112,6 @@ podSecurityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+# The time for a broker's shutdown, after the wait of upgrade.safeStopSeconds.
 terminationGracePeriodSeconds: 60
 clusterDomain: cluster.local

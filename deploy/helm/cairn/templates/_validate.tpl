@@ -36,8 +36,8 @@
 {{- end }}
 
 {{- range $key, $_ := .Values.config }}
-  {{- if regexMatch "^(broker-id|data-dir|quorum|rack|insecure|security-dir|tls-cert|tls-key|listeners|listen-.*|advertise-.*)$" $key }}
-    {{- fail (printf "the chart sets config.%s itself: use the values under security, external or placement" $key) }}
+  {{- if regexMatch "^(broker-id|data-dir|quorum|rack|insecure|security-dir|tls-cert|tls-key|listeners|listen-.*|advertise-.*|safe-stop-timeout-ms|preferred-leader-delay-ms)$" $key }}
+    {{- fail (printf "the chart sets config.%s itself: use the values under security, external, placement or upgrade" $key) }}
   {{- end }}
 {{- end }}
 

@@ -3,6 +3,9 @@
 {{- $security := .Values.security }}
 {{- $placement := .Values.placement }}
 {{- $scheme := $security.insecure | ternary "HTTP" "HTTPS" }}
+{{- /* These repeat the defaults of values.yaml, which `helm upgrade --reuse-values` does not add to an older release. */}}
+{{- $settleSeconds := eq (int .Values.voters) 1 | ternary 0 (dig "settleSeconds" 65 .Values.upgrade) | int }}
+{{- $safeStopSeconds := dig "safeStopSeconds" 3600 .Values.upgrade | int }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,10 +19,11 @@ metadata:
 spec:
   replicas: {{ include "cairn.replicas" . }}
   serviceName: {{ $name }}-brokers
-  # No broker becomes ready before a majority of the voters run. Updates still replace one pod at a time.
+  # No broker becomes ready before a majority of the voters run. restart-guard.yaml keeps updates to one pod at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
-  minReadySeconds: 5
+  # Without rollingUpdate, a broken pod that is deleted while an update waits for it may return with the old template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
+  minReadySeconds: 10
   selector:
     matchLabels: {{- include "cairn.selector" . | nindent 6 }}
   template:
@@ -33,7 +37,7 @@ spec:
         {{- end }}
     spec:
       {{- include "cairn.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add $safeStopSeconds .Values.terminationGracePeriodSeconds }}
       {{- with $placement.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
@@ -67,6 +71,10 @@ spec:
             - {name: CAIRN_LISTEN_HTTP, value: ":9644"}
             {{- range list "KAFKA" "GRPC" "INTERNAL" }}
             - {name: CAIRN_ADVERTISE_{{ . }}, value: "$(POD_NAME).{{ include "cairn.domain" $ }}"}
+            {{- end }}
+            - {name: CAIRN_SAFE_STOP_TIMEOUT_MS, value: {{ $safeStopSeconds }}s}
+            {{- if $settleSeconds }}
+            - {name: CAIRN_PREFERRED_LEADER_DELAY_MS, value: {{ $settleSeconds }}s}
             {{- end }}
             {{- if not $placement.racks }}
             - name: CAIRN_RACK
@@ -107,8 +115,11 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+            # The next broker hands its leaderships to this one, so updates and evictions must wait until clients can find it.
+            initialDelaySeconds: {{ $settleSeconds }}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
