@@ -109,13 +109,38 @@ stop_engine() {
 # Replaces the containers one at a time.
 update_containers() {
   kill -HUP "${pid[engine]}"
-  wait_for "each container stopped cleanly and became healthy again" has_printed engine updated
+  WAIT_SECONDS=480 wait_for "each container stopped cleanly and became healthy again" has_printed engine updated
 }
 
 # inside COMMAND...: runs a client on the containers' network, where their names resolve and published ports do not exist.
-inside() {
-  # shellcheck disable=SC2016 # The inner shell expands the arguments.
-  nsenter --net=/run/netns/container-10 unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$work/hosts" "$@"
+inside() { "${enter_network[@]}" "$@"; }
+# shellcheck disable=SC2016 # The inner shell expands the arguments.
+enter_network=(nsenter --net=/run/netns/container-10 unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$work/hosts")
+
+install_librdkafka() { python_packages librdkafka confluent-kafka==2.16.1; }
+
+# start_timed_writes LIBRDKAFKA_SETTINGS_JSON COMMAND...: writes with librdkafka and this `cairn` command, on the containers'
+# network, until `check_timed_writes`.
+start_timed_writes() {
+  timed_cairn=("${@:2}")
+  inside "${timed_cairn[@]}" topic create timed --partitions 6 --replication-factor 3
+  start writes "${enter_network[@]}" "$python" .ci/lib/containers/timed_writes.py timed "$@"
+  wait_for "both clients write" has_printed writes writing
+}
+
+has_preferred_leaders() {
+  inside "${timed_cairn[@]}" --output json topic describe timed | jq -e '.partition_details | all(.leader == .replicas[0])'
+}
+
+# Reports each client's slowest write, which must be under SLOWEST_WRITE_MS (default: 2000).
+check_timed_writes() {
+  local result limit=${SLOWEST_WRITE_MS:-2000}
+  wait_for "every broker leads again" has_preferred_leaders
+  sleep 5
+  stop writes
+  result=$(grep '^\[{' "$work/writes.log") || fail "a timed write failed"
+  jq -r '.[] | "slowest of \(.writes) writes with \(.client): \(.slowest_ms) ms, sent at \(.at) UTC"' <<<"$result"
+  expect "every write took less than $limit ms" "$(jq "all(.slowest_ms < $limit)" <<<"$result")" true
 }
 
 # Sets $kcat to the command of a Kafka client.

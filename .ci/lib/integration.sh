@@ -40,9 +40,9 @@ stop() {
   pid[$1]=
 }
 
-# wait_for DESCRIPTION COMMAND...: repeats the command until it succeeds, for at most three minutes.
+# wait_for DESCRIPTION COMMAND...: repeats the command until it succeeds, for at most WAIT_SECONDS (default: 180).
 wait_for() {
-  local deadline=$((SECONDS + 180))
+  local deadline=$((SECONDS + ${WAIT_SECONDS:-180}))
   until "${@:2}" >"$work/last-attempt.log" 2>&1; do
     [ "$SECONDS" -lt "$deadline" ] || fail "timed out waiting until $1"
     sleep 1

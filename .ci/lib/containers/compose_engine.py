@@ -3,7 +3,8 @@
 Usage: compose_engine.py WORK PROJECT_JSON [NODE...]
 
 With nodes, each service runs once on each of them, as in Swarm's global mode. The program prints `up` when all containers are
-healthy. On SIGHUP it replaces them one at a time, and prints `updated`. The namespace container-10 is free for clients.
+healthy. On SIGHUP it replaces them one at a time, and prints `updated`. A replaced container gets a new address, unless it
+uses its node's network.
 """
 
 import json
@@ -11,6 +12,7 @@ import os
 import shutil
 import signal
 import sys
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -26,6 +28,7 @@ class Task:
     def __init__(self, work: Path, network: Network, project: Json, service_name: str, node: str) -> None:
         service = json.loads(json.dumps(project["services"][service_name]).replace("{{.Node.Hostname}}", node))
         self.name = node or service_name
+        self.network, self.uses_node_network = network, "host" in service.get("networks", {})
         self.log = work / f"{self.name}.log"
         self.depends_on: list[str] = list(service.get("depends_on", {}))
         image = Image(work / "root")
@@ -70,15 +73,30 @@ class Task:
         if self.process.wait(60) != 0:
             sys.exit(f"{self.name} exited with {self.process.returncode} after SIGTERM")
 
+    def replace(self) -> None:
+        """Recreates the container, and waits as docs/deployment.md prescribes before the next one may stop."""
+        self.stop()
+        if not self.uses_node_network:
+            self.network.detach(self.container.endpoint)
+            self.container.endpoint = self.network.attach()
+        self.start()
+        time.sleep(int(self.container.environment.get("CAIRN_PREFERRED_LEADER_DELAY_MS", "0s").removesuffix("s")))
+        self.wait_until_healthy()
+
+
+def serve_names(network: Network, tasks: dict[str, Task]) -> None:
+    while True:
+        network.publish({name: task.container.endpoint.address for name, task in tasks.items()})
+        time.sleep(0.2)
+
 
 def main() -> None:
     work, project, nodes = Path(sys.argv[1]), json.loads(Path(sys.argv[2]).read_text()), sys.argv[3:]
     network = Network(work / "hosts")
-    network.attach()
     # Grafana is not available as a package.
     services = [name for name in project["services"] if name != "grafana"]
     tasks = {task.name: task for task in (Task(work, network, project, name, node) for name in services for node in nodes or [""])}
-    network.publish([(task.container.endpoint.address, name) for name, task in tasks.items()])
+    threading.Thread(target=serve_names, args=(network, tasks), daemon=True).start()
 
     for task in sorted(tasks.values(), key=lambda task: len(task.depends_on)):
         for name in task.depends_on:
@@ -95,9 +113,7 @@ def main() -> None:
         if signal.SIGHUP in received:
             received.remove(signal.SIGHUP)
             for task in tasks.values():
-                task.stop()
-                task.start()
-                task.wait_until_healthy()
+                task.replace()
             print("updated", flush=True)
         time.sleep(0.1)
     for task in tasks.values():

@@ -14,11 +14,13 @@ import socket
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 HOSTS_FILE_BYTES = 16384
+STALE_SECONDS = 30
 
 
 def ip(arguments: str) -> None:
@@ -50,7 +52,11 @@ class Network:
     def __init__(self, hosts: Path) -> None:
         self.hosts = hosts
         self.numbers = itertools.count(10)
-        self.publish([])
+        self.cached: dict[str, str] = {}
+        self.first_seen: dict[str, float] = {}
+        self.publish({})
+        # The first namespace, container-10, is for clients.
+        self.attach()
 
     def attach(self) -> Endpoint:
         """Creates a namespace with an address that has not been used before."""
@@ -63,11 +69,20 @@ class Network:
         return Endpoint(name, address)
 
     def detach(self, endpoint: Endpoint) -> None:
-        ip(f"netns delete {endpoint.namespace}")
+        """Makes connections to the address time out. It still responds to ARP, or they would fail early with EHOSTUNREACH."""
+        ip(f"-netns {endpoint.namespace} rule add ipproto tcp blackhole")
 
-    def publish(self, records: list[tuple[str, str]]) -> None:
-        """Replaces all pairs of address and name. The file is bind-mounted, so it is overwritten in place."""
-        lines = "".join(f"{address} {name}\n" for address, name in [("127.0.0.1", "localhost"), *records])
+    def publish(self, containers: dict[str, str], uncached: Sequence[tuple[str, str]] = ()) -> None:
+        """Publishes pairs of name and address. Call it regularly.
+
+        A container's name keeps its old address until STALE_SECONDS after it got a new one, as in a cache that was just refreshed.
+        """
+        now = time.monotonic()
+        for name, address in containers.items():
+            if now - self.first_seen.setdefault(address, now) >= STALE_SECONDS or name not in self.cached:
+                self.cached[name] = address
+        lines = "".join(f"{address} {name}\n" for name, address in [("localhost", "127.0.0.1"), *self.cached.items(), *uncached])
+        # The file is bind-mounted, so it is overwritten in place.
         with self.hosts.open("r+b", buffering=0) as file:
             file.write(lines.ljust(HOSTS_FILE_BYTES, "\n").encode())
 

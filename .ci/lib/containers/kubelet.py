@@ -4,6 +4,7 @@ Usage: kubelet.py WORK NAMESPACE
 
 It takes commands, variables, volumes, users and probes from each pod, and reports the pod's status to the API server.
 It prints one line for each event of a broker, and never restarts a container, so that a crash fails the check.
+WORK/POD.pid has the process id of a broker.
 """
 
 import base64
@@ -121,11 +122,14 @@ class Pod:
         (spec,) = self.spec["containers"]
         readiness, liveness = spec["readinessProbe"], spec["livenessProbe"]
         process = self.start(spec)
+        (WORK / f"{self.name}.pid").write_text(str(process.pid))
         self.report("Running")
-        last_live = time.monotonic()
+        last_live = started = time.monotonic()
         while not self.deleted.wait(readiness["periodSeconds"]) and process.poll() is None:
             if self.probe(liveness):
                 last_live = time.monotonic()
+            if time.monotonic() - started < readiness.get("initialDelaySeconds", 0):
+                continue
             if (is_ready := self.probe(readiness)) != self.is_ready:
                 print(self.name, "ready" if is_ready else "unready", flush=True)
                 self.report("Running", is_ready)
@@ -133,11 +137,20 @@ class Pod:
                 print(self.name, "failed its liveness probe", flush=True)
         if process.poll() is None:
             print(self.name, "stopping", flush=True)
-            process.terminate()
+            self.terminate(process, readiness)
         self.report("Running")
-        print(self.name, "exited", process.wait(self.spec["terminationGracePeriodSeconds"]), flush=True)
+        print(self.name, "exited", process.wait(0), flush=True)
         self.deleted.wait()
         return process.returncode == 0
+
+    def terminate(self, process: subprocess.Popen[bytes], readiness: Json) -> None:
+        """Sends SIGTERM, and waits for at most the grace period. The pod stays ready until its probe fails."""
+        process.terminate()
+        deadline = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+        while process.poll() is None and time.monotonic() < deadline:
+            if self.is_ready and not self.probe(readiness):
+                self.report("Running")
+            time.sleep(0.1)
 
     def run(self) -> None:
         succeeded = self.run_job() if self.spec["restartPolicy"] == "Never" else self.run_broker()
@@ -163,25 +176,28 @@ class Services:
         forward((NODES_ADDRESS, number), lambda: self.node_ports[number])
 
     def update(self, pods: list[Pod]) -> None:
-        records = [(NODES_ADDRESS, "nodes.test")]
+        # A Service's own address never changes, so no cache delays the changes of its endpoints.
+        records = [("nodes.test", NODES_ADDRESS)]
+        pod_names: dict[str, str] = {}
         node_ports = dict.fromkeys(self.node_ports)
         for service in api("services")["items"]:
             name, spec = service["metadata"]["name"], service["spec"]
             domain = f"{name}.{NAMESPACE}.svc.cluster.local"
             for pod in pods:
                 is_selected = spec["selector"].items() <= pod.metadata["labels"].items()
-                if not is_selected or not (pod.is_ready or spec.get("publishNotReadyAddresses")):
+                is_serving = pod.is_ready and not pod.deleted.is_set()
+                if not is_selected or not (is_serving or spec.get("publishNotReadyAddresses")):
                     continue
-                records.append((pod.endpoint.address, domain))
+                records.append((domain, pod.endpoint.address))
                 if spec["clusterIP"] == "None" and pod.spec["subdomain"] == name:
-                    records.append((pod.endpoint.address, f"{pod.spec['hostname']}.{domain}"))
+                    pod_names[f"{pod.spec['hostname']}.{domain}"] = pod.endpoint.address
                 for port in spec["ports"]:
                     if "nodePort" in port:
                         node_ports[port["nodePort"]] = (pod.endpoint.address, pod.port(port["targetPort"]))
         new_ports, self.node_ports = node_ports.keys() - self.node_ports.keys(), node_ports
         for number in new_ports:
             self.forward_node_port(number)
-        self.network.publish(records)
+        self.network.publish(pod_names, records)
 
 
 def exit_on_error(failure: threading.ExceptHookArgs) -> None:
