@@ -83,8 +83,8 @@ pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(
     if let Some(factor) = args.replication_factor {
         topic = topic.replication_factor(factor);
     }
-    session.client.admin().create_topic(topic).await?;
-    let found = session.unless_interrupted(Box::pin(verify(args, options, session))).await;
+    let replicas = session.client.admin().create_topic(topic).await?.replication_factor;
+    let found = session.unless_interrupted(Box::pin(verify(args, options, replicas, session))).await;
     if !args.keep {
         clean_up(&name, args.members > 0, &session.client).await;
     }
@@ -96,9 +96,9 @@ pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(
 async fn verify(
     args: &VerifyClusterArgs,
     options: WorkloadOptions,
+    replicas: u32,
     session: &Session,
 ) -> Result<RunOutcome, Failure> {
-    let replicas = session.describe(&options.topic, None).await?.summary.replication_factor;
     let recorder = Recorder::default();
     let (clock, duration) = (Stopwatch::start(), args.duration.0);
     let workload = Workload::start(&session.client, options.clone(), &recorder).await?;
