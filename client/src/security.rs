@@ -50,8 +50,15 @@ impl Security {
 
     /// Logs in as a user with a password. Replaces an earlier password or token.
     pub fn password(self, user: &str, password: &str) -> Self {
-        let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        self.with_header(move || Ok(value.clone()))
+        let password = password.to_owned();
+        self.password_from(user, move || password.clone())
+    }
+
+    /// Like [`password`](Self::password), for a password that changes while the client runs. The client calls `current`
+    /// before each request, so it must return quickly.
+    pub fn password_from(self, user: &str, current: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        let user = user.to_owned();
+        self.with_header(move || Ok(format!("Basic {}", STANDARD.encode(format!("{user}:{}", current())))))
     }
 
     /// Logs in with a signed token (a JWT). Replaces an earlier password or token.

@@ -1,6 +1,7 @@
 //! The client's TLS settings and handshake.
 
 use crate::{SecurityError, security::TLS_FAILED, socket::Socket};
+use parking_lot::Mutex;
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, InvalidMessage, RootCertStore,
     client::WantsClientCert,
@@ -15,6 +16,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 pub struct Tls {
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
     connector: TlsConnector,
+    /// Returns the connector for the next connection, in place of `connector`.
+    reload: Option<Arc<dyn Fn() -> TlsConnector + Send + Sync>>,
 }
 
 impl fmt::Debug for Tls {
@@ -54,7 +57,29 @@ impl Tls {
         let config = config.map_err(|error| {
             invalid(format!("the certificate and the key cannot be used together: {error}"))
         })?;
-        Ok(Self { connector: connector(config), ..self })
+        Ok(Self { connector: connector(config), reload: None, ..self })
+    }
+
+    /// Lets a running client use renewed certificates. Call it after [`identity`](Self::identity).
+    ///
+    /// The client calls `changed` before each new connection, so it must return quickly. It returns the new settings, or `None`
+    /// if nothing has changed. After an error, the client logs a warning and keeps the previous settings.
+    #[must_use]
+    pub fn reloading(
+        self,
+        changed: impl FnMut() -> Result<Option<Self>, SecurityError> + Send + 'static,
+    ) -> Self {
+        let shared = Mutex::new((changed, self.connector.clone()));
+        let reload = move || {
+            let (changed, current) = &mut *shared.lock();
+            match changed() {
+                Ok(Some(tls)) => *current = tls.connector,
+                Ok(None) => {}
+                Err(error) => tracing::warn!("keeping the previous TLS settings: {error}"),
+            }
+            current.clone()
+        };
+        Self { reload: Some(Arc::new(reload)), ..self }
     }
 
     fn with_roots(certificates: Vec<CertificateDer<'static>>, if_empty: &str) -> Result<Self, SecurityError> {
@@ -65,14 +90,15 @@ impl Tls {
         let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let builder =
             builder.with_safe_default_protocol_versions().map_err(invalid)?.with_root_certificates(roots);
-        Ok(Self { connector: connector(builder.clone().with_no_client_auth()), builder })
+        Ok(Self { connector: connector(builder.clone().with_no_client_auth()), builder, reload: None })
     }
 
     /// Runs the handshake. The broker's certificate must name the host of `address`.
     pub(crate) async fn connect(&self, address: &str, socket: Socket) -> io::Result<TlsStream<Socket>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        self.connector.connect(name, socket).await.map_err(|error| {
+        let connector = self.reload.as_ref().map_or_else(|| self.connector.clone(), |reload| reload());
+        connector.connect(name, socket).await.map_err(|error| {
             let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
                 None => {
                     return io::Error::new(

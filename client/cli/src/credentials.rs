@@ -1,8 +1,10 @@
 //! The global options for TLS and credentials. They name files and never hold a secret, because other users can read a
 //! process's arguments.
 
+mod files;
+
 use crate::failure::Failure;
-use cairn_client::{Security, Tls};
+use cairn_client::Security;
 use clap::Args;
 use std::{
     fs::File,
@@ -82,21 +84,18 @@ impl CredentialArgs {
         self.tls || self.ca_file.is_some() || self.cert_file.is_some()
     }
 
-    /// Reads the files.
+    /// Reads the files. The client reads them again as it needs them.
     pub(crate) fn load(&self) -> Result<Security, Failure> {
         let security =
-            if self.uses_tls() { Security::default().tls(self.load_tls()?) } else { Security::default() };
+            if self.uses_tls() { Security::default().tls(files::tls(self)?) } else { Security::default() };
         match (&self.username, self.token_file.clone()) {
             (Some(user), _) => {
-                let password = self
-                    .password_file
-                    .as_deref()
-                    .map(read_secret)
-                    .transpose()?
-                    .or_else(|| variable(PASSWORD_VARIABLE));
+                if let Some(path) = self.password_file.clone() {
+                    return Ok(security.password_from(user, files::password(path)?));
+                }
                 let missing =
                     || Failure::usage(format!("--username needs --password-file or {PASSWORD_VARIABLE}"));
-                Ok(security.password(user, &password.ok_or_else(missing)?))
+                Ok(security.password(user, &variable(PASSWORD_VARIABLE).ok_or_else(missing)?))
             }
             (None, Some(path)) => {
                 read_secret(&path)?;
@@ -108,17 +107,6 @@ impl CredentialArgs {
             }
             (None, None) => Ok(security),
         }
-    }
-
-    fn load_tls(&self) -> Result<Tls, Failure> {
-        let unusable = |path: &Path, error| Failure::usage(format!("{}: {error}", path.display()));
-        let tls = match &self.ca_file {
-            Some(path) => Tls::trusting(&read(path)?).map_err(|error| unusable(path, error))?,
-            None => Tls::trusting_system()?,
-        };
-        let Some(path) = &self.cert_file else { return Ok(tls) };
-        tls.identity(&read(path)?, &read(self.key_file.as_ref().unwrap_or(path))?)
-            .map_err(|error| unusable(path, error))
     }
 }
 
