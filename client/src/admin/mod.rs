@@ -10,6 +10,7 @@ mod lag;
 mod leaders;
 mod offsets;
 mod reassignments;
+mod routes;
 mod security;
 mod telemetry;
 mod topic_defaults;

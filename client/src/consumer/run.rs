@@ -48,6 +48,7 @@ pub struct RecordRun {
     next_offset: i64,
     batch_bytes: usize,
     leader_epochs: Vec<(i64, i32)>,
+    compacted_from: Option<i64>,
 }
 
 impl RecordRun {
@@ -60,7 +61,13 @@ impl RecordRun {
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
         let mut leader_epochs = Vec::new();
+        let (mut compacted_from, mut expected) = (None, position);
         for header in batches.iter().map(Batch::header) {
+            let offsets = header.next_offset().saturating_sub(header.base_offset);
+            if header.base_offset > expected || i64::from(header.record_count) < offsets {
+                compacted_from.get_or_insert(expected);
+            }
+            expected = header.next_offset();
             if leader_epochs.last().is_none_or(|(_, epoch)| *epoch != header.leader_epoch) {
                 leader_epochs.push((header.base_offset, header.leader_epoch));
             }
@@ -79,6 +86,7 @@ impl RecordRun {
             next_offset,
             batch_bytes,
             leader_epochs,
+            compacted_from,
         }
     }
 
@@ -111,6 +119,12 @@ impl RecordRun {
     #[must_use]
     pub fn leader_epochs(&self) -> &[(i64, i32)] {
         &self.leader_epochs
+    }
+
+    /// Returns the first offset of the run at which compaction may have removed a record, or `None` if it has removed none.
+    #[must_use]
+    pub fn compacted_from(&self) -> Option<i64> {
+        self.compacted_from
     }
 
     /// Returns the offset of the next record, or [`next_offset`](Self::next_offset) after the last one.

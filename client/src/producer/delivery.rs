@@ -158,6 +158,13 @@ impl Delivery {
     pub(crate) fn new(outcome: Arc<BatchOutcome>, index: i32, timestamp_ms: i64) -> Self {
         Self { outcome, index, timestamp_ms, waker_slot: None }
     }
+
+    /// Returns whether both records are in the same batch. In a transaction, the records of a batch succeed or fail together,
+    /// and get consecutive offsets.
+    #[must_use]
+    pub fn shares_batch_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.outcome, &other.outcome)
+    }
 }
 
 impl Future for Delivery {
