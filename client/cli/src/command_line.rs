@@ -57,7 +57,7 @@ pub(crate) struct CommandLine {
 impl CommandLine {
     /// Parses the process's arguments and environment.
     pub(crate) fn from_process() -> Result<Self, clap::Error> {
-        let mut command = Self::command();
+        let mut command = mirror::allow_topic_named_status(Self::command(), std::env::args_os());
         let matches = command.try_get_matches_from_mut(std::env::args_os())?;
         let line = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         Ok(Self { broker_source: matches.value_source("broker"), ..line })

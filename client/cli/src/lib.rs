@@ -105,11 +105,7 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Security(command) => security::run(command, output),
         Command::Profile(command) => profile::run(command, line),
         Command::Cluster(ClusterCommand::Up(_)) => with_runtime(line),
-        Command::Mirror(args) => {
-            let args = args.clone();
-            let clusters = args.clusters(line)?;
-            block_on(Box::pin(mirror::run(&args, &clusters, output)))
-        }
+        Command::Mirror(args) => block_on(Box::pin(mirror::run((**args).clone(), line, output))),
         Command::Consume(args) => args.check(output).and_then(|()| with_profile(line)),
         Command::Produce(args) => args.check().and_then(|()| with_profile(line)),
         _ => with_profile(line),

@@ -2,11 +2,12 @@
 
 mod args;
 mod metrics;
+mod status;
 
-pub(crate) use args::{Clusters, EXAMPLES, MirrorArgs};
+pub(crate) use args::{EXAMPLES, MirrorArgs, allow_topic_named_status};
 
 use crate::{
-    command_line::GlobalArgs,
+    command_line::{CommandLine, GlobalArgs},
     exit::Exit,
     failure::Failure,
     interrupt::Interrupt,
@@ -16,6 +17,7 @@ use crate::{
     values::{format_timestamp, now_ms},
     warnings,
 };
+use args::{Clusters, MirrorCommand};
 use cairn_client::Client;
 use cairn_mirror::{Event, Mirror, MirrorError, Side, Status};
 use serde_json::{Value, json};
@@ -30,8 +32,16 @@ use tokio::{
 
 const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Runs the mirror or its subcommand.
+pub(crate) async fn run(args: MirrorArgs, line: &mut CommandLine, output: Output) -> Result<(), Failure> {
+    match &args.command {
+        Some(MirrorCommand::Status(args)) => Box::pin(status::run(args, line, output)).await,
+        None => Box::pin(copy(&args, &args.clusters(line)?, output)).await,
+    }
+}
+
 /// Copies until SIGINT or SIGTERM, or until the end with `--exit-at-end`.
-pub(crate) async fn run(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
+async fn copy(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
     let (options, status) = (args.options()?, Status::default());
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
@@ -127,9 +137,14 @@ impl From<MirrorError> for Failure {
             MirrorError::Fenced => failure.detail("fenced", true).advise(
                 "run one instance of each mirror, and give different mirrors of one source their own --name",
             ),
-            MirrorError::UnknownTopic(topic) => Self { exit: Exit::NotFound, ..failure }
-                .detail("topic", topic)
-                .advise("create it, or select topics that may not exist yet with --regex"),
+            MirrorError::UnknownTopic(topic) => {
+                let advice = match topic.as_str() {
+                    "status" => "to show a mirror's status, omit --source or replace it with --lag-from",
+                    _ => "create it, or select topics that may not exist yet with --regex",
+                };
+                Self { exit: Exit::NotFound, ..failure }.detail("topic", topic).advise(advice)
+            }
+            MirrorError::Unavailable(_) => Self { exit: Exit::Unreachable, ..failure },
             MirrorError::SameCluster => {
                 failure.advise("check both addresses, or rename the copies with --prefix")
             }

@@ -1,6 +1,9 @@
 //! How far one partition has been copied, and how that changes with copied and lost records. Does no I/O.
 
-use crate::offset_map::{OffsetMap, Span};
+use crate::{
+    entry::is_default,
+    offset_map::{OffsetMap, Span},
+};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -19,6 +22,13 @@ pub(crate) struct Checkpoint {
     /// No record of another producer precedes this target offset. `None` if the mirror has seen no such record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) shared_from: Option<i64>,
+    /// Each tombstone that the target needs and that was readable at this time has been copied, or reported as a loss. Counts
+    /// milliseconds since the Unix epoch, and is 0 if unknown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) caught_up_ms: u64,
+    /// The source's last stable offset at the last refresh, if it is after the position. `cairn mirror status` shows the lag.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) source_end: i64,
     /// Is stored separately and less often, because of its size.
     #[serde(skip)]
     pub(crate) map: OffsetMap,
@@ -72,6 +82,17 @@ impl Checkpoint {
         Some(first_lost.min(end).min(self.position))
     }
 
+    /// Returns whether the next run may lack a tombstone for a copied record. The caller must then report a loss, which also
+    /// covers the following runs. The source keeps a tombstone for at least `retention_ms`.
+    pub(crate) fn check_tombstones(&mut self, is_compacted: bool, retention_ms: u64, now_ms: u64) -> bool {
+        let has_copies = self.target_end > 0;
+        let may_lack = has_copies && is_compacted && now_ms.saturating_sub(self.caught_up_ms) > retention_ms;
+        if may_lack || !has_copies {
+            self.caught_up_ms = now_ms;
+        }
+        may_lack
+    }
+
     /// Moves the position forward over records that cannot be read.
     pub(crate) fn skip_to(&mut self, position: i64) {
         // The epoch of the record before the new position is unknown.
@@ -106,19 +127,13 @@ impl Checkpoint {
         self.shared_from.get_or_insert(self.target_end);
     }
 
-    /// Records a copy of consecutive source records, whose first and last ones got these target offsets.
-    pub(crate) fn add_copy(&mut self, source: Range<i64>, first: i64, last: i64) {
+    /// Records a copy of consecutive source records, which got consecutive target offsets from `first` on.
+    pub(crate) fn add_copy(&mut self, source: Range<i64>, first: i64) {
         let needed = if self.map.last().is_none() { StoredMap::Invalid } else { StoredMap::Incomplete };
         self.stored_map = self.stored_map.max(needed);
         let count = source.end - source.start;
-        if last - first + 1 == count {
-            self.map.push(Span { source: source.start, target: first, count });
-        } else {
-            self.shared_from.get_or_insert(first + 1);
-            self.map.push(Span { source: source.start, target: first, count: 1 });
-            self.map.push(Span { source: source.end - 1, target: last, count: 1 });
-        }
-        self.target_end = last + 1;
+        self.map.push(Span { source: source.start, target: first, count });
+        self.target_end = first + count;
     }
 
     /// Translates a group's committed offset, so that the group skips no record of the target partition.
@@ -139,7 +154,7 @@ mod tests {
     fn checkpoint() -> Checkpoint {
         let mut checkpoint = Checkpoint::default();
         checkpoint.add_epochs(&[(30, 4), (50, 6), (60, 7), (90, 8)]);
-        checkpoint.add_copy(30..80, 0, 49);
+        checkpoint.add_copy(30..80, 0);
         checkpoint.position = 80;
         checkpoint
     }
@@ -156,6 +171,17 @@ mod tests {
     }
 
     #[test]
+    fn compaction_is_reported_only_after_the_retention_of_tombstones() {
+        let mut checkpoint = Checkpoint::default();
+        assert!(!checkpoint.check_tombstones(true, 100, 1000), "the target has no key yet");
+        checkpoint.add_copy(0..1, 0);
+        let runs = [(true, 1100), (false, 5000), (true, 5000), (true, 5001)];
+        let reported =
+            runs.map(|(is_compacted, now_ms)| checkpoint.check_tombstones(is_compacted, 100, now_ms));
+        assert_eq!(reported, [false, false, true, false]);
+    }
+
+    #[test]
     fn divergence_before_the_remembered_epochs_is_unknown() {
         let mut checkpoint = Checkpoint::default();
         checkpoint.add_epochs(&(0..40).map(|epoch| (i64::from(epoch) * 10, epoch)).collect::<Vec<_>>());
@@ -168,7 +194,7 @@ mod tests {
         let mut checkpoint = checkpoint();
         checkpoint.rewind_to(70);
         checkpoint.add_epochs(&[(70, 9)]);
-        checkpoint.add_copy(70..100, 51, 80);
+        checkpoint.add_copy(70..100, 51);
         assert_eq!(
             [checkpoint.translate(80, Some(7)), checkpoint.translate(80, Some(9))],
             [Some(51), Some(61)]
@@ -182,7 +208,9 @@ mod tests {
             [checkpoint.unexplained_before(51), checkpoint.unexplained_before(52)],
             [None, Some(50..52)]
         );
-        checkpoint.add_copy(80..90, 51, 65);
+        checkpoint.add_copy(80..81, 51);
+        checkpoint.mark_shared();
+        checkpoint.add_copy(81..90, 57);
         assert_eq!([checkpoint.translate(40, None), checkpoint.translate(90, None)], [Some(10), Some(52)]);
     }
 }

@@ -1,6 +1,10 @@
 //! What all parts of a running mirror share, and how they report failures that they retry.
 
-use crate::{Event, Loss, LossCause, Mirror, MirrorError, Options, Status};
+use crate::{
+    Activity, Event, Loss, LossCause, Mirror, MirrorError, Options, Problem, Side, Status,
+    error::{Interruption, OnSide as _},
+    translation::Ledger,
+};
 use cairn_client::Client;
 use parking_lot::Mutex;
 use std::{
@@ -8,7 +12,7 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// The clients, options and outputs of one mirror.
 pub(crate) struct Context {
@@ -20,11 +24,27 @@ pub(crate) struct Context {
     stop: watch::Receiver<bool>,
     /// Selected topics that are not copied, because they are copies of the target's topics.
     pub(crate) skipped: Mutex<BTreeSet<Arc<str>>>,
+    pub(crate) translations: Mutex<Ledger>,
+    /// Wakes the copier when there are translations to store.
+    pub(crate) translated: Notify,
+    /// Has one permit, so that an older translation cannot overwrite a newer one.
+    pub(crate) translating: Semaphore,
 }
 
 impl Context {
     pub(crate) fn new(Mirror { source, target, options, status, report, stop }: Mirror) -> Self {
-        Self { source, target, options, status, report, stop, skipped: Mutex::default() }
+        Self {
+            source,
+            target,
+            options,
+            status,
+            report,
+            stop,
+            skipped: Mutex::default(),
+            translations: Mutex::default(),
+            translated: Notify::new(),
+            translating: Semaphore::new(1),
+        }
     }
 
     pub(crate) fn is_skipped(&self, topic: &str) -> bool {
@@ -33,6 +53,44 @@ impl Context {
 
     pub(crate) fn report(&self, event: Event) {
         (self.report)(event);
+    }
+
+    /// Records a failure of one topic or group, and reports it if its reason is new.
+    pub(crate) fn on_problem(&self, activity: Activity, name: &str, reason: String) {
+        let problem = Problem { activity, name: name.to_owned(), reason, since_ms: millis(unix_time()) };
+        if let Some(problem) = self.status.add_problem(problem) {
+            self.report(Event::Problem(problem));
+        }
+    }
+
+    /// Ends the problems of an activity, except for the topics or groups that still fail.
+    pub(crate) fn resolve_problems(&self, activity: Activity, still_fails: impl Fn(&str) -> bool) {
+        for name in self.status.remove_problems(activity, still_fails) {
+            self.report(Event::ProblemResolved { activity, name });
+        }
+    }
+
+    fn client(&self, side: Side) -> &Client {
+        if side == Side::Source { &self.source } else { &self.target }
+    }
+
+    /// Updates this side's routes, or returns why they may be outdated. A broker that is cut off from its quorum responds with old
+    /// topic ids, leaders and end offsets.
+    pub(crate) async fn sync_routes(&self, side: Side, topic: &str) -> Result<Option<String>, Interruption> {
+        let has_quorum = Box::pin(self.client(side).admin().sync_routes(topic)).await.on(side)?;
+        Ok((!has_quorum).then(|| {
+            format!("{side}: the brokers have no quorum and may be out of date; run `cairn cluster status`")
+        }))
+    }
+
+    /// Fails unless later requests use current routes. The mirror calls this before it decides to copy records again.
+    pub(crate) async fn require_current_routes(&self, side: Side, topic: &str) -> Result<(), Interruption> {
+        self.sync_routes(side, topic).await?.map_or(Ok(()), |reason| Err(Interruption::Retry(reason)))
+    }
+
+    /// Returns whether this side's requests for `topic` still go to the topic with this id.
+    pub(crate) async fn routes_to(&self, side: Side, topic: &str, id: &str) -> Result<bool, Interruption> {
+        Ok(self.client(side).admin().routed_topic_id(topic).await.on(side)?.as_deref() == Some(id))
     }
 
     /// Fails if the options forbid the mirror to continue after this loss. Records that were deleted before the mirror
@@ -89,4 +147,8 @@ impl Failures {
 #[expect(clippy::disallowed_methods, reason = "this is the wall clock of the mirror")]
 pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

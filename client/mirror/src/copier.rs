@@ -4,24 +4,27 @@
 //! it would fence the instance that has replaced it.
 
 use crate::{
+    Activity::{CheckTopic, CopyTopic},
     Event, MirrorError,
-    context::{Context, Failures},
+    context::{Context, Failures, millis},
+    entry::TopicState,
     error::Interruption,
+    goal::Goal,
     groups,
     pacing::{RateLimiter, SizeLimit},
-    reader::{Reader, rewind_if_truncated},
-    source::{self, SourceTopic},
+    reader::Reader,
+    source::{Listing, SourceTopic, TopicFailures},
     state::{Changes, State},
-    status::Ends,
     store::{Names, Store},
+    suspension::Suspensions,
     target::{self, Routes},
-    transfer::{Pipeline, Transfer},
+    transfer::{Pipeline, Topics, Transfer},
 };
 use cairn_client::TransactionalProducer;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -29,6 +32,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAP_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a mirror that ends with an error waits for the abort of its transaction.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A retried topic counts as working once the copy has run for this long without an interruption.
+const STEADY_TIME: Duration = Duration::from_secs(2);
+/// A partition's caught-up time is stored this many times per `delete.retention.ms`.
+const CAUGHT_UP_WRITES: u64 = 16;
 
 /// Copies until a stop is requested, the end is reached, or the copy fails.
 pub(crate) async fn run(
@@ -40,10 +47,13 @@ pub(crate) async fn run(
         let Some(names) = retry(context, &mut failures, async || Names::resolve(context).await).await? else {
             break;
         };
-        let Some(producer) = retry(context, &mut failures, async || names.fence(context).await).await? else {
+        let Some(mut producer) = retry(context, &mut failures, async || names.fence(context).await).await?
+        else {
             break;
         };
-        let Some(state) = retry(context, &mut failures, async || names.load(context).await).await? else {
+        let Some(state) =
+            retry(context, &mut failures, async || names.load(context, &mut producer).await).await?
+        else {
             break;
         };
         let now = Instant::now();
@@ -54,8 +64,11 @@ pub(crate) async fn run(
             failures: &mut failures,
             topics: &mut topics,
             announced: BTreeMap::new(),
+            suspensions: Suspensions::default(),
+            is_first_start: true,
+            size_limit: SizeLimit::new(context.options.buffer_bytes),
             limiter: RateLimiter::new(context.options.bytes_per_second_max, now),
-            committed_at: now,
+            refreshed_at: now,
             maps_stored_at: now,
         };
         let ending = Box::pin(copier.run(&names)).await;
@@ -102,8 +115,11 @@ struct Copier<'a> {
     topics: &'a mut watch::Receiver<Vec<SourceTopic>>,
     /// The topics and partition counts that events have reported as being copied.
     announced: BTreeMap<Arc<str>, u32>,
+    suspensions: Suspensions,
+    is_first_start: bool,
+    size_limit: SizeLimit,
     limiter: RateLimiter,
-    committed_at: Instant,
+    refreshed_at: Instant,
     maps_stored_at: Instant,
 }
 
@@ -112,7 +128,7 @@ struct Start {
     topics: Vec<SourceTopic>,
     pipeline: Pipeline,
     /// The offsets at which the mirror ends, if it does.
-    goal: Option<Ends>,
+    goal: Option<Goal>,
 }
 
 impl Copier<'_> {
@@ -122,10 +138,15 @@ impl Copier<'_> {
             let interruption = match Box::pin(self.copy()).await {
                 Ok(()) => return Ok(Ending::Finished),
                 Err(Interruption::Reconfigure) => continue,
+                Err(Interruption::Topic { topic, reason, is_permanent }) => {
+                    self.suspend(topic, reason, is_permanent);
+                    continue;
+                }
                 Err(interruption) => interruption,
             };
             if let Interruption::Retry(reason) = &interruption {
                 self.failures.on_failure(context, reason.clone());
+                self.size_limit = SizeLimit::new(context.options.buffer_bytes);
             }
             let admin = context.target.admin();
             let described = context.unless_stopped(admin.describe_transaction(&names.state_topic)).await;
@@ -140,13 +161,16 @@ impl Copier<'_> {
 
     /// Copies from the committed state until the mirror is finished or interrupted.
     async fn copy(&mut self) -> Result<(), Interruption> {
-        let context = self.context;
+        let (context, began) = (self.context, Instant::now());
         let Some(start) = context.unless_stopped(Box::pin(self.start())).await else { return Ok(()) };
         let Start { topics, mut pipeline, goal } = start?;
-        let mut size_limit = SizeLimit::new(context.options.buffer_bytes);
-        let is_reached =
-            |state: &State, goal: &Ends| goal.iter().all(|(key, end)| state.position(key) >= *end);
-        while !goal.as_ref().is_some_and(|goal| is_reached(&self.store.state, goal)) {
+        let steady_at = Instant::now() + STEADY_TIME;
+        // On a slow link, the other topics must get more time than a retry takes from them.
+        let retry_at = self.suspensions.delay().map(|delay| Instant::now() + delay.max(began.elapsed() * 2));
+        while self.suspensions.has_transient()
+            || !goal.as_ref().is_some_and(|goal| goal.is_reached(&self.store.state))
+        {
+            let refresh_at = self.refreshed_at + context.options.refresh_interval;
             let ready_at = self.limiter.ready_at();
             let next = async {
                 if ready_at > Instant::now() {
@@ -160,85 +184,184 @@ impl Copier<'_> {
                 biased;
                 () = context.stopped() => break,
                 Ok(()) = self.topics.changed() => if *self.topics.borrow_and_update() != topics {
+                    self.suspensions.release();
                     return Err(Interruption::Reconfigure);
                 },
-                () = next => Box::pin(self.transfer(&mut pipeline, &mut size_limit)).await?,
-                () = sleep_until(ready_at.max(self.committed_at) + context.options.refresh_interval) => {
-                    self.commit(Changes::default()).await?;
+                () = sleep_until(retry_at.unwrap_or(ready_at)), if retry_at.is_some() => {
+                    self.suspensions.release();
+                    return Err(Interruption::Reconfigure);
+                }
+                () = next => {
+                    let changes = self.refresh_if_due(&pipeline.routes, steady_at).await?;
+                    Box::pin(self.transfer(&mut pipeline, changes)).await?;
+                }
+                () = async {
+                    sleep_until(ready_at).await;
+                    drop(timeout_at(refresh_at, context.translated.notified()).await);
+                } => {
+                    let changes = self.refresh_if_due(&pipeline.routes, steady_at).await?;
+                    self.commit(changes).await?;
                 }
             }
         }
-        let mut changes = Changes::default();
+        let goal =
+            goal.filter(|goal| goal.is_reached(&self.store.state) && !self.suspensions.has_transient());
+        Box::pin(self.finish(&pipeline.routes, goal)).await
+    }
+
+    /// Stores the remaining state. At the goal, also translates the groups, and fails if anything was left out.
+    async fn finish(&mut self, routes: &Routes, goal: Option<Goal>) -> Result<(), Interruption> {
+        let context = self.context;
+        if goal.is_some() {
+            self.check_targets(routes).await?;
+            if groups::sync(context).await? {
+                return Err(Interruption::Retry("some groups were not translated".to_owned()));
+            }
+            context.resolve_problems(CopyTopic, |topic| self.suspensions.contains(topic));
+            context.resolve_problems(CheckTopic, |_| false);
+        }
+        let problems = context.status.problems();
+        let mut changes = self.sampled_changes(routes);
         changes.store_maps(&self.store.state);
         self.commit(changes).await?;
-        match goal {
-            Some(_) => groups::sync(context, &mut groups::Written::new()).await,
-            None => Ok(()),
-        }
+        let Some(goal) = goal else { return Ok(()) };
+        let reasons: Vec<_> = problems.iter().map(ToString::to_string).chain(goal.quorum_loss).collect();
+        if reasons.is_empty() { Ok(()) } else { Err(MirrorError::Incomplete(reasons).into()) }
     }
 
     /// Brings the target's topics and the state up to date with the source, and starts reading.
     async fn start(&mut self) -> Result<Start, Interruption> {
         let context = self.context;
         self.store.resolve(context, &mut self.producer).await?;
-        let topics = source::topics(context).await?;
+        let listing = Listing::fetch(context).await?;
         self.topics.mark_unchanged();
-        let (routes, changes) = target::reconcile(context, &self.store.state, &topics).await?;
+        let active = listing.topics.iter().filter(|topic| !self.suspensions.contains(&topic.name)).collect();
+        let (mut routes, mut changes, mut failures) =
+            target::reconcile(context, &self.store.state, active).await?;
+        failures.extend(listing.failures.clone());
+        // If every topic is rejected from the start, the options or permissions are wrong.
+        if std::mem::take(&mut self.is_first_start)
+            && routes.is_empty()
+            && failures.values().all(|failure| matches!(failure, Interruption::Fatal(_)))
+            && let Some((_, failure)) = failures.pop_first()
+        {
+            return Err(failure);
+        }
+        self.suspend_all(failures)?;
+        for (topic, known) in self.store.state.topics.iter() {
+            if !known.is_dropped && (!listing.contains(topic) || context.is_skipped(topic)) {
+                changes.topics.insert(topic.clone(), TopicState { is_dropped: true, ..known.clone() });
+            }
+        }
         self.commit(changes).await?;
-        self.announce(&routes);
+        self.announce(&listing, &routes);
         let mut goal = None;
         if context.options.exit_at_end {
-            let ends =
-                source::ends(context, topics.iter().filter(|topic| routes.contains_key(&topic.name))).await?;
-            self.check_for_truncation(&ends).await?;
-            goal = Some(ends);
+            let (found, failures) = Box::pin(Goal::fetch(context, &listing, &routes)).await?;
+            routes.retain(|topic, _| !failures.contains_key(topic));
+            self.suspend_all(failures)?;
+            let changes = found.truncations(context, &self.store.state).await?;
+            if !changes.losses.is_empty() {
+                self.commit(changes).await?;
+            }
+            goal = Some(found);
         }
         let reader = Reader::start(context, &self.store.state, &routes).await?;
         let pipeline = Pipeline { reader, routes, next: None, replaced_keys: Default::default() };
-        Ok(Start { topics, pipeline, goal })
+        Ok(Start { topics: listing.topics, pipeline, goal })
     }
 
-    /// Checks the partitions that seem to have nothing to copy. The mirror could end before the reader reports them.
-    async fn check_for_truncation(&mut self, ends: &Ends) -> Result<(), Interruption> {
-        let (state, mut changes) = (&self.store.state, Changes::default());
-        for (key, _) in ends.iter().filter(|(key, end)| state.position(key) >= (*end).max(1)) {
-            let loss = rewind_if_truncated(self.context, key, changes.checkpoint(state, key)).await?;
-            changes.losses.extend(loss);
-        }
-        if changes.losses.is_empty() { Ok(()) } else { self.commit(changes).await }
+    fn suspend(&mut self, topic: Arc<str>, reason: String, is_permanent: bool) {
+        self.context.on_problem(CopyTopic, &topic, reason);
+        self.suspensions.add(topic, is_permanent);
     }
 
-    fn announce(&mut self, routes: &Routes) {
-        for topic in self.announced.keys().filter(|topic| !routes.contains_key(*topic)) {
-            if !self.context.is_skipped(topic) {
-                self.context.report(Event::TopicDeleted { topic: topic.to_string() });
+    fn suspend_all(&mut self, failures: TopicFailures) -> Result<(), Interruption> {
+        for (topic, failure) in failures {
+            match failure.in_topic(&topic) {
+                Interruption::Topic { topic, reason, is_permanent } => {
+                    self.suspend(topic, reason, is_permanent)
+                }
+                other => return Err(other),
             }
         }
+        Ok(())
+    }
+
+    /// Checks the target's topics once per refresh interval. Returns the changes for the next transaction.
+    async fn refresh_if_due(&mut self, routes: &Routes, steady_at: Instant) -> Result<Changes, Interruption> {
+        if self.refreshed_at.elapsed() < self.context.options.refresh_interval {
+            return Ok(Changes::default());
+        }
+        self.refreshed_at = Instant::now();
+        self.check_targets(routes).await?;
+        if self.refreshed_at >= steady_at {
+            self.suspensions.on_steady_copy();
+            self.context.resolve_problems(CopyTopic, |topic| self.suspensions.contains(topic));
+        }
+        Ok(self.sampled_changes(routes))
+    }
+
+    async fn check_targets(&self, routes: &Routes) -> Result<(), Interruption> {
         for (topic, route) in routes {
-            if self.announced.get(topic) != Some(&route.partitions) {
+            target::check_id(self.context, topic, route).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the lags and caught-up times that are worth storing.
+    fn sampled_changes(&self, routes: &Routes) -> Changes {
+        let (state, mut changes) = (&self.store.state, Changes::default());
+        for (key, sample) in self.context.status.samples() {
+            let stored = state.checkpoints.get(&key).map(|at| (at.position, at.source_end, at.caught_up_ms));
+            let (position, source_end, caught_up_ms) = stored.unwrap_or_default();
+            if sample.end.max(position) != source_end.max(position) {
+                changes.checkpoint(state, &key).source_end = sample.end;
+            }
+            if let Some((route, reached_ms)) = routes.get(&key.0).zip(sample.reached_at.map(millis))
+                && reached_ms.saturating_sub(caught_up_ms) > route.tombstone_retention_ms / CAUGHT_UP_WRITES
+            {
+                changes.checkpoint(state, &key).caught_up_ms = reached_ms;
+            }
+        }
+        changes
+    }
+
+    fn announce(&mut self, listing: &Listing, routes: &Routes) {
+        for (topic, _) in self.announced.extract_if(.., |topic, _| !listing.contains(topic)) {
+            self.context.report(Event::TopicDeleted { topic: topic.to_string() });
+        }
+        for (topic, route) in routes {
+            if self.announced.insert(Arc::clone(topic), route.partitions) != Some(route.partitions) {
                 let (topic, target_topic) = (topic.to_string(), route.target_topic.to_string());
                 self.context.report(Event::Copying { topic, target_topic, partitions: route.partitions });
             }
         }
-        self.announced = routes.iter().map(|(topic, route)| (Arc::clone(topic), route.partitions)).collect();
     }
 
-    /// Copies records in one transaction.
-    async fn transfer(
-        &mut self,
-        pipeline: &mut Pipeline,
-        size_limit: &mut SizeLimit,
-    ) -> Result<(), Interruption> {
+    /// Copies records in one transaction, which also commits `changes`.
+    async fn transfer(&mut self, pipeline: &mut Pipeline, changes: Changes) -> Result<(), Interruption> {
         let started = Instant::now();
         let mut transaction = self.producer.begin();
-        let mut transfer = Transfer::new(self.context, &self.store.state, &mut transaction);
-        transfer.fill(pipeline, &mut self.limiter, size_limit.bytes()).await?;
-        let (weight, needs_new_reader) = (transfer.weight, transfer.needs_new_reader);
-        let mut changes = transfer.finish(&pipeline.routes).await?;
+        let topics = Topics::default();
+        let mut transfer =
+            Transfer::new(self.context, (&self.store.state, changes), &mut transaction, &topics);
+        let sent = async {
+            transfer.fill(pipeline, &mut self.limiter, self.size_limit.bytes()).await?;
+            Ok::<_, Interruption>((
+                transfer.weight,
+                transfer.needs_new_reader,
+                transfer.finish(&pipeline.routes).await?,
+            ))
+        };
+        let (weight, needs_new_reader, mut changes) = tokio::select! {
+            sent = Box::pin(sent) => sent?,
+            stalled = Box::pin(topics.stalled(self.context)) => return Err(stalled),
+        };
         store_maps_if_due(&mut self.maps_stored_at, &self.store.state, &mut changes);
         let bytes = self.store.commit(self.context, transaction, changes).await?;
         self.on_commit(bytes);
-        size_limit.on_commit(weight, started.elapsed());
+        self.size_limit.on_commit(weight, started.elapsed());
         if needs_new_reader { Err(Interruption::Reconfigure) } else { Ok(()) }
     }
 
@@ -251,8 +374,7 @@ impl Copier<'_> {
     }
 
     fn on_commit(&mut self, entry_bytes: usize) {
-        self.committed_at = Instant::now();
-        self.limiter.charge(entry_bytes, self.committed_at);
+        self.limiter.charge(entry_bytes, Instant::now());
         self.failures.on_success(self.context);
     }
 }

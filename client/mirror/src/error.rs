@@ -2,7 +2,7 @@
 
 use crate::Loss;
 use cairn_client::{AdminError, ConsumeError, GroupError, ProduceError, TransactionError};
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 /// A login can fail temporarily, for example while a token is being renewed.
 const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
@@ -60,6 +60,12 @@ pub enum MirrorError {
     /// There was a loss, and [`Options::stop_on_loss`](crate::Options::stop_on_loss) is set.
     #[error("{0}")]
     Loss(Loss),
+    /// The mirror has copied what it could, but not everything, for these reasons.
+    #[error("the copy is incomplete: {}", .0.join("; "))]
+    Incomplete(Vec<String>),
+    /// A cluster did not respond to a request for a [`MirrorReport`](crate::MirrorReport).
+    #[error("{0}")]
+    Unavailable(String),
     /// A cluster rejected a request or a record, and would reject it again.
     #[error("{side}: {reason}")]
     Rejected {
@@ -71,13 +77,31 @@ pub enum MirrorError {
 }
 
 /// Why the mirror interrupts its work.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Interruption {
     /// A transient failure, with its reason. The mirror continues from its committed state after a pause.
     Retry(String),
     /// The topics or positions have changed. The mirror continues from its committed state at once.
     Reconfigure,
+    /// One topic has failed. The mirror continues without it, and retries it later.
+    Topic {
+        topic: Arc<str>,
+        reason: String,
+        is_permanent: bool,
+    },
     Fatal(MirrorError),
+}
+
+impl Interruption {
+    /// Limits a failed or rejected request to the topic that it concerned.
+    pub(crate) fn in_topic(self, topic: &str) -> Self {
+        let is_permanent = match self {
+            Self::Retry(_) => false,
+            Self::Fatal(MirrorError::Rejected { .. }) => true,
+            _ => return self,
+        };
+        Self::Topic { topic: topic.into(), reason: self.to_string(), is_permanent }
+    }
 }
 
 impl From<MirrorError> for Interruption {
@@ -89,7 +113,7 @@ impl From<MirrorError> for Interruption {
 impl fmt::Display for Interruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Retry(reason) => f.write_str(reason),
+            Self::Retry(reason) | Self::Topic { reason, .. } => f.write_str(reason),
             Self::Reconfigure => f.write_str("the topics have changed"),
             Self::Fatal(error) => error.fmt(f),
         }

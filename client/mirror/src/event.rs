@@ -1,5 +1,6 @@
 //! The events that a mirror reports. Their JSON form is part of the output of `cairn mirror`.
 
+use crate::{Activity, Problem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
@@ -25,6 +26,12 @@ pub enum Event {
     PartitionShared { topic: String, partition: u32, target_offset: i64 },
     /// A header's key is not UTF-8. The mirror reports the first such record of each topic.
     HeaderKeyReplaced { topic: String, partition: u32, offset: i64 },
+    /// The mirror cannot reach its end until a transaction on the source has ended.
+    WaitingForTransaction { topic: String, partition: u32, offset: i64 },
+    /// One topic or group failed and is being retried.
+    Problem(Problem),
+    /// A topic or group works again, or is no longer selected.
+    ProblemResolved { activity: Activity, name: String },
     /// An activity failed and is being retried.
     Retrying { activity: &'static str, reason: String },
     /// An activity has succeeded after failures.
@@ -37,7 +44,11 @@ impl Event {
     pub fn is_warning(&self) -> bool {
         !matches!(
             self,
-            Self::Started { .. } | Self::Copying { .. } | Self::SettingsChanged { .. } | Self::Resumed { .. }
+            Self::Started { .. }
+                | Self::Copying { .. }
+                | Self::SettingsChanged { .. }
+                | Self::Resumed { .. }
+                | Self::ProblemResolved { .. }
         )
     }
 }
@@ -77,6 +88,13 @@ impl fmt::Display for Event {
                 "{topic}/{partition}: offset {offset} has a header key that is not UTF-8; \
                  the copies of such keys have U+FFFD in place of the invalid bytes"
             ),
+            Self::WaitingForTransaction { topic, partition, offset } => write!(
+                f,
+                "{topic}/{partition}: waiting for the open transaction at offset {offset} on the source; \
+                 `cairn transaction list` shows it"
+            ),
+            Self::Problem(problem) => problem.fmt(f),
+            Self::ProblemResolved { activity, name } => write!(f, "{activity} {name} no longer fails"),
             Self::Retrying { activity, reason } => write!(f, "{activity} failed, retrying: {reason}"),
             Self::Resumed { activity } => write!(f, "{activity} works again"),
         }
@@ -115,6 +133,10 @@ pub enum LossCause {
     TargetTruncated,
     /// The target topic was deleted.
     TargetRecreated,
+    /// Compaction may have removed tombstones before they were copied.
+    TombstonesExpired,
+    /// The target topic is compacted, so it rejects the records of the range that have no key.
+    MissingKey,
 }
 
 impl fmt::Display for Loss {
@@ -139,6 +161,14 @@ impl fmt::Display for Loss {
             }
             LossCause::TargetTruncated => {
                 write!(f, "the target has lost some or all of its copies of {offsets}")
+            }
+            LossCause::TombstonesExpired => write!(
+                f,
+                "tombstones at {offsets} may have expired before they were copied, so the target may keep deleted keys; \
+                 to repair the copy, delete it"
+            ),
+            LossCause::MissingKey => {
+                write!(f, "records without a key in {offsets} cannot be copied to a compacted topic")
             }
             LossCause::TargetRecreated => {
                 write!(f, "the target topic was deleted with its copies of {offsets}")

@@ -16,25 +16,33 @@
 mod checkpoint;
 mod context;
 mod copier;
+mod entry;
 mod error;
 mod event;
+mod goal;
 mod groups;
+mod inspect;
 mod offset_map;
 mod options;
 mod origin;
 mod pacing;
+mod problem;
 mod reader;
 mod settings;
 mod source;
 mod state;
 mod status;
 mod store;
+mod suspension;
 mod target;
 mod transfer;
+mod translation;
 
 pub use error::{MirrorError, Side};
 pub use event::{Event, Loss, LossCause};
+pub use inspect::{MirrorReport, StoredLoss, TopicReport};
 pub use options::{Options, STATE_TOPIC_PREFIX};
+pub use problem::{Activity, Problem};
 pub use status::{PartitionLag, Snapshot, Status, Totals};
 
 use cairn_client::Client;

@@ -4,8 +4,12 @@
 //! record that has such a header for its target topic. A cluster's id would not do: applications pass headers on to the
 //! records that they derive, and the mirror must copy those.
 
+use crate::{
+    settings::{self, MESSAGE_BYTES_MAX},
+    source::SourceTopic,
+};
 use bytes::Bytes;
-use cairn_client::{ConsumedRecord, Record};
+use cairn_client::{ConsumedRecord, Record, TopicDescription};
 use std::sync::Arc;
 
 const HEADER: &str = "cairn-via";
@@ -20,6 +24,10 @@ pub(crate) struct Route {
     pub(crate) partitions: u32,
     /// The target's `max.message.bytes`.
     pub(crate) message_bytes_max: usize,
+    /// Whether the target rejects records without a key.
+    pub(crate) needs_keys: bool,
+    /// The source's `delete.retention.ms`.
+    pub(crate) tombstone_retention_ms: u64,
     header: Option<(Arc<str>, Bytes)>,
     target_tag: Bytes,
 }
@@ -30,20 +38,16 @@ fn tag(topic_id: &str) -> Bytes {
 }
 
 impl Route {
-    /// `source_id` is `None` if copies get no header.
-    pub(crate) fn new(
-        source_id: Option<&str>,
-        (target_topic, target_id): (&str, &str),
-        partitions: u32,
-        message_bytes_max: usize,
-    ) -> Self {
+    pub(crate) fn new(source: &SourceTopic, target: &TopicDescription, adds_header: bool) -> Self {
         Self {
-            target_topic: target_topic.into(),
-            target_id: target_id.to_owned(),
-            partitions,
-            message_bytes_max,
-            header: source_id.map(|id| (HEADER.into(), tag(id))),
-            target_tag: tag(target_id),
+            target_topic: target.summary.name.as_str().into(),
+            target_id: target.summary.topic_id.clone(),
+            partitions: source.partitions,
+            message_bytes_max: settings::value(&target.configs, MESSAGE_BYTES_MAX).unwrap_or(usize::MAX),
+            needs_keys: settings::is_compacted(&target.configs),
+            tombstone_retention_ms: source.tombstone_retention_ms,
+            header: adds_header.then(|| (HEADER.into(), tag(&source.id))),
+            target_tag: tag(&target.summary.topic_id),
         }
     }
 

@@ -40,12 +40,11 @@ impl Reader {
                 builder = builder.assign_at(&**topic, partition, state.position(&key), epoch);
             }
         }
-        let consumer = builder.build().await.on(Source)?;
+        let consumer = builder.build().await.map_err(|error| interruption(&error))?;
         // The consumer finds topics by name, so it would apply the positions to a topic that has just been recreated.
-        for listed in context.source.admin().list_topics().await.on(Source)? {
-            let known = state.topics.get(&listed.name).filter(|_| routes.contains_key(listed.name.as_str()));
-            if known.is_some_and(|known| known.source_id != listed.topic_id) {
-                return Err(Interruption::Retry(format!("source: {} has just been recreated", listed.name)));
+        for (topic, known) in state.topics.iter().filter(|(topic, _)| routes.contains_key(topic.as_str())) {
+            if !context.routes_to(Source, topic, &known.source_id).await? {
+                return Err(Interruption::Retry(format!("source: {topic} has just been recreated")));
             }
         }
         Ok(Self { consumer: Some(consumer) })
@@ -77,9 +76,10 @@ impl Reader {
             }
             ConsumeError::OffsetOutOfRange { topic, partition, .. }
             | ConsumeError::LogTruncated { topic, partition, .. } => (topic, *partition, None),
-            _ => return Err(error.on(Source)),
+            _ => return Err(interruption(&error)),
         };
         let key: PartitionKey = (topic.as_str().into(), partition);
+        let in_topic = |error: Interruption| error.in_topic(topic);
         let checkpoint = changes.checkpoint(state, &key);
         let (loss, can_continue) = match (skipped, &mut self.consumer) {
             (Some((cause, to)), Some(consumer)) if to > checkpoint.position => {
@@ -87,22 +87,50 @@ impl Reader {
                     Loss { topic: topic.clone(), partition, cause, from: checkpoint.position, to: Some(to) };
                 let loss = context.accept(loss)?;
                 checkpoint.skip_to(to);
-                consumer.seek(topic, partition, StartAt::Offset(to)).await.on(Source)?;
+                consumer.seek(topic, partition, StartAt::Offset(to)).await.on(Source).map_err(in_topic)?;
                 (Some(loss), true)
             }
-            _ => (rewind_if_truncated(context, &key, checkpoint).await?, false),
+            _ => (rewind_if_truncated(context, &key, checkpoint).await.map_err(in_topic)?, false),
         };
-        changes.losses.push(loss.ok_or_else(|| error.on(Source))?);
+        changes.losses.push(loss.ok_or_else(|| in_topic(error.on(Source)))?);
         Ok(can_continue)
+    }
+}
+
+/// Classifies an error of the consumer.
+pub(crate) fn interruption(error: &ConsumeError) -> Interruption {
+    match error {
+        ConsumeError::Refused { topic, .. } | ConsumeError::Corrupt { topic, .. } => {
+            error.on(Source).in_topic(topic)
+        }
+        _ => error.on(Source),
     }
 }
 
 /// Moves the checkpoint back to where the source's log diverges from what the mirror has read, if it does.
 pub(crate) async fn rewind_if_truncated(
     context: &Context,
-    (topic, partition): &PartitionKey,
+    key: &PartitionKey,
     checkpoint: &mut Checkpoint,
 ) -> Result<Option<Loss>, Interruption> {
+    if divergence(context, key, checkpoint).await?.is_none() {
+        return Ok(None);
+    }
+    // The log of a deposed leader looks truncated too, so only a lookup after this check counts.
+    context.require_current_routes(Source, &key.0).await?;
+    let Some(from) = divergence(context, key, checkpoint).await? else { return Ok(None) };
+    let (topic, partition, to) = (key.0.to_string(), key.1, Some(checkpoint.position));
+    let loss = context.accept(Loss { topic, partition, cause: LossCause::SourceTruncated, from, to })?;
+    checkpoint.rewind_to(from);
+    Ok(Some(loss))
+}
+
+/// Returns the first offset before the position that the source no longer has as the mirror read it.
+async fn divergence(
+    context: &Context,
+    (topic, partition): &PartitionKey,
+    checkpoint: &Checkpoint,
+) -> Result<Option<i64>, Interruption> {
     let look_up = async |at| {
         let found = context.source.admin().list_offsets(topic, &[*partition], at).await.on(Source)?;
         Ok::<_, Interruption>(found.first().map_or((None, None), |found| (found.leader_epoch, found.offset)))
@@ -119,11 +147,5 @@ pub(crate) async fn rewind_if_truncated(
         // Copying records twice is better than skipping some.
         None => look_up(OffsetAt::Earliest).await?.1.unwrap_or(0),
     };
-    if from >= checkpoint.position {
-        return Ok(None);
-    }
-    let (topic, partition, to) = (topic.to_string(), *partition, Some(checkpoint.position));
-    let loss = context.accept(Loss { topic, partition, cause: LossCause::SourceTruncated, from, to })?;
-    checkpoint.rewind_to(from);
-    Ok(Some(loss))
+    Ok((from < checkpoint.position).then_some(from))
 }

@@ -1,7 +1,7 @@
 //! Decides which topic settings the mirror applies to the target. Does no I/O.
 
 use cairn_client::{ConfigEntry, ConfigSource};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, str::FromStr};
 
 /// Topic settings by name.
 pub(crate) type Settings = BTreeMap<String, String>;
@@ -30,6 +30,16 @@ pub(crate) fn copied(configs: &[ConfigEntry]) -> Settings {
     let entries =
         configs.iter().filter(|entry| entry.source != ConfigSource::Default && !is_fixed(&entry.name));
     entries.map(|entry| (entry.name.clone(), entry.value.clone())).collect()
+}
+
+/// Returns the value that a setting has in a topic's description.
+pub(crate) fn value<T: FromStr>(configs: &[ConfigEntry], name: &str) -> Option<T> {
+    configs.iter().find(|entry| entry.name == name)?.value.trim().parse().ok()
+}
+
+/// Returns whether a topic rejects records without a key.
+pub(crate) fn is_compacted(configs: &[ConfigEntry]) -> bool {
+    value::<String>(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the settings of a new target topic.

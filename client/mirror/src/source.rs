@@ -1,15 +1,16 @@
 //! Looks up the source's topics and end offsets, once or periodically.
 
 use crate::{
+    Activity::CheckTopic,
     Side::Source,
     context::{Context, Failures, unix_time},
-    error::{Interruption, OnSide as _},
+    error::{ClientError as _, Interruption, OnSide as _},
     settings::{self, Settings},
     status::Ends,
 };
-use cairn_client::AdminError;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::{convert::Infallible, sync::Arc};
+use cairn_client::{AdminError, Client, Isolation, OffsetAt};
+use futures_util::{StreamExt as _, stream};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 use tokio::{sync::watch, time::sleep};
 
 /// How many topics or groups the mirror looks up at the same time.
@@ -22,42 +23,104 @@ pub(crate) struct SourceTopic {
     pub(crate) id: String,
     pub(crate) partitions: u32,
     pub(crate) settings: Settings,
+    pub(crate) tombstone_retention_ms: u64,
 }
 
-/// Returns the selected topics, sorted by name.
-pub(crate) async fn topics(context: &Context) -> Result<Vec<SourceTopic>, Interruption> {
-    let admin = &context.source.admin();
-    let selected =
-        admin.list_topics().await.on(Source)?.into_iter().filter(|topic| context.options.selects(topic));
-    let described = stream::iter(selected).map(|topic| async move {
-        match admin.describe_topic(&topic.name).await {
-            Ok(found) => Ok(Some(SourceTopic {
-                name: found.summary.name.into(),
-                id: found.summary.topic_id,
-                partitions: found.summary.partitions,
-                settings: settings::copied(&found.configs),
-            })),
-            Err(AdminError::UnknownTopic { .. }) => Ok(None),
-            Err(error) => Err(error),
+/// Failures by topic.
+pub(crate) type TopicFailures = BTreeMap<Arc<str>, Interruption>;
+
+/// The selected topics.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    /// Sorted by name.
+    pub(crate) topics: Vec<SourceTopic>,
+    /// The topics that could not be described.
+    pub(crate) failures: TopicFailures,
+    /// One partition without a leader, for each topic that has any.
+    leaderless: BTreeMap<Arc<str>, u32>,
+}
+
+impl Listing {
+    pub(crate) async fn fetch(context: &Context) -> Result<Self, Interruption> {
+        let admin = &context.source.admin();
+        let selected =
+            admin.list_topics().await.on(Source)?.into_iter().filter(|topic| context.options.selects(topic));
+        let described = stream::iter(selected).map(|topic| async move {
+            (admin.describe_topic(&topic.name).await, Arc::<str>::from(topic.name))
+        });
+        let (mut described, mut listing) = (described.buffered(CONCURRENT_REQUESTS), Self::default());
+        while let Some((result, name)) = described.next().await {
+            match result {
+                Ok(found) => {
+                    let leaderless = found.partitions.iter().find(|partition| partition.leader.is_none());
+                    listing.leaderless.extend(leaderless.map(|found| (Arc::clone(&name), found.partition)));
+                    listing.topics.push(SourceTopic {
+                        name,
+                        id: found.summary.topic_id,
+                        partitions: found.summary.partitions,
+                        settings: settings::copied(&found.configs),
+                        tombstone_retention_ms: settings::value(&found.configs, "delete.retention.ms")
+                            .unwrap_or(0),
+                    });
+                }
+                Err(AdminError::UnknownTopic { .. }) => {}
+                Err(error) if error.is_permanent() => drop(listing.failures.insert(name, error.on(Source))),
+                Err(error) => return Err(error.on(Source)),
+            }
         }
-    });
-    let topics: Vec<_> = described.buffered(CONCURRENT_REQUESTS).try_collect().await.on(Source)?;
-    Ok(topics.into_iter().flatten().collect())
+        Ok(listing)
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.failures.contains_key(name)
+            || self.topics.binary_search_by(|topic| (*topic.name).cmp(name)).is_ok()
+    }
+
+    /// Looks up the end offsets of the wanted topics.
+    pub(crate) async fn ends(
+        &self,
+        context: &Context,
+        isolation: Isolation,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> (Ends, TopicFailures) {
+        let wanted = self.topics.iter().filter(|topic| is_wanted(&topic.name));
+        let lookups = stream::iter(wanted).map(|topic| async move {
+            let name = &topic.name;
+            let result = match self.leaderless.get(name) {
+                // The lookup would wait for a leader, and delay the other topics.
+                Some(partition) => {
+                    Err(Interruption::Retry(format!("source: {name}/{partition} has no leader")))
+                }
+                None => topic_ends(&context.source, name, topic.partitions, isolation).await,
+            };
+            (name, result)
+        });
+        let mut lookups = lookups.buffer_unordered(CONCURRENT_REQUESTS);
+        let (mut ends, mut failures) = (Ends::new(), TopicFailures::new());
+        while let Some((name, result)) = lookups.next().await {
+            match result {
+                Ok(found) => ends.extend(found),
+                Err(error) => drop(failures.insert(Arc::clone(name), error)),
+            }
+        }
+        (ends, failures)
+    }
 }
 
-/// Returns the last stable offsets of these topics' partitions, in the same order.
-pub(crate) async fn ends(
-    context: &Context,
-    topics: impl Iterator<Item = &SourceTopic>,
+/// Returns the offsets up to which a consumer with this isolation can read a topic.
+pub(crate) async fn topic_ends(
+    source: &Client,
+    topic: &Arc<str>,
+    partitions: u32,
+    isolation: Isolation,
 ) -> Result<Ends, Interruption> {
-    let admin = &context.source.admin();
-    let lookups = stream::iter(topics).map(|topic| async move {
-        let partitions: Vec<u32> = (0..topic.partitions).collect();
-        let found = admin.last_stable_offsets(&topic.name, &partitions).await?.into_iter();
-        let ends = found.map(|end| ((Arc::clone(&topic.name), end.partition), end.offset.unwrap_or(0)));
-        Ok::<Ends, AdminError>(ends.collect())
-    });
-    lookups.buffered(CONCURRENT_REQUESTS).try_concat().await.on(Source)
+    let (admin, partitions) = (source.admin(), Vec::from_iter(0..partitions));
+    let found = match isolation == Isolation::ReadCommitted {
+        true => admin.last_stable_offsets(topic, &partitions).await,
+        false => admin.list_offsets(topic, &partitions, OffsetAt::Latest).await,
+    };
+    let found = found.on(Source)?.into_iter();
+    Ok(found.map(|end| ((Arc::clone(topic), end.partition), end.offset.unwrap_or(0))).collect())
 }
 
 /// Publishes the selected topics and samples their end offsets at each refresh. This continues while the target is
@@ -75,9 +138,16 @@ pub(crate) async fn watch(context: &Context, publish: watch::Sender<Vec<SourceTo
 
 async fn sample(context: &Context, publish: &watch::Sender<Vec<SourceTopic>>) -> Result<(), Interruption> {
     let time = unix_time();
-    let topics = topics(context).await?;
-    publish.send_replace(topics.clone());
-    let copied = topics.iter().filter(|topic| !context.is_skipped(&topic.name));
-    context.status.on_sample(ends(context, copied).await?, time);
+    let listing = Listing::fetch(context).await?;
+    publish.send_replace(listing.topics.clone());
+    let (ends, mut failures) =
+        listing.ends(context, Isolation::ReadCommitted, |topic| !context.is_skipped(topic)).await;
+    failures.extend(listing.failures);
+    for (topic, error) in &failures {
+        context.on_problem(CheckTopic, topic, error.to_string());
+    }
+    context.resolve_problems(CheckTopic, |topic| failures.contains_key(topic));
+    let failed: Vec<_> = failures.into_keys().collect();
+    context.status.on_sample(ends, &failed, time);
     Ok(())
 }

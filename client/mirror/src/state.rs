@@ -1,72 +1,26 @@
-//! A mirror's state, the changes of one transaction, and their form in the state topic. Does no I/O.
+//! A mirror's state, and the changes of one transaction. Does no I/O.
 
 use crate::{
-    Loss,
+    Loss, Problem,
     checkpoint::{Checkpoint, StoredMap},
-    offset_map::{OffsetMap, Span},
-    settings::Settings,
+    entry::{Entry, Extension, Identity, TopicState},
+    offset_map::OffsetMap,
+    translation::Translations,
 };
-use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-
-/// The version of the entries. A mirror rejects a state topic with any other.
-pub(crate) const FORMAT: u32 = 1;
 
 /// A source topic's name and a partition number.
 pub(crate) type PartitionKey = (Arc<str>, u32);
-/// Committed checkpoints. A clone is a cheap snapshot.
+/// Committed checkpoints.
 pub(crate) type Checkpoints = BTreeMap<PartitionKey, Arc<Checkpoint>>;
 
-/// What the stored positions refer to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
-    pub(crate) format: u32,
-    pub(crate) source_cluster: String,
-    pub(crate) prefix: String,
-}
-
-/// A topic as the mirror last saw it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TopicState {
-    pub(crate) source_id: String,
-    pub(crate) target_id: String,
-    pub(crate) partitions: u32,
-    /// The source's settings.
-    pub(crate) settings: Settings,
-}
-
-/// The value of one record in the state topic, as JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Entry {
-    Mirror(Identity),
-    Topic { topic: String, state: TopicState },
-    Position { topic: String, partition: u32, checkpoint: Checkpoint, last_span: Option<Span> },
-    Offsets { topic: String, partition: u32, spans: Vec<Span> },
-    Loss { timestamp_ms: u64, loss: Loss },
-}
-
-impl Entry {
-    /// Returns the record's key. Compaction keeps the last entry with each key.
-    pub(crate) fn key(&self) -> String {
-        match self {
-            Self::Mirror(_) => "mirror".to_owned(),
-            Self::Topic { topic, .. } => format!("topic/{topic}"),
-            Self::Position { topic, partition, .. } => format!("position/{topic}/{partition}"),
-            Self::Offsets { topic, partition, .. } => format!("offsets/{topic}/{partition}"),
-            Self::Loss { timestamp_ms, loss } => {
-                format!("loss/{}/{}/{}/{timestamp_ms}", loss.topic, loss.partition, loss.from)
-            }
-        }
-    }
-}
-
-/// The state after the last committed transaction.
+/// The state after the last committed transaction. A clone is a cheap snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) identity: Option<Identity>,
-    pub(crate) topics: BTreeMap<String, TopicState>,
+    pub(crate) topics: Arc<BTreeMap<String, TopicState>>,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) problems: Arc<Vec<Problem>>,
 }
 
 impl State {
@@ -75,8 +29,15 @@ impl State {
         let (mut state, mut positions, mut maps) = (Self::default(), Vec::new(), BTreeMap::new());
         for entry in entries {
             match entry {
-                Entry::Mirror(identity) => state.identity = Some(identity),
-                Entry::Topic { topic, state: known } => drop(state.topics.insert(topic, known)),
+                Entry::Mirror { identity, extension } => {
+                    state.identity = Some(identity);
+                    if let Some(Extension::Problems(problems)) = extension {
+                        state.problems = Arc::new(problems);
+                    }
+                }
+                Entry::Topic { topic, state: known } => {
+                    Arc::make_mut(&mut state.topics).insert(topic, known);
+                }
                 Entry::Position { topic, partition, checkpoint, last_span } => {
                     positions.push(((topic, partition), checkpoint, last_span));
                 }
@@ -102,7 +63,12 @@ impl State {
 
     /// Applies the changes of a committed transaction.
     pub(crate) fn apply(&mut self, changes: Changes) {
-        self.topics.extend(changes.topics);
+        if !changes.topics.is_empty() {
+            Arc::make_mut(&mut self.topics).extend(changes.topics);
+        }
+        if let Some(problems) = changes.problems {
+            self.problems = Arc::new(problems);
+        }
         let checkpoints = changes.checkpoints.into_iter();
         self.checkpoints.extend(checkpoints.map(|(key, checkpoint)| (key, Arc::new(checkpoint))));
     }
@@ -114,6 +80,9 @@ pub(crate) struct Changes {
     pub(crate) topics: BTreeMap<String, TopicState>,
     pub(crate) checkpoints: BTreeMap<PartitionKey, Checkpoint>,
     pub(crate) losses: Vec<Loss>,
+    pub(crate) translations: Translations,
+    /// The current problems, if they have changed.
+    pub(crate) problems: Option<Vec<Problem>>,
     /// The records that the transaction copies.
     pub(crate) records: u64,
     /// Their size before compression.
@@ -139,10 +108,20 @@ impl Changes {
         }
     }
 
-    /// Returns the entries that the transaction must write.
+    /// Returns the extensions that the transaction must write.
+    pub(crate) fn extensions(&self) -> Vec<Extension> {
+        let groups = self.translations.iter().map(|((group, topic), translations)| Extension::Group {
+            group: group.clone(),
+            topic: topic.clone(),
+            translations: translations.clone(),
+        });
+        groups.chain(self.problems.clone().map(Extension::Problems)).collect()
+    }
+
+    /// Returns the other entries that the transaction must write.
     pub(crate) fn entries(&mut self, timestamp_ms: u64) -> Vec<Entry> {
         let topics = self.topics.clone().into_iter().map(|(topic, state)| Entry::Topic { topic, state });
-        let losses = self.losses.iter().map(|loss| Entry::Loss { timestamp_ms, loss: loss.clone() });
+        let losses = self.losses.iter().map(|loss| Entry::loss(timestamp_ms, loss.clone()));
         let mut entries: Vec<Entry> = topics.chain(losses).collect();
         for ((topic, partition), checkpoint) in &mut self.checkpoints {
             let (topic, partition) = (topic.to_string(), *partition);
@@ -190,9 +169,7 @@ mod tests {
     fn reloaded_map_has_the_first_and_last_span_and_nothing_from_before_a_rewind() {
         let (mut stored, mut state) = (Stored::default(), State::default());
         for number in 0..3 {
-            stored.commit(&mut state, |at| {
-                at.add_copy(number * 10..number * 10 + 10, number * 11, number * 11 + 9)
-            });
+            stored.commit(&mut state, |at| at.add_copy(number * 10..number * 10 + 10, number * 11));
         }
         assert_eq!([5, 15, 25].map(|offset| stored.translate(offset)), [Some(5), Some(10), Some(27)]);
         stored.commit(&mut state, |at| at.rewind_to(0));

@@ -1,11 +1,14 @@
-//! A mirror's progress, for metrics: its totals, and its lag at the last sample of the source. Does no I/O.
+//! A mirror's progress, for metrics: its totals, its problems, and its lag at the last sample of the source. Does no I/O.
 
-use crate::state::{Checkpoints, PartitionKey};
+use crate::{
+    Activity, Problem,
+    state::{PartitionKey, State},
+};
 use parking_lot::Mutex;
 use serde::Serialize;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The last stable offsets of the source's partitions.
+/// End offsets of the source's partitions.
 pub(crate) type Ends = Vec<(PartitionKey, i64)>;
 
 /// The progress of one mirror. Clones share it.
@@ -16,9 +19,22 @@ pub struct Status(Arc<Mutex<Progress>>);
 struct Progress {
     snapshot: Snapshot,
     /// `None` until the state is loaded.
-    checkpoints: Option<Checkpoints>,
+    state: Option<State>,
+    samples: BTreeMap<PartitionKey, Sample>,
+    /// The time of the last sample that covered all topics.
+    sampled_at: Option<Duration>,
+    problems: BTreeMap<(Activity, String), Problem>,
+}
+
+/// What the samples of the source show about one partition.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sample {
+    /// The last stable offset.
+    pub(crate) end: i64,
+    /// The time of the last sample that the mirror has reached.
+    pub(crate) reached_at: Option<Duration>,
     /// The oldest sample that the mirror has not reached, with its time.
-    pending: Option<(Duration, Ends)>,
+    pending: Option<(Duration, i64)>,
 }
 
 /// Counts since the mirror started.
@@ -51,6 +67,10 @@ pub struct Snapshot {
     pub committed_at: Option<Duration>,
     /// When the offsets of all groups were last translated.
     pub groups_synced_at: Option<Duration>,
+    /// The topics and groups that currently fail.
+    pub problems: Vec<Problem>,
+    /// The number of reported losses, by topic.
+    pub topic_losses: BTreeMap<String, u64>,
 }
 
 /// The lag of one partition.
@@ -65,18 +85,17 @@ pub struct PartitionLag {
     pub offsets: i64,
 }
 
-fn lag(checkpoints: &Checkpoints, (key, end): &(PartitionKey, i64)) -> i64 {
-    (end - checkpoints.get(key).map_or(0, |checkpoint| checkpoint.position)).max(0)
-}
-
 impl Progress {
     fn check_pending(&mut self) {
-        let Some(checkpoints) = &self.checkpoints else { return };
-        if let Some((time, _)) =
-            self.pending.take_if(|(_, ends)| ends.iter().all(|end| lag(checkpoints, end) == 0))
-        {
-            self.snapshot.caught_up_at = Some(time);
+        let Some(state) = &self.state else { return };
+        let mut caught_up_at = self.sampled_at;
+        for (key, sample) in &mut self.samples {
+            if let Some((time, _)) = sample.pending.take_if(|(_, end)| state.position(key) >= *end) {
+                sample.reached_at = Some(time);
+            }
+            caught_up_at = caught_up_at.min(sample.reached_at);
         }
+        self.snapshot.caught_up_at = self.snapshot.caught_up_at.max(caught_up_at);
     }
 }
 
@@ -84,21 +103,52 @@ impl Status {
     /// Returns the current progress.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        self.0.lock().snapshot.clone()
+        let problems = self.problems();
+        Snapshot { problems, ..self.0.lock().snapshot.clone() }
     }
 
     pub(crate) fn count(&self, change: impl FnOnce(&mut Totals)) {
         change(&mut self.0.lock().snapshot.totals);
     }
 
-    /// Returns the committed checkpoints, or `None` until they are loaded.
-    pub(crate) fn checkpoints(&self) -> Option<Checkpoints> {
-        self.0.lock().checkpoints.clone()
+    pub(crate) fn on_loss(&self, topic: &str) {
+        let snapshot = &mut self.0.lock().snapshot;
+        snapshot.totals.losses += 1;
+        *snapshot.topic_losses.entry(topic.to_owned()).or_default() += 1;
     }
 
-    pub(crate) fn on_commit(&self, checkpoints: Checkpoints, time: Duration) {
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        self.0.lock().problems.values().cloned().collect()
+    }
+
+    /// Records a failure. Returns the problem if it or its reason is new.
+    pub(crate) fn add_problem(&self, mut problem: Problem) -> Option<Problem> {
+        let (mut progress, key) = (self.0.lock(), (problem.activity, problem.name.clone()));
+        progress.snapshot.totals.retries += 1;
+        problem.since_ms = progress.problems.get(&key).map_or(problem.since_ms, |known| known.since_ms);
+        let previous = progress.problems.insert(key, problem.clone());
+        (previous.as_ref() != Some(&problem)).then_some(problem)
+    }
+
+    /// Removes an activity's problems, except those to keep, and returns their names.
+    pub(crate) fn remove_problems(&self, activity: Activity, keep: impl Fn(&str) -> bool) -> Vec<String> {
         let mut progress = self.0.lock();
-        (progress.checkpoints, progress.snapshot.committed_at) = (Some(checkpoints), Some(time));
+        let removed = progress.problems.extract_if(.., |(of, name), _| *of == activity && !keep(name));
+        removed.map(|((_, name), _)| name).collect()
+    }
+
+    pub(crate) fn samples(&self) -> BTreeMap<PartitionKey, Sample> {
+        self.0.lock().samples.clone()
+    }
+
+    /// Returns the committed state, or `None` until it is loaded.
+    pub(crate) fn state(&self) -> Option<State> {
+        self.0.lock().state.clone()
+    }
+
+    pub(crate) fn on_commit(&self, state: State, time: Duration) {
+        let mut progress = self.0.lock();
+        (progress.state, progress.snapshot.committed_at) = (Some(state), Some(time));
         progress.check_pending();
     }
 
@@ -106,23 +156,26 @@ impl Status {
         self.0.lock().snapshot.groups_synced_at = Some(time);
     }
 
-    /// Records the source's end offsets, which were requested at `time`.
-    pub(crate) fn on_sample(&self, ends: Ends, time: Duration) {
+    /// Records the source's last stable offsets, which were requested at `time`. The topics in `failed` keep their last sample.
+    pub(crate) fn on_sample(&self, ends: Ends, failed: &[Arc<str>], time: Duration) {
         let progress = &mut *self.0.lock();
-        let Some(checkpoints) = &progress.checkpoints else { return };
-        let entry = |end: &(PartitionKey, i64)| {
-            let (topic, partition) = end.0.clone();
-            PartitionLag { topic, partition, offsets: lag(checkpoints, end) }
-        };
-        progress.snapshot.lag = ends.iter().map(entry).collect();
-        // A pending sample cannot be reached if its topic has been deleted or its log truncated since.
-        let is_reachable = |(key, end): &(PartitionKey, i64)| {
-            let found =
-                ends.binary_search_by(|(other, _)| other.cmp(key)).ok().and_then(|index| ends.get(index));
-            found.is_some_and(|(_, current)| current >= end)
-        };
-        if !progress.pending.as_ref().is_some_and(|(_, pending)| pending.iter().all(is_reachable)) {
-            progress.pending = Some((time, ends));
+        let Some(state) = &progress.state else { return };
+        let mut previous = std::mem::take(&mut progress.samples);
+        for (key, end) in ends {
+            let known = previous.remove(&key).unwrap_or_default();
+            // A pending sample cannot be reached if the log has been truncated since.
+            let pending = known.pending.filter(|(_, pending)| *pending <= end).or(Some((time, end)));
+            progress.samples.insert(key, Sample { end, pending, ..known });
+        }
+        progress.samples.extend(previous.into_iter().filter(|(key, _)| failed.contains(&key.0)));
+        let lags = progress.samples.iter().map(|(key, sample)| PartitionLag {
+            topic: Arc::clone(&key.0),
+            partition: key.1,
+            offsets: (sample.end - state.position(key)).max(0),
+        });
+        progress.snapshot.lag = lags.collect();
+        if failed.is_empty() {
+            progress.sampled_at = Some(time);
         }
         progress.check_pending();
     }
@@ -139,9 +192,11 @@ mod tests {
         let commit = |position| {
             let mut checkpoint = Checkpoint::default();
             checkpoint.position = position;
-            status.on_commit([(key.clone(), Arc::new(checkpoint))].into(), Duration::ZERO);
+            let checkpoints = [(key.clone(), Arc::new(checkpoint))].into();
+            status.on_commit(State { checkpoints, ..State::default() }, Duration::ZERO);
         };
-        let sample = |end, seconds| status.on_sample(vec![(key.clone(), end)], Duration::from_secs(seconds));
+        let sample =
+            |end, seconds| status.on_sample(vec![(key.clone(), end)], &[], Duration::from_secs(seconds));
         let progress =
             || (status.snapshot().lag[0].offsets, status.snapshot().caught_up_at.map(|at| at.as_secs()));
         commit(0);
@@ -153,5 +208,7 @@ mod tests {
         assert_eq!(progress(), (15, Some(1)));
         sample(5, 4);
         assert_eq!(progress(), (0, Some(4)), "a truncated source does not block later samples");
+        status.on_sample(Vec::new(), &["other".into()], Duration::from_secs(5));
+        assert_eq!(status.snapshot().caught_up_at, Some(Duration::from_secs(4)), "a topic was not sampled");
     }
 }

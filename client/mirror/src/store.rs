@@ -1,15 +1,17 @@
 //! The state topic and the transactional producer: fences earlier instances, loads the state, and commits changes.
 
 use crate::{
-    Event, MirrorError, STATE_TOPIC_PREFIX,
+    Event, MirrorError, Problem, STATE_TOPIC_PREFIX,
     Side::{Source, Target},
-    context::{Context, unix_time},
+    context::{Context, millis, unix_time},
+    entry::{Entry, FORMAT, Identity},
     error::{Interruption, OnSide as _},
-    state::{Changes, Entry, FORMAT, Identity, State},
+    state::{Changes, State},
     target::READ_TIMEOUT,
 };
 use cairn_client::{
-    AdminError, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError, TransactionalProducer,
+    AdminError, Client, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError,
+    TransactionalProducer,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -27,6 +29,8 @@ const STATE_SETTINGS: [(&str, &str); 6] = [
 ];
 /// Bytes that an entry takes on the link in addition to its key and value, with a share of the requests.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
+/// The problems share one record, so their names and reasons are limited to this size.
+const PROBLEMS_BYTES_MAX: usize = 64 * 1024;
 
 /// The names under which a mirror runs.
 #[derive(Debug)]
@@ -90,7 +94,7 @@ impl Names {
             described => {
                 described.on(Target)?;
                 // A mirror that was given another's name by mistake must not stop that one.
-                self.check(&self.read(context, Extent::Committed).await?)?;
+                self.check(&State::from_entries(read(&context.target, topic, None).await?.entries))?;
             }
         }
         let producer = context.target.producer().compression(context.options.compression);
@@ -98,9 +102,24 @@ impl Names {
         producer.transaction_timeout(TRANSACTION_TIMEOUT).build().await.on(Target)
     }
 
-    /// Loads the state. Call it after [`fence`](Self::fence).
-    pub(crate) async fn load(&self, context: &Context) -> Result<State, Interruption> {
-        let state = self.read(context, Extent::All).await?;
+    /// Loads the state, with the producer from [`fence`](Self::fence).
+    ///
+    /// A deposed leader may report an old end offset, but cannot acknowledge a write. The mirror therefore writes a record, aborts
+    /// it, and reads up to its offset. That also waits for the marker of the previous instance's last transaction.
+    pub(crate) async fn load(
+        &self,
+        context: &Context,
+        producer: &mut TransactionalProducer,
+    ) -> Result<State, Interruption> {
+        let mut transaction = producer.begin();
+        let barrier = self.record(&Entry::Mirror { identity: self.identity.clone(), extension: None })?;
+        let barrier = transaction.send_with_delivery(barrier).await.on(Target)?;
+        transaction.flush().await.on(Target)?;
+        let end = barrier.await.map_err(TransactionError::Produce).on(Target)?.offset;
+        transaction.abort().await.on(Target)?;
+        let entries = Box::pin(read(&context.target, &self.state_topic, Some(end))).await?.entries;
+        context.translations.lock().load(&entries);
+        let state = State::from_entries(entries);
         self.check(&state)?;
         context.report(Event::Started {
             name: self.name.clone(),
@@ -110,42 +129,51 @@ impl Names {
         Ok(state)
     }
 
-    async fn read(&self, context: &Context, extent: Extent) -> Result<State, Interruption> {
-        let topic = &*self.state_topic;
-        let consumer = context.target.consumer().assign(topic, [0]).from(StartAt::Beginning);
-        let mut consumer = consumer.buffer_bytes(1 << 20).build().await.on(Target)?;
-        let end = match extent {
-            Extent::Committed => consumer.end_offset(topic, 0),
-            Extent::All => consumer.high_watermark(topic, 0),
-        };
-        let mut entries = BTreeMap::new();
-        while consumer.position(topic, 0) < end {
-            let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
-                return Err(Interruption::Retry(format!("target: timed out reading {topic}")));
-            };
-            for record in run.on(Target)? {
-                let record = record.on(Target)?;
-                let entry: Entry =
-                    serde_json::from_slice(&record.value.unwrap_or_default()).map_err(|error| {
-                        self.invalid_state(format!(
-                            "offset {} is not a mirror's entry: {error}",
-                            record.offset
-                        ))
-                    })?;
-                entries.insert(entry.key(), entry);
-            }
-        }
-        Ok(State::from_entries(entries.into_values()))
+    fn record(&self, entry: &Entry) -> Result<Record, Interruption> {
+        let value = serde_json::to_vec(entry).map_err(|error| self.invalid_state(error.to_string()))?;
+        Ok(Record::to(Arc::clone(&self.state_topic)).partition(0).key(entry.key()).value(value))
     }
 }
 
-/// How much of the state topic to read.
-enum Extent {
-    /// Up to the last stable offset.
-    Committed,
-    /// Up to the high watermark. This waits for the marker of the previous instance's last transaction, which may have
-    /// committed without being visible yet.
-    All,
+/// The committed contents of a state topic.
+pub(crate) struct Contents {
+    /// The last entry of each key.
+    pub(crate) entries: Vec<Entry>,
+    /// The timestamp of the last entry.
+    pub(crate) committed_ms: Option<i64>,
+}
+
+/// Reads a state topic up to `end`, or else to its last stable offset.
+pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Result<Contents, Interruption> {
+    let consumer = target.consumer().assign(topic, [0]).from(StartAt::Beginning);
+    let mut consumer = consumer.buffer_bytes(1 << 20).build().await.on(Target)?;
+    let end = end.or(consumer.end_offset(topic, 0));
+    let (mut entries, mut committed_ms) = (BTreeMap::new(), None);
+    while consumer.position(topic, 0) < end {
+        let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
+            return Err(Interruption::Retry(format!("target: timed out reading {topic}")));
+        };
+        for record in run.on(Target)? {
+            let record = record.on(Target)?;
+            let entry: Entry =
+                serde_json::from_slice(&record.value.unwrap_or_default()).map_err(|error| {
+                    let reason = format!("offset {} is not a mirror's entry: {error}", record.offset);
+                    MirrorError::InvalidState { topic: topic.to_owned(), reason }
+                })?;
+            entries.insert(entry.key(), entry);
+            committed_ms = Some(record.timestamp_ms);
+        }
+    }
+    Ok(Contents { entries: entries.into_values().collect(), committed_ms })
+}
+
+fn problems_to_store(context: &Context) -> Vec<Problem> {
+    let (mut problems, mut bytes) = (context.status.problems(), 0);
+    problems.retain(|problem| {
+        bytes += problem.name.len() + problem.reason.len();
+        bytes <= PROBLEMS_BYTES_MAX
+    });
+    problems
 }
 
 /// The committed state, and the changes of a commit whose result is not known yet.
@@ -169,16 +197,18 @@ impl<'a> Store<'a> {
         mut transaction: Transaction<'_>,
         mut changes: Changes,
     ) -> Result<usize, Interruption> {
-        let mut entries = changes.entries(u64::try_from(unix_time().as_millis()).unwrap_or(0));
+        changes.translations.clone_from(&context.translations.lock().unstored);
+        changes.problems =
+            Some(problems_to_store(context)).filter(|problems| *problems != *self.state.problems);
+        let with_identity = |extension| Entry::Mirror { identity: self.names.identity.clone(), extension };
+        let mut entries = changes.entries(millis(unix_time()));
+        entries.extend(changes.extensions().into_iter().map(Some).map(with_identity));
         if entries.is_empty() || self.state.identity.is_none() {
-            entries.push(Entry::Mirror(self.names.identity.clone()));
+            entries.push(with_identity(None));
         }
         let mut bytes = 0;
         for entry in entries {
-            let value =
-                serde_json::to_vec(&entry).map_err(|error| self.names.invalid_state(error.to_string()))?;
-            let record =
-                Record::to(Arc::clone(&self.names.state_topic)).partition(0).key(entry.key()).value(value);
+            let record = self.names.record(&entry)?;
             bytes += record.payload_bytes() + ENTRY_OVERHEAD_BYTES;
             let sent = transaction.send(record).await;
             self.check_result(sent)?;
@@ -214,9 +244,12 @@ impl<'a> Store<'a> {
             totals.records += changes.records;
             totals.bytes += changes.bytes;
             totals.returned_records += changes.returned_records;
-            totals.losses += u64::try_from(changes.losses.len()).unwrap_or(0);
         });
-        changes.losses.drain(..).for_each(|loss| context.report(Event::Loss(loss)));
+        for loss in changes.losses.drain(..) {
+            context.status.on_loss(&loss.topic);
+            context.report(Event::Loss(loss));
+        }
+        context.translations.lock().on_commit(std::mem::take(&mut changes.translations));
         for (key, checkpoint) in &changes.checkpoints {
             let was_shared = self.state.checkpoints.get(key).is_some_and(|known| known.shared_from.is_some());
             if let Some(target_offset) = checkpoint.shared_from
@@ -232,7 +265,7 @@ impl<'a> Store<'a> {
         }
         self.state.identity.get_or_insert_with(|| self.names.identity.clone());
         self.state.apply(changes);
-        context.status.on_commit(self.state.checkpoints.clone(), unix_time());
+        context.status.on_commit(self.state.clone(), unix_time());
         Ok(())
     }
 

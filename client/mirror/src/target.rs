@@ -2,14 +2,15 @@
 
 use crate::{
     Event, Loss, LossCause,
-    Side::Target,
+    Side::{Source, Target},
     checkpoint::Checkpoint,
     context::Context,
+    entry::TopicState,
     error::{Interruption, OnSide as _},
     origin::Route,
-    settings::{self, MESSAGE_BYTES_MAX},
-    source::{CONCURRENT_REQUESTS, SourceTopic},
-    state::{Changes, State, TopicState},
+    settings,
+    source::{CONCURRENT_REQUESTS, SourceTopic, TopicFailures},
+    state::{Changes, State},
 };
 use cairn_client::{NewTopic, OffsetAt, StartAt, TopicAlteration, TopicDescription};
 use futures_util::{StreamExt as _, stream};
@@ -27,12 +28,12 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The route of each source topic that is being copied.
 pub(crate) type Routes = BTreeMap<Arc<str>, Route>;
 
-/// Prepares the target for these topics. Returns their routes, and the changes to commit before copying.
+/// Prepares the target for these topics. Returns their routes, the changes to commit before copying, and the topics that failed.
 pub(crate) async fn reconcile(
     context: &Context,
     state: &State,
-    topics: &[SourceTopic],
-) -> Result<(Routes, Changes), Interruption> {
+    topics: Vec<&SourceTopic>,
+) -> Result<(Routes, Changes, TopicFailures), Interruption> {
     let listed = context.target.admin().list_topics().await.on(Target)?;
     let existing: &BTreeSet<String> = &listed.into_iter().map(|topic| topic.name).collect();
     let (mut copied, mut skipped) = (Vec::new(), BTreeSet::new());
@@ -54,14 +55,18 @@ pub(crate) async fn reconcile(
         (topic, prepare(context, topic, state.topics.get(&*topic.name), exists).await)
     });
     let mut prepared = prepared.buffered(CONCURRENT_REQUESTS);
-    let (mut routes, mut changes) = (Routes::new(), Changes::default());
+    let (mut routes, mut changes, mut failures) = (Routes::new(), Changes::default(), TopicFailures::new());
     while let Some((topic, route)) = prepared.next().await {
-        let route = route?;
-        record_topic(state, topic, &route.target_id, &mut changes);
-        routes.insert(Arc::clone(&topic.name), route);
+        match route {
+            Ok(route) => {
+                record_topic(state, topic, &route.target_id, &mut changes);
+                routes.insert(Arc::clone(&topic.name), route);
+            }
+            Err(error) => drop(failures.insert(Arc::clone(&topic.name), error)),
+        }
     }
     changes.losses = changes.losses.into_iter().map(|loss| context.accept(loss)).collect::<Result<_, _>>()?;
-    Ok((routes, changes))
+    Ok((routes, changes, failures))
 }
 
 /// Creates or alters one target topic.
@@ -82,6 +87,10 @@ async fn prepare(
             .on(Target)?;
     }
     let mut target = admin.describe_topic(&name).await.on(Target)?;
+    check_writable(&target, topic.partitions)?;
+    if let Some(known) = known {
+        Box::pin(confirm_recreation(context, known, topic, &target)).await?;
+    }
     // A topic that the mirror has not seen before keeps its settings: the source's retention could delete its records.
     let known = known.filter(|known| known.target_id == target.summary.topic_id);
     let previous = known.map_or(&topic.settings, |known| &known.settings);
@@ -93,13 +102,57 @@ async fn prepare(
         change_settings(context, &topic.name, settings).await?;
         target = admin.describe_topic(&name).await.on(Target)?;
     }
-    let source_id = options.origin_header.then_some(topic.id.as_str());
-    Ok(Route::new(source_id, (&name, &target.summary.topic_id), topic.partitions, message_bytes_max(&target)))
+    let route = Route::new(topic, &target, options.origin_header);
+    check_id(context, &topic.name, &route).await?;
+    Ok(route)
 }
 
-fn message_bytes_max(topic: &TopicDescription) -> usize {
-    let entry = topic.configs.iter().find(|entry| entry.name == MESSAGE_BYTES_MAX);
-    entry.and_then(|entry| entry.value.trim().parse().ok()).unwrap_or(usize::MAX)
+/// Fails if a topic id differs from the stored one only because a broker is out of date.
+async fn confirm_recreation(
+    context: &Context,
+    known: &TopicState,
+    source: &SourceTopic,
+    target: &TopicDescription,
+) -> Result<(), Interruption> {
+    for (side, name, id, known_id) in [
+        (Source, &*source.name, &source.id, &known.source_id),
+        (Target, &*target.summary.name, &target.summary.topic_id, &known.target_id),
+    ] {
+        if id != known_id {
+            context.require_current_routes(side, name).await?;
+            if !context.routes_to(side, name, id).await? {
+                return Err(Interruption::Retry(format!("{side}: {name} has just been recreated")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the copy of `topic` has been deleted. The producer would continue in a new topic with the same name.
+pub(crate) async fn check_id(context: &Context, topic: &str, route: &Route) -> Result<(), Interruption> {
+    match context.routes_to(Target, &route.target_topic, &route.target_id).await {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            Err(Interruption::Retry(format!("target: {} was deleted", route.target_topic)).in_topic(topic))
+        }
+        Err(error) => Err(error.in_topic(topic)),
+    }
+}
+
+/// Fails if a write to one of the first `partitions` would wait, and thereby block the other topics of its transaction.
+pub(crate) fn check_writable(target: &TopicDescription, partitions: u32) -> Result<(), Interruption> {
+    let minimum: usize = settings::value(&target.configs, "min.insync.replicas").unwrap_or(1);
+    for partition in target.partitions.iter().filter(|found| found.partition < partitions) {
+        let replicas = partition.replicas.len().saturating_sub(partition.adding.len());
+        let problem = match partition.leader {
+            None => "has no leader",
+            Some(_) if partition.isr.len() < minimum.min(replicas) => "has too few in-sync replicas",
+            Some(_) => continue,
+        };
+        let (topic, partition) = (&target.summary.name, partition.partition);
+        return Err(Interruption::Retry(format!("target: {topic}/{partition} {problem}")));
+    }
+    Ok(())
 }
 
 /// Changes settings of a source topic's copy, and reports that.
@@ -127,6 +180,7 @@ fn record_topic(state: &State, topic: &SourceTopic, target_id: &str, changes: &m
         target_id: target_id.to_owned(),
         partitions: topic.partitions,
         settings: topic.settings.clone(),
+        is_dropped: false,
     };
     let known = state.topics.get(&*topic.name);
     for partition in 0..known.map_or(0, |known| known.partitions) {

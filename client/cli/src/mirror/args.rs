@@ -1,5 +1,6 @@
 //! The arguments of `cairn mirror`, and the connection options of its two clusters.
 
+use super::status::StatusArgs;
 use crate::{
     command_line::{CommandLine, GlobalArgs, key_value},
     credentials::CredentialArgs,
@@ -11,9 +12,9 @@ use crate::{
 };
 use cairn_client::Compression;
 use cairn_mirror::{Options, Side};
-use clap::{Args, parser::ValueSource};
+use clap::{Args, Subcommand, parser::ValueSource};
 use regex_lite::Regex;
-use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, num::NonZeroU32, time::Duration};
 
 /// Printed at the end of `cairn mirror --help`.
 pub(crate) const EXAMPLES: &str = "\
@@ -21,6 +22,7 @@ Examples:
   cairn mirror orders payments --source east-1 --target west-1
   cairn mirror --regex '.*' --groups '.*' --source-profile east --target-profile west       a standby region
   cairn mirror readings --source 9095 --target-profile hub --prefix site7. --rate-limit 200KB
+  cairn mirror status --target west-1                                                       lag, losses and errors
 
 A cluster with a profile uses only that profile's credentials. The security options apply to a cluster without one.
 ";
@@ -29,7 +31,10 @@ const CLUSTERS: &str = "Clusters";
 
 /// Arguments of `mirror`.
 #[derive(Clone, Debug, Args)]
+#[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
 pub(crate) struct MirrorArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<MirrorCommand>,
     /// Topics to copy
     #[arg(value_name = "TOPIC", required_unless_present = "regex", value_delimiter = ',')]
     topics: Vec<String>,
@@ -93,6 +98,27 @@ pub(crate) struct MirrorArgs {
     target_profile: Option<String>,
 }
 
+/// Subcommands of `mirror`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum MirrorCommand {
+    /// Show each mirrored topic's lag, losses and errors; with --source, `status` is the name of a topic to copy instead
+    Status(StatusArgs),
+}
+
+/// Disables the subcommand `mirror status` if the arguments name a source, so that they can copy a topic named `status`.
+pub(crate) fn allow_topic_named_status(
+    command: clap::Command,
+    mut arguments: impl Iterator<Item = OsString>,
+) -> clap::Command {
+    if !arguments.any(|argument| argument.as_encoded_bytes().starts_with(b"--source")) {
+        return command;
+    }
+    // clap cannot remove a subcommand. No topic has this name.
+    command.mut_subcommand("mirror", |mirror| {
+        mirror.mut_subcommand("status", |status| status.name("(status)").hide(true))
+    })
+}
+
 /// The connection options of both clusters.
 #[derive(Debug)]
 pub(crate) struct Clusters {
@@ -154,20 +180,25 @@ impl MirrorArgs {
             source: cluster(line, Side::Source, &self.source, self.source_profile.as_deref())?,
             target: cluster(line, Side::Target, &self.target, self.target_profile.as_deref())?,
         };
-        let needs_variable = |global: &GlobalArgs| {
-            global.credentials.username.is_some() && global.credentials.password_file.is_none()
-        };
-        let has_profile = self.source_profile.is_some() || self.target_profile.is_some();
-        if has_profile && needs_variable(&clusters.source) && needs_variable(&clusters.target) {
-            return Err(Failure::usage("CAIRN_PASSWORD would be sent to both clusters")
-                .advise("unset it, and give each profile a --password-file"));
+        if self.source_profile.is_some() || self.target_profile.is_some() {
+            check_password_variable([&clusters.source, &clusters.target])?;
         }
         Ok(clusters)
     }
 }
 
+/// Fails if both clusters would take their password from the environment.
+pub(super) fn check_password_variable(clusters: [&GlobalArgs; 2]) -> Result<(), Failure> {
+    let mut credentials = clusters.iter().map(|global| &global.credentials);
+    if credentials.all(|given| given.username.is_some() && given.password_file.is_none()) {
+        return Err(Failure::usage("CAIRN_PASSWORD would be sent to both clusters")
+            .advise("unset it, and give each profile a --password-file"));
+    }
+    Ok(())
+}
+
 /// Returns the global options as they apply to one cluster. Leaves `line.global` as it was.
-fn cluster(
+pub(super) fn cluster(
     line: &mut CommandLine,
     side: Side,
     addresses: &[String],

@@ -7,17 +7,19 @@ use axum::{
     response::IntoResponse,
     routing::get,
 };
-use cairn_mirror::{Snapshot, Status};
+use cairn_mirror::{Activity, Snapshot, Status};
 use prometheus_client::{
     encoding::text::encode,
     metrics::{
-        counter::ConstCounter,
+        counter::{ConstCounter, Counter},
         family::Family,
         gauge::{ConstGauge, Gauge},
     },
     registry::Registry,
 };
 use tokio::net::TcpListener;
+
+type Labels = Vec<(&'static str, String)>;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -54,11 +56,31 @@ fn registry(snapshot: &Snapshot) -> Registry {
         let seconds = time.unwrap_or_default().as_secs_f64();
         registry.register(format!("{name}_timestamp_seconds"), help, ConstGauge::new(seconds));
     }
-    let lag = Family::<Vec<(&'static str, String)>, Gauge>::default();
+    let lag = Family::<Labels, Gauge>::default();
     for entry in &snapshot.lag {
         let labels = vec![("topic", entry.topic.to_string()), ("partition", entry.partition.to_string())];
         lag.get_or_create(&labels).set(entry.offsets);
     }
     registry.register("lag_offsets", "Source offsets that were not yet copied at the last refresh", lag);
+    register_failures(&mut registry, snapshot);
     registry
+}
+
+fn register_failures(registry: &mut Registry, snapshot: &Snapshot) {
+    let losses = Family::<Labels, Counter>::default();
+    for (topic, count) in &snapshot.topic_losses {
+        losses.get_or_create(&vec![("topic", topic.clone())]).inc_by(*count);
+    }
+    registry.register("topic_losses", "Reported losses of each topic", losses);
+    let (topics, groups) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    for problem in &snapshot.problems {
+        let (family, label) = if problem.activity == Activity::TranslateGroup {
+            (&groups, "group")
+        } else {
+            (&topics, "topic")
+        };
+        family.get_or_create(&vec![(label, problem.name.clone())]).set(1);
+    }
+    registry.register("topic_failing", "1 while the mirror retries this topic", topics);
+    registry.register("group_failing", "1 while the mirror retries this group", groups);
 }
