@@ -1,15 +1,18 @@
-//! `cairn mirror` between real clusters: what it copies, crashes, group offsets, losses and credentials.
+//! `cairn mirror` between real clusters: what it copies, crashes, group offsets, losses, failing topics, its state and credentials.
 
 mod copying;
 mod crashes;
 mod groups;
+mod isolation;
 mod losses;
 mod security;
+mod state;
 
 use anyhow::Result;
 use cairn_client::{Client, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    command_line::CommandLine,
     fixture::Fixture,
     mirror::MirrorProcess,
 };
@@ -26,8 +29,10 @@ struct Site {
 impl Site {
     async fn start(brokers: u8) -> Result<Self> {
         let fixture = crate::fixture()?;
-        let options =
-            ClusterOptions::of(brokers).argument("--offsets-topic-partitions", "1").expecting_warnings();
+        let options = ClusterOptions::of(brokers)
+            .argument("--offsets-topic-partitions", "1")
+            .argument("--compaction-interval-ms", "200ms")
+            .expecting_warnings();
         let cluster = Cluster::start(&fixture, &options)?;
         Ok(Self { client: cluster.client().await?, cluster, _fixture: fixture })
     }
@@ -49,6 +54,15 @@ impl Site {
         let mut mirror = self.mirror_to(target, &format!("--exit-at-end {arguments}"))?;
         assert_eq!(mirror.exit_code(false).await?, Some(code), "{}", mirror.output());
         Ok(mirror)
+    }
+
+    /// Returns the report of `cairn mirror status` on the only mirror that writes to this site.
+    fn status(&self, arguments: &str) -> Result<serde_json::Value> {
+        let line = format!(
+            "mirror status --output json --target {} {arguments}",
+            self.cluster.addresses().join(",")
+        );
+        CommandLine::new(CAIRN, "127.0.0.1:1").run(line.split_whitespace())?.expect_code(0)?.json()
     }
 
     fn topic<'a>(&'a self, name: &'a str) -> (&'a Client, &'a str) {

@@ -77,3 +77,35 @@ async fn translated_offset_does_not_pass_a_record_of_another_producer() -> Resul
     assert_eq!(next_number(&target, "billing").await?, Some(100));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restart_does_not_move_a_group_that_was_rewound_on_the_target() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..100, 10).await?;
+    commit_before(&source, "billing", 80).await?;
+    source.copy_to(&target, "t --groups .*", 0).await?;
+    commit_before(&target, "billing", 10).await?;
+    // An idle consumer commits the same offset again, so its commit time is the later one.
+    for (committed, expected) in [(80, 10), (90, 90)] {
+        commit_before(&source, "billing", committed).await?;
+        source.copy_to(&target, "t --groups .*", 0).await?;
+        assert_eq!(next_number(&target, "billing").await?, Some(expected));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_is_translated_after_one_of_its_topics_is_dropped() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    source.client.admin().create_topic(NewTopic::named("dropped")).await?;
+    write(&source.client, "dropped", 0..10, 10).await?;
+    write(&source.client, "t", 0..10, 10).await?;
+    source.copy_to(&target, "t dropped", 0).await?;
+    target.client.admin().delete_topic("dropped").await?;
+    source.client.admin().set_group_offsets("billing", [("dropped".to_owned(), 0, 5)]).await?;
+    commit_before(&source, "billing", 7).await?;
+    source.copy_to(&target, "t --groups .*", 0).await?;
+    assert_eq!(next_number(&target, "billing").await?, Some(7));
+    assert_eq!(target.status("")?["topics"][0]["dropped"], true);
+    Ok(())
+}

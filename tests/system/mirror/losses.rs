@@ -1,10 +1,10 @@
 //! Records that were deleted or lost on either side are reported with their offsets, and nothing else is skipped.
 
-use super::Site;
+use super::{CAIRN, Site};
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{LossyElection, NewTopic, OffsetAt, TopicAlteration};
+use cairn_client::{LossyElection, NewTopic, OffsetAt, Record, TopicAlteration};
 use cairn_tests::{
-    mirror::{MirrorProcess, numbers, write},
+    mirror::{MirrorProcess, numbered, numbers, write},
     reading::read_all,
     waiting::eventually,
 };
@@ -152,4 +152,106 @@ async fn target_that_lost_copied_records_is_reported() -> Result<()> {
     write(&source.client, "t", 200..210, 10).await?;
     assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["target_truncated", 100, 200]]));
     expect_numbers(&target, &[0..100, 200..210]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exit_at_end_waits_for_records_after_an_open_transaction() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    let mut producer = source.client.producer().transactional("app").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send(numbered("t", 99, 10)).await?;
+    transaction.flush().await?;
+    write(&source.client, "t", 0..10, 10).await?;
+    let mut mirror = source.mirror_to(&target, "t --exit-at-end")?;
+    assert_eq!(mirror.wait_for("waiting_for_transaction", 1).await?[0]["offset"], 0);
+    transaction.abort().await?;
+    assert_eq!(mirror.exit_code(false).await?, Some(0));
+    assert_eq!(numbers(&read_all(&target.client, "t").await?), Vec::from_iter(0..10));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_target_is_copied_again_although_the_source_is_idle() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..2, 10).await?;
+    let mirror = source.mirror_to(&target, "t")?;
+    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    target.client.admin().delete_topic("t").await?;
+    mirror.wait_for("loss", 1).await?;
+    assert_eq!(losses(&mirror), json!([["target_recreated", 0, 2]]));
+    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_target_is_noticed_although_the_write_gets_the_expected_offset() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..2, 10).await?;
+    let [from, to] = [&source, &target].map(|site| site.cluster.addresses());
+    let mirror = MirrorProcess::start(CAIRN, &from, &to, "t --refresh-interval 1h")?;
+    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    target.client.admin().delete_topic("t").await?;
+    target.client.admin().create_topic(NewTopic::named("t")).await?;
+    write(&target.client, "t", 100..103, 10).await?;
+    write(&source.client, "t", 2..3, 10).await?;
+    expect_numbers(&target, &[100..103, 0..3]).await.with_context(|| mirror.output())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_during_an_absence_is_reported_only_if_tombstones_can_have_expired() -> Result<()> {
+    let (source, target) = (Site::start(1).await?, Site::start(1).await?);
+    let producer = source.client.producer().build().await?;
+    for (topic, retention_ms, code) in [("long", "3600000", 0), ("short", "100", 1)] {
+        let new = NewTopic::named(topic).config("cleanup.policy", "compact").config("segment.ms", "1000");
+        let new = new.config("min.cleanable.dirty.ratio", "0.01").config("delete.retention.ms", retention_ms);
+        source.client.admin().create_topic(new).await?;
+        write(&source.client, topic, 0..2, 10).await?;
+        source.copy_to(&target, topic, 0).await?;
+        producer.send_and_wait(Record::to(topic).key("0")).await?;
+        // Offset 2 is the tombstone, and offset 3 is superseded.
+        let removed = if code == 0 { 3 } else { 2 };
+        let compacted = async || {
+            write(&source.client, topic, 1..2, 10).await?;
+            Ok(read_all(&source.client, topic)
+                .await?
+                .iter()
+                .all(|record| record.offset != removed)
+                .then_some(()))
+        };
+        eventually("compaction", compacted).await?;
+        source.copy_to(&target, &format!("{topic} --stop-on-loss"), code).await?;
+    }
+    assert_eq!(
+        losses(&source.copy_to(&target, "short", 0).await?)[0],
+        json!(["tombstones_expired", 2, null])
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_without_a_key_are_reported_and_the_rest_is_copied() -> Result<()> {
+    let (source, target) = Site::pair(1).await?;
+    source.client.producer().build().await?.send_and_wait(Record::to("t").value("no key")).await?;
+    source.client.admin().alter_topic(TopicAlteration::of("t").config("cleanup.policy", "compact")).await?;
+    write(&source.client, "t", 0..5, 10).await?;
+    source.copy_to(&target, "t --stop-on-loss", 1).await?;
+    assert_eq!(losses(&source.copy_to(&target, "t", 0).await?), json!([["missing_key", 0, 1]]));
+    assert_eq!(numbers(&read_all(&target.client, "t").await?), Vec::from_iter(0..5));
+    assert_eq!(target.status("")?["topics"][0]["losses"][0]["cause"], "missing_key");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exit_at_end_copies_but_fails_if_the_source_has_no_quorum() -> Result<()> {
+    let (mut source, target) = (Site::start(3).await?, Site::start(1).await?);
+    source.client.admin().create_topic(NewTopic::named("t").replication_factor(1)).await?;
+    write(&source.client, "t", 0..5, 10).await?;
+    let leader = source.client.admin().describe_topic("t").await?.partitions[0].replicas[0];
+    for other in (1..=3_u8).filter(|id| u32::from(*id) != leader) {
+        source.cluster.kill(other)?;
+    }
+    eventually("no quorum", async || Ok(source.client.admin().cluster_status().await?.quorum_loss)).await?;
+    let mirror = source.copy_to(&target, "t", 1).await?;
+    ensure!(mirror.output().contains("may be out of date"), "{}", mirror.output());
+    assert_eq!(numbers(&read_all(&target.client, "t").await?), Vec::from_iter(0..5));
+    Ok(())
 }

@@ -5,7 +5,9 @@ use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{
     command_line::{CommandLine, CommandOutput, finish},
     fixture::Fixture,
+    mirror::MirrorProcess,
     process::BrokerProcess,
+    waiting::eventually,
 };
 use std::{fs, path::Path, time::Duration};
 
@@ -63,9 +65,62 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
     ok(mirror, "")?;
     assert_eq!(ok("--profile west consume orders --group billing --count 2", "")?.text()?, "b\nc\n");
 
+    // The mirror may see these on the source, but may not read the topic there, nor commit for the group on the target.
+    ok("--profile east produce secret --create", "s\n")?;
+    ok("--profile east acl allow mirror --operation describe,describe-configs --topic secret", "")?;
+    ok("--profile west acl allow mirror --operation create,read,write --topic secret", "")?;
+    ok("--profile east consume orders --group audit --from beginning --count 1", "")?;
+    ok("--profile east acl allow mirror --operation describe --group audit", "")?;
+    ok("--profile east produce orders --partition 0", "d\n")?;
+    let errors =
+        run(profiles, &mirror.replace("--groups billing", "secret --groups .*"), "")?.expect_code(1)?.errors;
+    ensure!(errors.contains("topic secret failed") && errors.contains("group audit failed"), "{errors}");
+    assert_eq!(ok("--profile west consume orders --group billing --count 1", "")?.text()?, "d\n");
+    let status = ok("mirror status --target-profile west-mirror --lag-from-profile east-mirror", "")?;
+    ensure!(status.text()?.contains("group audit failed"), "{}", status.text()?);
+
     let mut command = CommandLine::new(CAIRN, "1").command(mirror.split(' '));
     command.env("CAIRN_PROFILES_FILE", profiles).env("CAIRN_PASSWORD", "of one cluster");
     let errors = finish(command.spawn()?, b"", Duration::from_secs(60))?.expect_code(2)?.errors;
     ensure!(errors.contains("would be sent to both clusters"), "{errors}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (root, profiles) = (fixture.path().display(), &fixture.path().join("profiles.toml"));
+    let ok = |line: String, input: &str| run(profiles, &line, input)?.expect_code(0);
+    let _west = start(&fixture, profiles, "west")?;
+    // Each call replaces the source's authority, and with it the mirror's certificate.
+    let secure_source = |name: &str, address: &str| {
+        ok(format!("security init {root}/{name} --hosts localhost --client app --acl-mode audit"), "")?;
+        for file in ["ca.pem", "app.pem", "app.key"] {
+            fs::copy(format!("{root}/{name}/clients/{file}"), format!("{root}/{file}"))?;
+        }
+        let command = fixture.broker().argument(format!("--security-dir={root}/{name}/broker-1"));
+        command.argument(format!("--listeners=grpc://{address}?auth=mtls")).expecting_warning("WARN").start()
+    };
+    let east = secure_source("first", "127.0.0.1:0")?;
+    let address = east.grpc_address().to_owned();
+    let files = format!("--ca-file {root}/ca.pem --cert-file {root}/app.pem --key-file {root}/app.key");
+    ok(format!("profile set east --broker {address} {files}"), "")?;
+    ok("--profile east produce orders --create".into(), "a\n")?;
+    let line = "mirror orders --source-profile east --target-profile west";
+    let mut command = CommandLine::new(CAIRN, "1").command(line.split(' '));
+    command.env("CAIRN_PROFILES_FILE", profiles);
+    let mirror = MirrorProcess::spawn(command)?;
+    let copied = async |count: f64| {
+        let enough =
+            async || Ok(mirror.metric("cairn_mirror_records_total")?.filter(|total| *total >= count));
+        eventually("copied records", enough).await.with_context(|| mirror.output())
+    };
+    copied(1.0).await?;
+
+    ok("--profile west user set-password admin --from-file -".into(), "a renewed password")?;
+    fs::write(format!("{root}/west/clients/admin.password"), "a renewed password")?;
+    east.kill()?;
+    let _east = secure_source("second", &address)?;
+    ok("--profile east produce orders".into(), "b\n")?;
+    copied(2.0).await.map(drop)
 }
