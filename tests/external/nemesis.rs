@@ -84,6 +84,16 @@ fn one_direction_is_lost() -> Result<()> {
 }
 
 #[test]
+fn cut_link_between_two_brokers() -> Result<()> {
+    run_scenario(3, Fault::CutLink)
+}
+
+#[test]
+fn cut_off_broker_still_has_clients() -> Result<()> {
+    run_scenario(3, Fault::CutOff)
+}
+
+#[test]
 fn a_third_of_what_brokers_send_is_lost() -> Result<()> {
     run_scenario(3, Fault::BadLinks)
 }
@@ -106,6 +116,11 @@ fn all_brokers_are_restarted_in_turn() -> Result<()> {
 #[test]
 fn transactions_survive_kills_and_a_pause() -> Result<()> {
     run_transactions(|_| vec![Fault::KillOne, Fault::Pause, Fault::KillAll])
+}
+
+#[test]
+fn transactions_survive_cuts_between_brokers() -> Result<()> {
+    run_transactions(|_| vec![Fault::CutOff, Fault::CutLink])
 }
 
 #[test]

@@ -6,6 +6,9 @@ use rand::{Rng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 use std::{fs, thread::sleep, time::Duration};
 
+/// A cut outlasts an election and a session timeout, so that clients meet deposed leaders and coordinators.
+const CUT_DURATION_MIN: Duration = Duration::from_secs(5);
+
 /// One kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -21,6 +24,10 @@ pub enum Fault {
     LinkDown,
     /// Traffic from one host to another is dropped, in that direction only.
     OneWay,
+    /// Two brokers cannot reach each other. Clients reach all brokers.
+    CutLink,
+    /// One broker, often the controller, can reach no other broker. Clients reach all brokers.
+    CutOff,
     /// Packets from brokers are dropped, delayed, reordered or duplicated.
     BadLinks,
     /// The disk of one broker, or of every broker, is full.
@@ -39,6 +46,8 @@ pub const FAULTS: &[(Fault, &str)] = &[
     (Fault::Pause, "pause"),
     (Fault::LinkDown, "link-down"),
     (Fault::OneWay, "one-way"),
+    (Fault::CutLink, "cut-link"),
+    (Fault::CutOff, "cut-off"),
     (Fault::BadLinks, "bad-links"),
     (Fault::DiskFull, "disk-full"),
     (Fault::Wipe, "wipe"),
@@ -103,6 +112,14 @@ pub(super) fn inject(
             cluster.set_link_up(victim, true)
         }
         Fault::OneWay => one_way(cluster, victim, duration, random),
+        Fault::CutLink | Fault::CutOff => {
+            let victim = controller.filter(|_| random.random_bool(0.5)).unwrap_or(victim);
+            let mut others: Vec<u8> = ids.into_iter().filter(|id| *id != victim).collect();
+            if fault == Fault::CutLink {
+                others = vec![*others.choose(random).context("another broker")?];
+            }
+            cut_links(cluster, victim, &others, CUT_DURATION_MIN + duration)
+        }
         Fault::BadLinks => {
             let links = cluster.begin_bad_links(random.random())?;
             sleep(duration);
@@ -131,6 +148,17 @@ fn kill(cluster: &mut Cluster, id: u8, downtime: Duration) -> Result<()> {
     cluster.kill(id)?;
     sleep(downtime);
     cluster.start_one(id)
+}
+
+fn cut_links(cluster: &Cluster, victim: u8, others: &[u8], duration: Duration) -> Result<()> {
+    let set_reachable = |reachable| {
+        let mut directions = others.iter().flat_map(|other| [(victim, *other), (*other, victim)]);
+        directions
+            .try_for_each(|(from, to)| cluster.set_reachable(Host::Broker(from), Host::Broker(to), reachable))
+    };
+    set_reachable(false)?;
+    sleep(duration);
+    set_reachable(true)
 }
 
 fn one_way(cluster: &Cluster, victim: u8, duration: Duration, random: &mut ChaCha8Rng) -> Result<()> {

@@ -102,7 +102,7 @@ async fn round(
         wait_for_ack(&recorder).await?;
         tokio::time::sleep(Duration::from_millis(random.random_range(200..1500))).await;
         let controller = match fault {
-            Fault::KillController => {
+            Fault::KillController | Fault::CutLink | Fault::CutOff => {
                 client.admin().cluster_status().await.ok().and_then(|status| status.controller)
             }
             _ => None,
