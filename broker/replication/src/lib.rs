@@ -42,6 +42,7 @@ mod transactions;
 /// * An end costs nothing while no partition has anything to send.
 pub mod stream {
     pub(crate) mod handles;
+    pub(crate) mod proof_schedule;
     pub(crate) mod receiver;
     pub(crate) mod registry;
     pub(crate) mod sender;
@@ -58,6 +59,7 @@ pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError};
 pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::stats::{FetchMeter, Unread, UnreadQuery};
 pub use manager::{Replicas, feature_level::record_level};
+pub use partition::proof::{OnCutOff, OnProved, QuorumProof};
 pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, ProduceRequest, Produced};

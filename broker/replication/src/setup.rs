@@ -58,6 +58,8 @@ pub enum ReplicationPlant {
     AnySequenceAfterDeletion,
     /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.
     RejectionsIgnored,
+    /// A leader responds from memory without proving that it still leads.
+    LeadershipNotProved,
     /// A leader accepts a grant although the log has its transaction's marker.
     GrantNotRechecked,
     /// A leader appends a marker again, which may end the producer's next transaction.

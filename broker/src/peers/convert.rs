@@ -46,6 +46,7 @@ pub(crate) fn encode_report(report: Report) -> wire::Report {
         log_start: position.log_start.get(),
         pauses: position.is_paused,
         compacted_to: position.compacted_to.get(),
+        probe: position.probe,
     };
     let positions = report.positions.into_iter().map(position).collect();
     wire::Report { opening: None, bytes_taken: report.bytes_consumed, positions }
@@ -69,6 +70,7 @@ pub(crate) fn decode_report(message: wire::Report) -> Result<Report, InvalidMess
             log_start: offset("log_start", position.log_start)?,
             is_paused: position.pauses,
             compacted_to: offset("compacted_to", position.compacted_to)?,
+            probe: position.probe,
         })
     };
     let positions = message.positions.into_iter().map(position).collect::<Result<_, InvalidMessage>>()?;
@@ -89,6 +91,7 @@ pub(crate) fn encode_push(push: Push) -> wire::Push {
                 cleaning_floor: records.cleaning.floor.get(),
                 cleaning_target: records.cleaning.target.get(),
                 tombstones_dropped_below: records.cleaning.dropped_below.get(),
+                probe: records.probe,
             };
             (records.stream_id, What::Records(content), records.batches)
         }
@@ -133,6 +136,7 @@ pub(crate) fn decode_push(message: wire::Push) -> Result<Push, InvalidMessage> {
             from: offset("from", records.from)?,
             next_offset: offset("next_offset", records.next_offset)?,
             batches: message.batches,
+            probe: records.probe,
             high_watermark: offset("high_watermark", records.high_watermark)?,
             log_start: offset("log_start", records.log_start)?,
             start_cause: decode_cause(records.start_cause())?,
@@ -208,6 +212,7 @@ mod tests {
             log_start: Offset(2),
             is_paused: true,
             compacted_to: Offset(6),
+            probe: Some(11),
         };
         let sent = Report { bytes_consumed: 100, positions: vec![position] };
         assert_eq!(decode_report(encode_report(sent.clone())), Ok(sent));
@@ -225,7 +230,7 @@ mod tests {
         let Ok(Push::Records(received)) = decode_push(old) else { panic!("records were sent") };
         assert_eq!(received.cleaning, Cleaning::default());
         let cleaning = Cleaning { floor: Offset(3), target: Offset(4), dropped_below: Offset(5) };
-        let sent = Push::Records(PushedRecords { cleaning, ..received });
+        let sent = Push::Records(PushedRecords { cleaning, probe: 11, ..received });
         assert_eq!(decode_push(encode_push(sent.clone())), Ok(sent));
     }
 

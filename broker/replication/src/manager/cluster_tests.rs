@@ -7,6 +7,7 @@ mod disk_stall;
 mod failover;
 mod full_disk;
 mod in_sync;
+mod proofs;
 mod reassignment;
 mod repair;
 mod replaced_process;

@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
 pub(crate) mod produce;
+mod proofs;
 mod reads;
 pub(crate) mod receiver;
 pub(crate) mod reconciler;

@@ -2,6 +2,7 @@
 
 use super::{
     Effects, Partition, Role,
+    proof::ProofWaiter,
     waiters::{Completion, Parked},
 };
 use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
@@ -37,6 +38,11 @@ impl Partition {
         match self.try_append(&accepted, may_resume) {
             Ok((appended, epoch, log)) => {
                 self.ack_or_park(&appended, (epoch, log), accepted.observer, (accepted.acks, accepted.done));
+            }
+            // A successor may have the missing batches, and this error makes a producer stop or restart its sequence.
+            Err(error @ ProduceError::OutOfOrderSequence { .. }) if accepted.acks == Acks::All => {
+                let rejection = Completion { done: accepted.done, result: Err(error) };
+                self.prove(accepted.sent, ProofWaiter::Rejection(rejection));
             }
             Err(error) => self.reject_batch(accepted, error),
         }
@@ -81,6 +87,7 @@ impl Partition {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
         match &self.state.lock().role {
+            Role::Leader(leading) if leading.proofs.is_cut_off() => Err(ProduceError::NotLeader),
             Role::Leader(leading) => leading.state.admit(sent, acks),
             Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),
             Role::Offline(reason) => Err(ProduceError::Offline(reason.clone())),

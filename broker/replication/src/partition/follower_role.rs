@@ -28,6 +28,8 @@ pub(super) struct FollowerRole {
     log_start: Offset,
     /// All pushes are dropped until the stream restarts.
     is_paused: bool,
+    /// The leader's newest probe, which every position echoes.
+    probe: u64,
 }
 
 impl FollowerRole {
@@ -78,8 +80,14 @@ impl Partition {
             let queue = self.shared.receiver(follower.leader);
             let log_start = Offset::ZERO;
             let [is_queued, is_paused] = [false; 2];
-            state.role =
-                Role::Follower(FollowerRole { state: follower, queue, is_queued, log_start, is_paused });
+            state.role = Role::Follower(FollowerRole {
+                state: follower,
+                queue,
+                is_queued,
+                log_start,
+                is_paused,
+                probe: 0,
+            });
         }
         drop(state);
         if is_planted!(self.shared, TruncateToHighWatermark) {
@@ -160,6 +168,7 @@ impl Partition {
             log_start: followed.log_start,
             is_paused: followed.is_paused,
             compacted_to: log.checkpointed_compacted_to(),
+            probe: Some(followed.probe),
         })
     }
 
@@ -220,7 +229,8 @@ impl Partition {
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
         let replicated = replicated_offset(log, followed.state.durability);
-        let needs_report = followed.state.on_appended(log.end(), replicated);
+        let needs_report = followed.state.on_appended(log.end(), replicated) || pushed.probe > followed.probe;
+        followed.probe = followed.probe.max(pushed.probe);
         followed.state.last_epoch = last_epoch;
         match appended {
             Ok(()) if needs_report => self.queue_report(followed, effects),

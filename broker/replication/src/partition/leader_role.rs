@@ -3,6 +3,7 @@
 
 use super::{
     Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters, fail_all, leave_role,
+    proof::{OnCutOff, ProofWaiter},
     streams::PartitionStream,
 };
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
         isr::Reply,
         leader::{FollowerReport, LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
         messages::{IsrChange, Position, PositionRejection, Push},
+        proof::Proofs,
     },
     setup::is_planted,
 };
@@ -25,6 +27,8 @@ use std::sync::Arc;
 /// A partition that this broker leads.
 pub(super) struct LeaderRole {
     pub(super) state: LeaderState,
+    pub(super) proofs: Proofs<ProofWaiter>,
+    pub(super) on_cut_off: Option<OnCutOff>,
     /// One stream per follower that has reported in this epoch.
     pub(super) streams: Vec<PartitionStream>,
     /// Deletions that wait for every in-sync replica to apply them.
@@ -116,6 +120,9 @@ impl Partition {
                 leading.fail_deletes(&DeleteRecordsError::NotLeader, &mut effects);
             }
             fail_all(&mut state, &mut effects, "another leader epoch began before the batch was committed");
+            if let Role::Leader(leading) = &mut state.role {
+                leading.proofs = Proofs::new();
+            }
         }
         self.after_change(&mut state, &mut effects);
         drop(state);
@@ -136,7 +143,14 @@ impl Partition {
         leader.on_deleted(start);
         #[cfg(feature = "planted-bugs")]
         let leader = leader.planted(self.shared.plant);
-        let leading = LeaderRole { state: leader, streams: Vec::new(), deletes: Vec::new(), watched: false };
+        let leading = LeaderRole {
+            state: leader,
+            proofs: Proofs::new(),
+            on_cut_off: None,
+            streams: Vec::new(),
+            deletes: Vec::new(),
+            watched: false,
+        };
         state.role = Role::Leader(leading);
     }
 
@@ -287,6 +301,7 @@ impl Partition {
     ) {
         let Role::Leader(leading) = &mut state.role else { return };
         let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
+        leading.proofs.on_echo(&leading.state, sender.follower, position.probe);
         let report = FollowerReport {
             broker: sender.follower,
             broker_epoch: sender.epoch,

@@ -6,6 +6,7 @@ mod append;
 mod follower_role;
 mod leader_role;
 mod maintenance;
+pub(crate) mod proof;
 pub(crate) mod ranges;
 pub(crate) mod read;
 mod resume;
@@ -374,6 +375,7 @@ fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str
         state.last_high_watermark = high_watermark;
     }
     if let Role::Leader(leading) = &mut state.role {
+        leading.fail_proofs(&state.outbox, effects);
         leading.fail_deletes(&DeleteRecordsError::NotLeader, effects);
     }
     state.role = role;
@@ -383,6 +385,8 @@ fn leave_role(state: &mut State, role: Role, effects: &mut Effects, reason: &str
 /// Completes the waiters that the leader's offsets now cover.
 fn complete_waiters(state: &mut State, log: &Log, effects: &mut Effects) {
     let State { role: Role::Leader(leading), acks, outbox, fetches, .. } = state else { return };
+    // First, so that a held rejection precedes the acknowledgement of any later batch.
+    leading.complete_proofs(outbox, effects);
     let leader = &leading.state;
     acks.report_synced(leader.own());
     let mut any = false;
@@ -405,6 +409,9 @@ fn complete_waiters(state: &mut State, log: &Log, effects: &mut Effects) {
 }
 
 fn fail_all(state: &mut State, effects: &mut Effects, reason: &str) {
+    if let Role::Leader(leading) = &mut state.role {
+        leading.fail_proofs(&state.outbox, effects);
+    }
     let error = ProduceError::OutcomeUnknown(reason.to_string());
     for parked in state.acks.drain() {
         state.outbox.push(Completion { done: parked.done, result: Err(error.clone()) });

@@ -91,6 +91,11 @@ pub struct OffsetLookup {
 impl Partition {
     pub(crate) fn read(&self, request: &ReadRequest, residency: Residency) -> Result<Read, FetchError> {
         let (log, view) = self.read_view(request.leader_epoch, request.from_follower)?;
+        // Committed records stay readable, but a consumer that has read them must look for the next ones elsewhere.
+        let is_at_end = |visible| request.offset >= readable_end(log, visible, request.isolation);
+        if self.is_cut_off() && view.visible_high_watermark.is_none_or(is_at_end) {
+            return Err(FetchError::NotLeader);
+        }
         let high_watermark = view.visible_high_watermark.ok_or(FetchError::NotAvailable)?;
         let (start, end) = (log.start(), log.end());
         let offset = request.offset;

@@ -11,8 +11,8 @@ use cairn_base::ids::{BrokerId, Offset};
 use cairn_storage::{Cleaning, DeletionCause, Log, ReadError, ReadRun, Residency};
 use std::sync::Arc;
 
-/// High watermark, log start and cleaning floor.
-type Marks = (Offset, Offset, Cleaning);
+/// High watermark, log start, cleaning floor and probe.
+type Marks = (Offset, Offset, Cleaning, u64);
 
 /// The replication stream to one follower.
 pub(super) struct PartitionStream {
@@ -79,7 +79,7 @@ impl Partition {
         QueueEntry { partition: Arc::clone(self), number: stream_id.number }
     }
 
-    /// Queues all followers' streams after an append.
+    /// Queues all followers' streams after an append or a new probe.
     pub(super) fn push_records(self: &Arc<Self>, leading: &mut LeaderRole, effects: &mut Effects) {
         for stream in leading.streams.iter_mut().filter(|stream| !stream.queued) {
             stream.queued = true;
@@ -100,7 +100,8 @@ impl Partition {
         (high_watermark, log_start): (Offset, Offset),
         effects: &mut Effects,
     ) -> bool {
-        let marks = (high_watermark, log_start, self.log.as_ref().map(Log::cleaning).unwrap_or_default());
+        let cleaning = self.log.as_ref().map(Log::cleaning).unwrap_or_default();
+        let marks = (high_watermark, log_start, cleaning, leading.proofs.probe());
         let is_outdated = |stream: &&mut PartitionStream| stream.sent_marks != Some(marks) && !stream.queued;
         let mut any = false;
         for stream in leading.streams.iter_mut().filter(is_outdated) {
@@ -155,7 +156,7 @@ impl Partition {
             true => Some(DeletionCause::DeleteRecords),
             false => start_cause(log_start),
         };
-        let priority = leading.priority(sender.follower);
+        let (priority, probe) = (leading.priority(sender.follower), leading.proofs.probe());
         let Some(stream) = leading.stream(sender) else { return SendOutcome::Nothing };
         if stream.stream_id != stream_id {
             // The stream was restarted in the meantime, and the new one has its own queue entry.
@@ -163,7 +164,7 @@ impl Partition {
         }
         // After the read: `dropped_below` must cover every tombstone that the batches lack.
         let cleaning = log.cleaning();
-        let marks = (high_watermark, log_start, cleaning);
+        let marks = (high_watermark, log_start, cleaning, probe);
         // Checked under the lock, so that a later append finds the stream unqueued and queues it.
         let has_more = next_offset < log.end();
         let has_update = has_more || !batches.is_empty() || stream.sent_marks != Some(marks);
@@ -191,6 +192,7 @@ impl Partition {
             log_start,
             start_cause,
             cleaning,
+            probe,
         };
         SendOutcome::Push { push: Push::Records(push), bytes, more }
     }

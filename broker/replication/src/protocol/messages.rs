@@ -34,6 +34,8 @@ pub struct Position {
     /// Its input to the cleaning floor:
     /// [`Log::checkpointed_compacted_to`](cairn_storage::Log::checkpointed_compacted_to).
     pub compacted_to: Offset,
+    /// The highest [`PushedRecords::probe`] received in this leader epoch. `None` from a build that ignores probes.
+    pub probe: Option<u64>,
 }
 
 /// Follower to leader: everything that changed since the last report.
@@ -48,7 +50,7 @@ pub struct Report {
 /// Leader to follower, about one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Push {
-    /// Records, or only a new high watermark, log start or cleaning floor.
+    /// Records, or only a new high watermark, log start, cleaning floor or probe.
     Records(PushedRecords),
     /// The follower's log has records that the leader's lacks. Gives an upper bound for the point of divergence.
     Diverging {
@@ -98,6 +100,8 @@ pub struct PushedRecords {
     pub start_cause: Option<DeletionCause>,
     /// The partition's cleaning floor, and the offsets that go with it.
     pub cleaning: Cleaning,
+    /// A number that the follower echoes when it rises, to prove that it still follows this leader.
+    pub probe: u64,
 }
 
 impl PushedRecords {

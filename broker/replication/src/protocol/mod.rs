@@ -5,6 +5,7 @@ pub(crate) mod follower;
 pub(crate) mod isr;
 pub(crate) mod leader;
 pub(crate) mod messages;
+pub(crate) mod proof;
 pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;

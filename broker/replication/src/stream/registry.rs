@@ -2,7 +2,9 @@
 //! and the partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in
 //! the lock order.
 
-use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
+use super::{
+    handles::PartitionHandle, proof_schedule::ProofSchedule, receiver::ReceiverQueue, sender::SenderQueue,
+};
 use crate::{
     ReplicasOptions, RequestGrant,
     protocol::{leader::IsrContext, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX},
@@ -43,6 +45,7 @@ pub(crate) struct SharedState<P> {
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
+    pub(crate) proofs: ProofSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) request_grant: OnceLock<RequestGrant>,
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
@@ -82,6 +85,7 @@ impl<P: PartitionHandle> SharedState<P> {
             #[cfg(feature = "planted-bugs")]
             plant: options.plant,
             traffic: BrokerTraffic::default(),
+            proofs: ProofSchedule::new(),
             rejections: Mutex::default(),
             request_grant: OnceLock::new(),
             any_topic_may_be_recreated: AtomicBool::new(false),
@@ -270,7 +274,7 @@ impl<P: PartitionHandle> SharedState<P> {
         senders.values().for_each(|sender| sender.end());
         let receivers = std::mem::take(&mut *self.receivers.write());
         receivers.values().for_each(|receiver| receiver.end());
-        drop((self.take_watched(), self.take_advanced()));
+        drop((self.take_watched(), self.take_advanced(), self.proofs.take_watched()));
         self.pending_isr.lock().clear();
     }
 }

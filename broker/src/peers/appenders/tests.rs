@@ -12,6 +12,7 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
     let partition =
         TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(partition) };
     Push::Records(PushedRecords {
+        probe: 0,
         stream_id: StreamId { partition, leader_epoch: LeaderEpoch(0), number },
         from: Offset(0),
         next_offset: Offset(1),

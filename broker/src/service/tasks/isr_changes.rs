@@ -37,7 +37,7 @@ impl IsrProposer {
                 () = stop.cancelled() => return,
                 changed = isr_events.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
-                _ = ticker.tick(), if has_peers => self.tick().await,
+                _ = ticker.tick(), if has_peers => self.tick(&mut proposals).await,
                 // Do not rescan: a result that needs a new proposal is signalled separately, and the other changes are
                 // still in flight. With thousands of them, a scan per result would dominate the cost.
                 Some(_) = proposals.join_next() => continue,
@@ -51,10 +51,21 @@ impl IsrProposer {
             }
         }
     }
-    /// Checks for lagging followers on a blocking thread, because the check takes partition locks.
-    async fn tick(&self) {
-        let replicas = self.replicas.clone();
+
+    /// Checks for lagging followers and pending proofs on a blocking thread, because the checks take partition locks.
+    async fn tick(&self, proposals: &mut JoinSet<()>) {
+        let Self { metadata, replicas } = self.clone();
+        let due = tokio::task::spawn_blocking(move || {
+            replicas.tick();
+            replicas.tick_proofs(metadata.has_quorum_contact())
+        });
         // Fails only when the process exits.
-        let _ = tokio::task::spawn_blocking(move || replicas.tick()).await;
+        for proof in due.await.unwrap_or_default() {
+            let Self { metadata, replicas } = self.clone();
+            proposals.spawn(async move {
+                let result = metadata.propose(proof.command.clone()).await;
+                replicas.on_quorum_proof(&proof, &result);
+            });
+        }
     }
 }

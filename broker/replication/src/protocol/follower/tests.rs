@@ -85,6 +85,7 @@ fn high_watermark_follows_the_leader_up_to_the_log_end() {
 #[test]
 fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
     let pushed = |log_start, start_cause| PushedRecords {
+        probe: 0,
         stream_id: StreamId {
             partition: cairn_base::ids::TopicPartition {
                 topic: cairn_base::ids::TopicId(uuid::Uuid::nil()),

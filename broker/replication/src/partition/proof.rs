@@ -1,0 +1,178 @@
+//! Holds responses until the leader has proved its leadership, and fails requests while the replica is cut off.
+//! `protocol::proof` makes the decisions.
+
+use super::{
+    Effects, Partition, Role, State, fail_all,
+    leader_role::LeaderRole,
+    waiters::{Completion, Outbox},
+};
+use crate::{ProduceError, setup::is_planted};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerId, LeaderEpoch, TopicPartition},
+};
+use cairn_metadata::Command;
+use std::sync::Arc;
+
+/// Called under the partition's lock when its leader becomes cut off. It must not block or call back.
+pub type OnCutOff = Box<dyn Fn() + Send>;
+
+/// Called under the partition's lock when a proof succeeds, and dropped if it fails. It must not block or call back.
+pub type OnProved = Box<dyn FnOnce() + Send>;
+
+/// A leader's request that the metadata quorum confirm its leader epoch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QuorumProof {
+    /// The command to propose. It names the current ISR, so it changes nothing.
+    pub command: Command,
+    pub(crate) partition: TopicPartition,
+    pub(crate) leader_epoch: LeaderEpoch,
+    probe: u64,
+}
+
+/// What waits for a proof.
+pub(crate) enum ProofWaiter {
+    Request(OnProved),
+    /// The rejection of a batch that a successor might accept.
+    Rejection(Completion),
+}
+
+impl ProofWaiter {
+    fn complete(self, is_proved: bool, outbox: &Arc<Outbox>, effects: &mut Effects) {
+        match self {
+            Self::Request(done) if is_proved => done(),
+            Self::Request(_) => {}
+            Self::Rejection(Completion { done, result }) => {
+                let result = if is_proved { result } else { Err(ProduceError::NotLeader) };
+                outbox.push(Completion { done, result });
+                effects.outboxes.push(Arc::clone(outbox));
+            }
+        }
+    }
+}
+
+impl LeaderRole {
+    pub(super) fn complete_proofs(&mut self, outbox: &Arc<Outbox>, effects: &mut Effects) {
+        while let Some(waiter) = self.proofs.pop_proved(&self.state) {
+            waiter.complete(true, outbox, effects);
+        }
+    }
+
+    pub(super) fn fail_proofs(&mut self, outbox: &Arc<Outbox>, effects: &mut Effects) {
+        self.proofs.drain().for_each(|waiter| waiter.complete(false, outbox, effects));
+    }
+}
+
+impl Partition {
+    /// Starts a proof that this broker leads the partition, in `epoch` if one is given.
+    pub(crate) fn prove(self: &Arc<Self>, epoch: Option<LeaderEpoch>, waiter: ProofWaiter) {
+        let (mut state, mut effects) = (self.state.lock(), Effects::default());
+        let State { role, outbox, .. } = &mut *state;
+        match (role, &self.log) {
+            (Role::Leader(_), _) if is_planted!(self.shared, LeadershipNotProved) => {
+                waiter.complete(true, outbox, &mut effects);
+            }
+            (Role::Leader(leading), Some(log))
+                if !leading.proofs.is_cut_off() && epoch.is_none_or(|sent| sent == leading.state.epoch()) =>
+            {
+                leading.proofs.push(self.shared.next_number(), log.end(), self.shared.clock.now(), waiter);
+                leading.complete_proofs(outbox, &mut effects);
+                if leading.proofs.has_pending() {
+                    self.push_records(leading, &mut effects);
+                    self.shared.proofs.watch(self);
+                }
+            }
+            _ => waiter.complete(false, outbox, &mut effects),
+        }
+        drop(state);
+        effects.run();
+    }
+
+    fn is_connected(&self, follower: BrokerId) -> bool {
+        self.shared.sender(follower).is_some()
+    }
+
+    /// Fails the proofs that have timed out. Returns the request to send to the quorum, if one is due.
+    pub(crate) fn tick_proofs(
+        self: &Arc<Self>,
+        now: Monotonic,
+        effects: &mut Effects,
+    ) -> Option<QuorumProof> {
+        let mut state = self.state.lock();
+        let State { role: Role::Leader(leading), outbox, .. } = &mut *state else { return None };
+        while let Some(waiter) = leading.proofs.pop_expired(now) {
+            waiter.complete(false, outbox, effects);
+        }
+        if !leading.proofs.has_pending() {
+            return None;
+        }
+        self.shared.proofs.watch(self);
+        if self.shared.proofs.lacks_quorum() {
+            return None;
+        }
+        let with_epoch = |member| Some((member, self.shared.registered_epoch(member)?));
+        let (broker, broker_epoch) = with_epoch(self.shared.broker)?;
+        let isr = leading.state.metadata.isr.iter().map(with_epoch).collect::<Option<_>>()?;
+        let probe = leading.proofs.take_quorum_probe(&leading.state, now, |peer| self.is_connected(peer))?;
+        let (partition, (leader_epoch, partition_epoch)) = (self.id, leading.state.epochs());
+        let command =
+            Command::ChangePartition { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr };
+        Some(QuorumProof { command, partition, leader_epoch, probe })
+    }
+
+    /// Handles the quorum's response.
+    pub(crate) fn on_quorum_proof(&self, proof: &QuorumProof, is_confirmed: bool, effects: &mut Effects) {
+        if let State { role: Role::Leader(leading), outbox, .. } = &mut *self.state.lock()
+            && leading.state.epoch() == proof.leader_epoch
+        {
+            leading.proofs.on_quorum_response(is_confirmed.then_some(proof.probe));
+            leading.complete_proofs(outbox, effects);
+        }
+    }
+
+    /// Checks whether this replica is cut off, and then fails the requests that wait on it. Returns whether it is.
+    pub(crate) fn check_contact(self: &Arc<Self>, effects: &mut Effects) -> bool {
+        let mut state = self.state.lock();
+        match &mut state.role {
+            Role::Leader(leading) if !self.shared.proofs.lacks_quorum() => leading.proofs.end_check(),
+            Role::Leader(leading) => {
+                let probe = self.shared.next_number();
+                if leading.proofs.check(&leading.state, probe, |peer| self.is_connected(peer)) {
+                    leading.on_cut_off.iter().for_each(|notify| notify());
+                    leading.fail_deletes(&crate::DeleteRecordsError::NotLeader, effects);
+                    fail_all(&mut state, effects, "the leader is cut off from its followers and the quorum");
+                } else {
+                    self.push_records(leading, effects);
+                }
+            }
+            _ => {}
+        }
+        let is_cut_off = self.is_role_cut_off(&state.role);
+        if is_cut_off {
+            state.fetches.take_all(&mut effects.wakes);
+        }
+        is_cut_off
+    }
+
+    /// Whether this replica reaches neither the quorum nor the replicas that it depends on. Takes no lock while the broker
+    /// has quorum contact.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.shared.proofs.lacks_quorum() && self.is_role_cut_off(&self.state.lock().role)
+    }
+
+    fn is_role_cut_off(&self, role: &Role) -> bool {
+        self.shared.proofs.lacks_quorum()
+            && match role {
+                Role::Leader(leading) => leading.proofs.is_cut_off(),
+                Role::Follower(followed) => self.shared.receiver(followed.state.leader).is_none(),
+                Role::Idle | Role::Offline(_) | Role::Deleted => false,
+            }
+    }
+
+    /// See [`Replicas::watch_cut_off`](crate::Replicas::watch_cut_off).
+    pub(crate) fn watch_cut_off(&self, notify: OnCutOff) -> bool {
+        let Role::Leader(leading) = &mut self.state.lock().role else { return false };
+        leading.on_cut_off = Some(notify);
+        true
+    }
+}

@@ -1,0 +1,54 @@
+//! The broker-wide state of leadership proofs: the partitions with pending proofs, and the contact with the quorum.
+
+use super::handles::PartitionHandle;
+use cairn_base::{clock::Monotonic, ids::LogId};
+use parking_lot::Mutex;
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+/// How often a broker without quorum contact checks its replicas. Followers have this long to echo a probe.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Schedules the periodic work of all partitions' proofs.
+pub(crate) struct ProofSchedule<P> {
+    watched: Mutex<BTreeMap<LogId, P>>,
+    lacks_quorum: AtomicBool,
+    checked_at: Mutex<Monotonic>,
+    /// The result of the last check. See [`Replicas::is_broker_cut_off`](crate::Replicas::is_broker_cut_off).
+    pub(crate) is_broker_cut_off: AtomicBool,
+}
+
+impl<P: PartitionHandle> ProofSchedule<P> {
+    pub(crate) fn new() -> Self {
+        let (watched, lacks_quorum, checked_at, is_broker_cut_off) = Default::default();
+        Self { watched, lacks_quorum, checked_at, is_broker_cut_off }
+    }
+
+    /// Schedules a partition with pending proofs for the next tick.
+    pub(crate) fn watch(&self, partition: &P) {
+        self.watched.lock().insert(partition.log_id(), partition.clone());
+    }
+
+    pub(crate) fn take_watched(&self) -> BTreeMap<LogId, P> {
+        std::mem::take(&mut *self.watched.lock())
+    }
+
+    /// Whether the broker had no contact with the quorum at the last tick.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.lacks_quorum.load(Ordering::Relaxed)
+    }
+
+    /// Records the state of the quorum contact. Returns whether all replicas must be checked now.
+    pub(crate) fn on_tick(&self, lacks_quorum: bool, now: Monotonic) -> bool {
+        let has_changed = self.lacks_quorum.swap(lacks_quorum, Ordering::Relaxed) != lacks_quorum;
+        let mut checked_at = self.checked_at.lock();
+        let is_due = has_changed || (lacks_quorum && now.since(*checked_at) >= CHECK_INTERVAL);
+        if is_due {
+            *checked_at = now;
+        }
+        is_due
+    }
+}
