@@ -60,6 +60,35 @@ impl Coordinator {
         if self.context.ready(group).await { Ok(()) } else { Err(CoordinatorError::NotCoordinator) }
     }
 
+    /// Proves that this broker still coordinates the group. The other calls may respond from memory, so call this before
+    /// any of them whose response a client acts on.
+    ///
+    /// # Errors
+    /// Another broker coordinates the group, or may do so. See [`CoordinatorError`].
+    pub async fn prove(&self, group: &str) -> Result<(), CoordinatorError> {
+        let shard = self.shard(group)?;
+        if self.context.options.groups.planted.is(crate::CoordinatorBug::GroupWithoutProof) {
+            return Ok(());
+        }
+        self.context.prove(&shard).await.then_some(()).ok_or(CoordinatorError::NotCoordinator)
+    }
+
+    /// Runs a commit. Its write proves that this broker coordinates the group, so only a rejection waits for a proof.
+    ///
+    /// # Errors
+    /// Those of `commit` and of [`Self::prove`].
+    pub async fn prove_rejection<T>(
+        &self,
+        group: &str,
+        commit: impl Future<Output = Result<T, CoordinatorError>>,
+    ) -> Result<T, CoordinatorError> {
+        let result = commit.await;
+        if let Err(CoordinatorError::Group(_) | CoordinatorError::Native(_)) = result {
+            self.prove(group).await?;
+        }
+        result
+    }
+
     /// Submits a join request and sets its `waiter`. The group has received the request when this returns; the returned
     /// future yields the response.
     ///
@@ -280,7 +309,7 @@ impl Coordinator {
         let Some(partition) = self.partition_of(group)? else {
             return Err(CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()));
         };
-        self.context.shard(partition).ok_or(CoordinatorError::NotCoordinator)
+        self.context.serving_shard(partition).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// Like [`Self::shard`], but rejects the empty name. As in Kafka, that group can have offsets but no members.

@@ -7,9 +7,13 @@ pub enum CoordinatorBug {
     /// The transaction coordinator sends markers before its decision is durable.
     MarkerBeforeDecision,
     /// The transaction coordinator has a leader abort a transaction without proving that it is still the coordinator.
-    AbortWithoutBarrier,
+    AbortWithoutProof,
+    /// The transaction coordinator acknowledges a repeated request without proving that it is still the coordinator.
+    RepeatWithoutProof,
     /// A repeated request to end a transaction returns the current identity, even to a fenced producer.
     FencedToldEpoch,
+    /// The group coordinator responds from memory without proving that it is still the coordinator.
+    GroupWithoutProof,
     /// Transactional offsets take effect in the order of their markers instead of their records.
     OffsetsInMarkerOrder,
     /// A fetch of stable offsets ignores transactional offsets whose write is in flight.

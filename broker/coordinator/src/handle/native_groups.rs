@@ -55,18 +55,23 @@ impl Coordinator {
         check_commit(group, &commit.offsets)?;
         let shard = self.named_shard(group)?;
         let (responder, receiver) = oneshot::channel();
-        let rejected = {
+        let (rejected, writes) = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             let checked = state.groups.native_commit(group, commit)?;
-            if checked.records.is_empty() {
-                return Ok(checked.rejected);
+            let writes = !checked.records.is_empty();
+            if writes {
+                let action =
+                    AfterWrite::Commit { group: group.to_string(), offsets: checked.offsets, responder };
+                shard.write(&self.context, &checked.records, action);
             }
-            let action = AfterWrite::Commit { group: group.to_string(), offsets: checked.offsets, responder };
-            shard.write(&self.context, &checked.records, action);
-            checked.rejected
+            (checked.rejected, writes)
         };
-        await_response(receiver).await?;
+        if writes {
+            await_response(receiver).await?;
+        } else {
+            self.prove(group).await?;
+        }
         Ok(rejected)
     }
 }

@@ -86,12 +86,20 @@ impl<M: Machine> Load<M> {
                 let _ = events.send(Event::Marker(shard, marker));
             }
         };
+        let (shard, events) = (Arc::downgrade(&self.shard), context.events.clone());
+        let on_cut_off = move || {
+            if let Some(shard) = shard.upgrade() {
+                let _ = events.send(Event::CutOff(shard));
+            }
+        };
         let (replicas, partition) = (&context.host.replicas, self.shard.partition);
         // Under the lock, so that an unloaded shard cannot replace the watcher of its successor.
         let shards = context.shards.read();
         let is_current =
             shards.led.get(&partition.partition).is_some_and(|led| Arc::ptr_eq(led, &self.shard));
-        let is_watching = is_current && replicas.watch_markers(partition, Arc::new(watcher));
+        let is_watching = is_current
+            && replicas.watch_cut_off(partition, Box::new(on_cut_off))
+            && replicas.watch_markers(partition, Arc::new(watcher));
         drop(shards);
         replicas.describe(partition).filter(|_| is_watching).map(|status| status.log_end)
     }

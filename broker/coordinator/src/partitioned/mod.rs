@@ -119,6 +119,8 @@ impl<M> DerefMut for Locked<M> {
 pub(crate) enum Event<M: Machine> {
     Written(Arc<Shard<M>>, M::AfterWrite, Result<Produced, ProduceError>),
     Marker(Arc<Shard<M>>, CommittedMarker),
+    /// The leader is cut off and has given up its writes and markers in flight, which may still be committed.
+    CutOff(Arc<Shard<M>>),
 }
 
 /// The dependencies of a coordinator.
@@ -160,6 +162,16 @@ impl<M: Machine> Context<M> {
         self.shards.read().led.get(&partition).cloned()
     }
 
+    /// Like [`Self::shard`], for a client's request. A broker that is cut off sends the client to another coordinator.
+    pub(crate) fn serving_shard(&self, partition: PartitionIndex) -> Option<Arc<Shard<M>>> {
+        self.shard(partition).filter(|shard| !self.host.replicas.is_cut_off(shard.partition))
+    }
+
+    /// Returns whether this broker proves that the shard had no successor at the time of this call.
+    pub(crate) async fn prove(&self, shard: &Shard<M>) -> bool {
+        self.host.replicas.prove_leadership(shard.partition, Some(shard.leader_epoch)).await.is_ok()
+    }
+
     pub(crate) fn shards(&self) -> Vec<Arc<Shard<M>>> {
         self.shards.read().led.values().cloned().collect()
     }
@@ -169,7 +181,7 @@ impl<M: Machine> Context<M> {
         let mut shard_events = self.shard_events.subscribe();
         loop {
             shard_events.borrow_and_update();
-            match self.partition_of(name).map(|partition| self.shard(partition)) {
+            match self.partition_of(name).map(|partition| self.serving_shard(partition)) {
                 Some(Some(shard)) if shard.state.lock().is_loaded => return true,
                 Some(None) => return false,
                 _ => {}

@@ -126,6 +126,7 @@ impl<M: Machine> ShardWorker<M> {
                     self.unload(&shard, RETRY_AFTER);
                 }
             }
+            Event::CutOff(shard) => self.unload(&shard, RETRY_AFTER),
             Event::Marker(shard, marker) => {
                 let mut state = shard.state.lock();
                 if state.is_loaded {
@@ -141,7 +142,8 @@ impl<M: Machine> ShardWorker<M> {
         if progress != Progress::Complete {
             return self.unload(shard, RELOAD_AFTER);
         }
-        if is_current(&self.context, shard) {
+        let is_unloaded = self.unloaded.values().any(|(unloaded, _)| Arc::ptr_eq(unloaded, shard));
+        if is_current(&self.context, shard) && !is_unloaded {
             let mut state = shard.state.lock();
             for marker in std::mem::take(&mut state.early_markers) {
                 state.on_marker(marker, self.context.host.clock.wall_ms());

@@ -118,8 +118,12 @@ impl TransactionCoordinator {
     ///
     /// # Errors
     /// See [`TransactionError`].
-    pub fn describe(&self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
-        self.update(&self.shard(id)?, false, |state, (now, _)| state.ids.describe(id, now))
+    pub async fn describe(&self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
+        let shard = self.shard(id)?;
+        if !self.context.prove(&shard).await {
+            return Err(TransactionError::NotCoordinator);
+        }
+        self.update(&shard, false, |state, (now, _)| state.ids.describe(id, now))
     }
 
     /// Describes all ids that this broker coordinates, in order.
@@ -146,7 +150,9 @@ impl TransactionCoordinator {
 
     fn shard(&self, id: &str) -> Result<Arc<Shard>, TransactionError> {
         let partition = self.partition_of(id)?;
-        partition.and_then(|partition| self.context.shard(partition)).ok_or(TransactionError::NotCoordinator)
+        partition
+            .and_then(|partition| self.context.serving_shard(partition))
+            .ok_or(TransactionError::NotCoordinator)
     }
 
     /// Runs `change` under the lock of a loaded shard. With `performs`, it then performs the effects.

@@ -39,6 +39,8 @@ pub(super) enum Effect {
     /// Write these records in order, then call [`Ids::on_durable`] with this version.
     Write(u64, Vec<Record>),
     Respond(Waiter, Response),
+    /// Respond once this broker has proved that it still leads the shard's partition.
+    RespondAfterProof(Waiter, Response),
     /// Send markers to a partition's leader, then call [`Ids::on_mark_result`].
     Mark(Arc<str>, PeerCall),
     /// A decision has become durable.
@@ -59,6 +61,8 @@ struct Entry {
     durably_decided: i64,
     /// The wall-clock time of the last write.
     updated_ms: i64,
+    /// The coordinator epoch of the record that this entry was loaded from, or in which it was created.
+    origin_epoch: i32,
     /// The connection on which a version 1 producer opened the transaction. Not stored.
     opened_on: u64,
     abort_at: Option<Monotonic>,
@@ -68,7 +72,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(state: State, updated_ms: i64) -> Self {
+    fn new(state: State, (updated_ms, origin_epoch): (i64, i32)) -> Self {
         let (durably_decided, resend_after) = (state.decided(), RESEND_AFTER.0);
         let (abort_at, resend_at, record_at) = (None, None, None);
         Self {
@@ -76,6 +80,7 @@ impl Entry {
             version: 0,
             durably_decided,
             updated_ms,
+            origin_epoch,
             opened_on: 0,
             abort_at,
             resend_at,
@@ -95,6 +100,7 @@ struct Held {
     response: Response,
     version: u64,
     markers: Option<MarkerWait>,
+    needs_proof: bool,
 }
 
 struct MarkerWait {
@@ -121,7 +127,7 @@ pub(super) struct Ids {
     entries: BTreeMap<Arc<str>, Entry>,
     by_producer: BTreeMap<ProducerId, Arc<str>>,
     deadlines: BTreeSet<(Monotonic, Arc<str>)>,
-    /// The ids that the next write holds. The empty id stands for a barrier.
+    /// The ids that the next write holds.
     changed: BTreeSet<Arc<str>>,
     /// The versions of the newest write, and of the newest durable one.
     written: u64,
@@ -136,10 +142,10 @@ impl Ids {
         Self { coordinator_epoch, planted, ..Self::default() }
     }
 
-    /// Applies a stored record.
-    pub(super) fn replay(&mut self, id: &str, state: Option<State>, written_ms: i64) {
+    /// Applies a stored record. `written` is its wall-clock time and its coordinator epoch.
+    pub(super) fn replay(&mut self, id: &str, state: Option<State>, written: (i64, i32)) {
         match state {
-            Some(state) => self.entries.insert(id.into(), Entry::new(state, written_ms)),
+            Some(state) => self.entries.insert(id.into(), Entry::new(state, written)),
             None => self.entries.remove(id),
         };
     }
@@ -158,6 +164,23 @@ impl Ids {
                 .extend(entry.state.producer_ids().map(|producer_id| (producer_id, Arc::clone(id))));
             self.deadlines.extend(entry.deadline().map(|deadline| (deadline, Arc::clone(id))));
         }
+    }
+
+    /// Retires the producer ids whose state was stored before the election of `loss_epoch`, which may have lost their later
+    /// records. The new records have a later epoch, so each loss retires an id once. Returns the number of ids.
+    pub(super) fn retire_before(&mut self, loss_epoch: i32) -> usize {
+        let outdated = self.entries.iter().filter(|(_, entry)| entry.origin_epoch < loss_epoch);
+        let outdated: Vec<_> =
+            outdated.map(|(id, entry)| (Arc::clone(id), entry.state.open.is_some())).collect();
+        for (id, was_open) in &outdated {
+            self.update(id, |entry| entry.state.retire());
+            if *was_open {
+                self.record_decision(id);
+            } else {
+                self.record_change(id);
+            }
+        }
+        outdated.len()
     }
 
     /// Returns the effects of all calls so far. Their changes share one write.
@@ -228,7 +251,8 @@ impl Ids {
                 Some(wait) if is_unmarked(wait) => Response::Client(Err(TransactionError::Concurrent)),
                 _ => held.response.clone(),
             };
-            self.effects.push(Effect::Respond(held.waiter, response));
+            let respond = if held.needs_proof { Effect::RespondAfterProof } else { Effect::Respond };
+            self.effects.push(respond(held.waiter, response));
             false
         });
     }

@@ -10,7 +10,7 @@
 //! Invariants:
 //! * Responses and markers follow only durable state, and a decision never changes.
 //! * A deposed coordinator may not know it. A result that is wrong if another coordinator has a newer state therefore waits
-//!   for a *barrier*: a write that proves that this broker still leads the partition.
+//!   for a write of its own, or else for a proof that this broker still leads the partition (decision 044).
 //! * Any failed write unloads the shard, and every pending request gets an error that allows a retry.
 
 mod calls;

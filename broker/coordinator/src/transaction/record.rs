@@ -1,7 +1,7 @@
 //! The records of the transaction topic: one per transactional id, with its whole state.
 //!
 //! ```text
-//! key    1000 (2), transactional id; a barrier has the empty id and no value
+//! key    1000 (2), transactional id; earlier releases also wrote tombstones for the empty id
 //! value  0 (2), identity, has previous (1), [identity], timeout, ms (4), number (8), is open (1), [start, ms (8), partitions],
 //!        count (4), each ended transaction: identity, number (8), outcome (1), resulting identity, unmarked partitions
 //! ```

@@ -73,12 +73,12 @@ impl ShardState {
         for effect in self.ids.take_effects(context.host.clock.wall_ms()) {
             match effect {
                 Effect::Write(version, records) => write(shard, context, version, &records),
-                // A send fails if the requester is no longer waiting.
-                Effect::Respond(waiter, response) => match (self.responders.remove(&waiter), response) {
-                    (Some(Responder::Client(sender)), Response::Client(result)) => drop(sender.send(result)),
-                    (Some(Responder::Peer(sender)), Response::Peer(result)) => drop(sender.send(result)),
-                    _ => {}
-                },
+                Effect::Respond(waiter, response) => respond(self.responders.remove(&waiter), response),
+                Effect::RespondAfterProof(waiter, response) => {
+                    let responder = self.responders.remove(&waiter);
+                    let done = Box::new(move || respond(responder, response));
+                    context.host.replicas.after_proof(shard.partition, shard.leader_epoch, done);
+                }
                 Effect::Mark(id, call) => {
                     let reply_to = ReplyTo::Shard(Arc::downgrade(shard), id);
                     let _ = context.options.outgoing.send(Outgoing { call, reply_to });
@@ -115,6 +115,15 @@ fn write(shard: &Arc<Shard>, context: &ShardContext, version: u64, records: &[Re
     }
 }
 
+fn respond(responder: Option<Responder>, response: Response) {
+    // A send fails if the requester is no longer waiting.
+    match (responder, response) {
+        (Some(Responder::Client(sender)), Response::Client(result)) => drop(sender.send(result)),
+        (Some(Responder::Peer(sender)), Response::Peer(result)) => drop(sender.send(result)),
+        _ => {}
+    }
+}
+
 impl Machine for ShardState {
     const TOPIC: &'static str = TRANSACTION_TOPIC;
     /// A skipped decision would tear its transaction.
@@ -129,18 +138,28 @@ impl Machine for ShardState {
 
     fn replay(
         &mut self,
-        _: &BatchHeader,
+        batch: &BatchHeader,
         stored: &cairn_record::Record,
         _: &SharedClock,
     ) -> Result<(), String> {
         let Some(key) = &stored.key else { return Ok(()) };
         let (id, state) = record::decode(key, stored.value.as_ref()).map_err(|error| error.to_string())?;
-        self.ids.replay(&id, state, stored.timestamp_ms);
+        self.ids.replay(&id, state, (stored.timestamp_ms, batch.leader_epoch));
         Ok(())
     }
 
-    fn finish_loading(&mut self, _: &Arc<Shard>, context: &ShardContext) {
+    fn finish_loading(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
         self.ids.finish_replay((context.host.clock.now(), context.host.clock.wall_ms()));
+        let image = Arc::clone(&context.host.images.borrow());
+        let losses = image.partition(shard.partition).into_iter().flat_map(|record| &record.loss_events);
+        let last_loss =
+            losses.map(|loss| loss.leader_epoch).filter(|epoch| *epoch <= shard.leader_epoch).max();
+        let ids = last_loss.map_or(0, |epoch| self.ids.retire_before(epoch.get()));
+        if ids > 0 {
+            tracing::warn!(partition = %shard.partition, ids,
+                "the state of these transactional ids may have lost records: fencing their producers, which must be restarted");
+            self.perform(shard, context);
+        }
     }
 
     fn on_written(

@@ -54,7 +54,7 @@ pub(super) struct State {
     pub(super) ended: Vec<Ended>,
 }
 
-/// A rejection, and whether it needs a barrier because a newer coordinator might accept the request.
+/// A rejection, and whether it needs a leadership proof because a newer coordinator might accept the request.
 pub(super) type Rejection = (TransactionError, bool);
 
 impl State {
@@ -73,7 +73,7 @@ impl State {
             return Ok(false);
         }
         if let Some(current) = current {
-            self.check(current).map_err(|(_, needs_barrier)| (TransactionError::Fenced, needs_barrier))?;
+            self.check(current).map_err(|(_, needs_proof)| (TransactionError::Fenced, needs_proof))?;
         }
         let next = self.next_identity(fresh)?;
         if self.open.is_some() {
@@ -100,7 +100,7 @@ impl State {
             return Ok(false);
         }
         if known + new > PARTITIONS_MAX {
-            return Err((TransactionError::TooManyPartitions, false));
+            return Err((TransactionError::TooManyPartitions, true));
         }
         if self.open.is_none() {
             if self.ended.len() > UNMARKED_MAX {
@@ -153,6 +153,14 @@ impl State {
         let producer = self.identity;
         self.decide(outcome, Identity { epoch: producer.epoch.saturating_add(1), ..producer });
         self.previous = (outcome == Outcome::TimedOut).then_some(producer);
+    }
+
+    /// Gives up the producer id, because partitions may have seen epochs and numbers that this state lacks. Fences every
+    /// instance, and the next one gets a new id.
+    pub(super) fn retire(&mut self) {
+        // Also without an open transaction, so that the end of a lost one does not pass for a repetition of the last one.
+        self.decide(Outcome::Fenced, Identity { epoch: i16::MAX, ..self.identity });
+        self.previous = None;
     }
 
     fn decide(&mut self, outcome: Outcome, result: Identity) {

@@ -141,7 +141,7 @@ impl Broker {
     ) -> Result<Option<TransactionDescription>, TransactionCallError> {
         self.prepare_transactions(context, id, Operation::Describe).await?;
         let view = self.view(context)?;
-        Ok(self.transactions().describe(id)?.map(|mut description| {
+        Ok(self.transactions().describe(id).await?.map(|mut description| {
             description.partitions.retain(|partition| view.visible_topic_by_id(partition.topic).is_some());
             description
         }))

@@ -48,9 +48,14 @@ impl Ids {
             partitions,
             until: Monotonic(now.0 + MARKER_WAIT),
         });
-        let version = self.version_for(Some(&id), matches!(result, Err((_, true))));
+        // A request that changes nothing looks like a repetition, but may belong to a transaction that a successor began.
+        let is_repeated =
+            result.is_ok() && self.entries.get(&id).is_some_and(|entry| entry.version <= self.written);
+        let needs_proof = matches!(result, Err((_, true)))
+            || (is_repeated && !self.planted.is(CoordinatorBug::RepeatWithoutProof));
+        let version = self.version_for(Some(&id), needs_proof);
         let response = Response::Client(result.map_err(|(error, _)| error));
-        self.held.push(Held { waiter, response, version, markers });
+        self.held.push(Held { waiter, response, version, markers, needs_proof });
         self.release(now);
     }
 
@@ -68,7 +73,7 @@ impl Ids {
         let Some((identity, is_changed, was_open)) = initialized.transpose()? else {
             let state = State::new(fresh.ok_or((TransactionError::NeedsProducerId, false))?, timeout);
             let identity = state.identity;
-            self.entries.insert(Arc::clone(id), Entry::new(state, now_ms));
+            self.entries.insert(Arc::clone(id), Entry::new(state, (now_ms, self.coordinator_epoch)));
             self.record_change(id);
             return Ok(identity);
         };
@@ -143,7 +148,7 @@ impl Ids {
         (now, now_ms): (Monotonic, i64),
     ) {
         let PeerCall { partition, producer_id, .. } = *call;
-        let (id, (result, needs_barrier)) = match &call.kind {
+        let (id, (result, needs_proof)) = match &call.kind {
             CallKind::Grant { transactional_id: id, epoch, registers } => {
                 let producer = Identity { producer_id, epoch: *epoch };
                 (Some(Arc::clone(id)), self.grant(id, (producer, partition), *registers, (now, now_ms)))
@@ -154,17 +159,23 @@ impl Ids {
                 let producer = Identity { producer_id, epoch: *epoch };
                 match entry.is_some_and(|entry| entry.state.will_mark(producer, partition)) {
                     true => (id, (PeerResult::Wait, false)),
-                    false => (id, (PeerResult::Abort, !self.planted.is(CoordinatorBug::AbortWithoutBarrier))),
+                    false => (id, (PeerResult::Abort, !self.planted.is(CoordinatorBug::AbortWithoutProof))),
                 }
             }
             CallKind::Mark(_) => (None, (PeerResult::Unavailable, false)),
         };
-        let version = self.version_for(id.as_ref(), needs_barrier);
-        self.held.push(Held { waiter, response: Response::Peer(result), version, markers: None });
+        let version = self.version_for(id.as_ref(), needs_proof);
+        self.held.push(Held {
+            waiter,
+            response: Response::Peer(result),
+            version,
+            markers: None,
+            needs_proof,
+        });
         self.release(now);
     }
 
-    /// Returns the result of a grant call, and whether it needs a barrier.
+    /// Returns the result of a grant call, and whether it needs a leadership proof.
     fn grant(
         &mut self,
         id: &Arc<str>,
@@ -184,16 +195,16 @@ impl Ids {
             }
             (Ok(()), None) => (PeerResult::NotRegistered, true),
             (Err((TransactionError::Concurrent, _)), _) => (PeerResult::Unavailable, false),
-            (Err((TransactionError::TooManyPartitions, _)), _) => (PeerResult::NotRegistered, false),
-            (Err((_, needs_barrier)), _) => (PeerResult::Fenced, needs_barrier),
+            (Err((TransactionError::TooManyPartitions, _)), _) => (PeerResult::NotRegistered, true),
+            (Err((_, needs_proof)), _) => (PeerResult::Fenced, needs_proof),
         }
     }
 
     /// Returns the write that a response about this id must wait for.
-    fn version_for(&mut self, id: Option<&Arc<str>>, needs_barrier: bool) -> u64 {
-        if needs_barrier {
-            self.changed.insert(Arc::default());
-            return self.written + 1;
+    fn version_for(&self, id: Option<&Arc<str>>, needs_proof: bool) -> u64 {
+        if needs_proof {
+            // The response may rest on the absence of an id, whose deletion can be in any write.
+            return self.written + u64::from(!self.changed.is_empty());
         }
         id.and_then(|id| self.entries.get(id)).map_or(0, |entry| entry.version)
     }

@@ -23,6 +23,8 @@ struct Shard {
     written: (Vec<Record>, u64),
     responses: Vec<Response>,
     marks: Vec<PeerCall>,
+    /// Responses that wait for a leadership proof, which the next sync completes.
+    unproved: Vec<Response>,
 }
 
 impl Shard {
@@ -38,6 +40,7 @@ impl Shard {
                     self.written.1 = version;
                 }
                 Effect::Respond(_, response) => self.responses.push(response),
+                Effect::RespondAfterProof(_, response) => self.unproved.push(response),
                 Effect::Mark(_, call) => self.marks.push(call),
                 Effect::Decided(..) => {}
             }
@@ -47,6 +50,7 @@ impl Shard {
     fn sync(&mut self) {
         self.ids.on_durable(self.written.1, self.now);
         self.collect();
+        self.responses.append(&mut self.unproved);
     }
 
     fn advance(&mut self, by: Duration) {
@@ -113,7 +117,7 @@ impl Shard {
         let mut next = Self { now: self.now, ..Self::default() };
         for Record { key, value } in &self.written.0 {
             let (id, state) = record::decode(key, value.as_ref()).expect("a valid record");
-            next.ids.replay(&id, state, 0);
+            next.ids.replay(&id, state, (0, 0));
         }
         next.ids.finish_replay(self.time());
         next
@@ -158,6 +162,42 @@ fn repeated_end_gets_the_same_result_and_the_opposite_one_fails() {
     let next = shard.request(end(producer, true));
     assert_eq!(shard.successor().request(end(producer, true)), next);
     assert_eq!(shard.request(end(producer, false)), Err(TransactionError::NothingOpen));
+}
+
+#[test]
+fn repeated_end_waits_for_a_proof_and_the_first_one_does_not() {
+    let mut shard = Shard::default();
+    let producer = shard.begin();
+    let commit = Request::End { producer, commits: true, connection: Some(0) };
+    shard.send(commit.clone());
+    shard.ids.on_durable(shard.written.1, shard.now);
+    shard.collect();
+    assert_eq!(shard.responses.pop(), Some(Response::Client(Ok(producer))));
+    shard.send(commit);
+    assert_eq!(shard.responses, []);
+    shard.sync();
+    assert_eq!(shard.responses, [Response::Client(Ok(producer))]);
+}
+
+#[test]
+fn loss_fences_the_producer_and_the_next_instance_gets_a_new_id() {
+    for is_open in [true, false] {
+        let mut shard = Shard::default();
+        let old = shard.begin();
+        let commit = Request::End { producer: old, commits: true, connection: Some(0) };
+        if !is_open {
+            shard.request(commit.clone()).expect("committed");
+        }
+        let mut shard = shard.successor();
+        assert_eq!([0, 1].map(|loss_epoch| shard.ids.retire_before(loss_epoch)), [0, 1]);
+        shard.collect();
+        let mut shard = Shard { allocated: 100, ..shard.successor() };
+        assert_eq!(shard.request(commit), Err(TransactionError::Fenced));
+        shard.advance(RESEND_AFTER.0);
+        assert_eq!(shard.sent_decisions(), [(1, !is_open)]);
+        shard.confirm_markers(true);
+        assert_ne!(shard.begin().producer_id, old.producer_id);
+    }
 }
 
 #[test]
@@ -214,8 +254,8 @@ fn timeout_runs_on_under_a_successor_and_lets_the_producer_continue() {
     assert_eq!(shard.request(end(producer, false)), Ok(Identity { epoch: 1, ..producer }));
 }
 
-/// Returns whether the coordinator responds with `Abort` before its barrier write is durable.
-fn aborts_without_barrier(planted: Planted) -> bool {
+/// Returns whether the coordinator responds with `Abort` before it has proved its leadership.
+fn aborts_without_proof(planted: Planted) -> bool {
     let mut shard = Shard { ids: Ids::new(0, planted), ..Shard::default() };
     let producer = shard.begin();
     assert_eq!(shard.call(producer, 0, CallKind::Resolve { epoch: 0 }), PeerResult::Wait);
@@ -227,10 +267,10 @@ fn aborts_without_barrier(planted: Planted) -> bool {
 }
 
 #[test]
-fn unknown_transaction_is_aborted_only_after_a_barrier() {
-    assert!(!aborts_without_barrier(Planted::default()));
+fn unknown_transaction_is_aborted_only_after_a_proof() {
+    assert!(!aborts_without_proof(Planted::default()));
     #[cfg(feature = "planted-bugs")]
-    assert!(aborts_without_barrier(Planted::new(Some(CoordinatorBug::AbortWithoutBarrier))));
+    assert!(aborts_without_proof(Planted::new(Some(CoordinatorBug::AbortWithoutProof))));
 }
 
 #[test]

@@ -11,6 +11,10 @@ fn assert_found(plants: Plants) {
     assert_found_with(Scenario { transactions: true, plants, ..Scenario::default() });
 }
 
+fn while_cut_off(plants: Plants) {
+    assert_found_with(Scenario { transactions: true, stale_resolvers: true, plants, ..Scenario::default() });
+}
+
 fn in_coordinators(plant: fn(&mut GroupOptions)) {
     assert_found(Plants { coordinators: Some(plant), ..Plants::default() });
 }
@@ -25,11 +29,31 @@ fn finds_marker_before_its_decision() {
 }
 
 #[test]
-fn finds_abort_without_a_barrier() {
+fn finds_abort_without_a_proof() {
     let plant: fn(&mut GroupOptions) =
-        |options| options.planted = Planted::new(Some(CoordinatorBug::AbortWithoutBarrier));
-    let plants = Plants { coordinators: Some(plant), ..Plants::default() };
-    assert_found_with(Scenario { transactions: true, stale_resolvers: true, plants, ..Scenario::default() });
+        |options| options.planted = Planted::new(Some(CoordinatorBug::AbortWithoutProof));
+    while_cut_off(Plants { coordinators: Some(plant), ..Plants::default() });
+}
+
+#[test]
+fn finds_repeated_request_without_a_proof() {
+    let plant: fn(&mut GroupOptions) =
+        |options| options.planted = Planted::new(Some(CoordinatorBug::RepeatWithoutProof));
+    while_cut_off(Plants { coordinators: Some(plant), ..Plants::default() });
+}
+
+#[test]
+fn finds_group_response_without_a_proof() {
+    let plant: fn(&mut GroupOptions) =
+        |options| options.planted = Planted::new(Some(CoordinatorBug::GroupWithoutProof));
+    while_cut_off(Plants { coordinators: Some(plant), ..Plants::default() });
+}
+
+#[test]
+fn finds_leader_response_without_a_proof() {
+    let plant: fn(&mut ReplicasOptions) =
+        |options| options.plant = Some(ReplicationPlant::LeadershipNotProved);
+    while_cut_off(Plants { replicas: Some(plant), ..Plants::default() });
 }
 
 #[test]
