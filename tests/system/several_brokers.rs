@@ -2,6 +2,8 @@
 //! leader and coordinator failover, leadership changes, and administration through any broker.
 
 mod administration;
+mod coordinator_loss;
+mod cut_off;
 mod failover;
 mod health;
 mod kafka;

@@ -22,6 +22,7 @@ impl Broker {
     ) -> Result<ConsumerUpdate, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
         self.admit_topics(context, Operation::Describe, heartbeat.topics.iter().flatten())?;
+        self.coordinator().prove(group).await?;
         let pattern = match &heartbeat.pattern {
             None if heartbeat.epoch > 0 => self.coordinator().pattern_of(group, &heartbeat.member_id)?,
             given => given.clone(),

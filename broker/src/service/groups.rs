@@ -71,6 +71,7 @@ impl Broker {
         (request, memory): (JoinRequest, Option<MemoryPermit>),
     ) -> Result<Joined, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
+        self.coordinator().prove(group).await?;
         let response = self.coordinator().join(group, request)?;
         drop(memory);
         Ok(response.await?)
@@ -87,6 +88,7 @@ impl Broker {
         (request, memory): (SyncRequest, Option<MemoryPermit>),
     ) -> Result<Synced, GroupCallError> {
         self.admission().admit(context, Access::group(Operation::Read, group))?;
+        self.coordinator().prove(group).await?;
         let response = self.coordinator().sync(group, request)?;
         drop(memory);
         Ok(response.await?)
@@ -96,13 +98,14 @@ impl Broker {
     ///
     /// # Errors
     /// See [`GroupCallError`].
-    pub fn heartbeat(
+    pub async fn heartbeat(
         &self,
         context: &Context,
         group: &str,
         member: &MemberRef,
     ) -> Result<(), GroupCallError> {
         self.admission().admit(context, Access::group(Operation::Read, group))?;
+        self.coordinator().prove(group).await?;
         Ok(self.coordinator().heartbeat(group, member)?)
     }
 
@@ -131,7 +134,8 @@ impl Broker {
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let committed = with_timeout(timeout, self.coordinator().commit(group, member, offsets)).await;
+        let commit = self.coordinator().commit(group, member, offsets);
+        let committed = with_timeout(timeout, self.coordinator().prove_rejection(group, commit)).await;
         Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -147,6 +151,7 @@ impl Broker {
     ) -> Result<AssignmentUpdate, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
         self.admit_topics(context, Operation::Describe, heartbeat.profile.topics.iter())?;
+        self.coordinator().prove(group).await?;
         Ok(self.coordinator().native_heartbeat(group, heartbeat).await?)
     }
 
@@ -175,7 +180,8 @@ impl Broker {
         commit: NativeCommit,
     ) -> Result<BTreeSet<PartitionKey>, GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
-        let committed = with_timeout(timeout, self.coordinator().native_commit(group, commit)).await;
+        let commit = self.coordinator().native_commit(group, commit);
+        let committed = with_timeout(timeout, self.coordinator().prove_rejection(group, commit)).await;
         Ok(committed.unwrap_or_else(|| Err(timeout_error()))?)
     }
 
@@ -190,6 +196,7 @@ impl Broker {
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
+        self.coordinator().prove(group).await?;
         let items = offsets
             .iter()
             .map(|((topic, index), committed)| format!("{topic}/{index} to {}", committed.offset));
@@ -271,6 +278,7 @@ impl Broker {
     /// See [`GroupCallError`].
     pub async fn delete_group(&self, context: &Context, group: &str) -> Result<(), GroupCallError> {
         let timeout = self.admission().admit(context, Access::group(Operation::Delete, group))?;
+        self.coordinator().prove(group).await?;
         let audit = Audit::begin("delete_group").group(group);
         let deleted = with_timeout(timeout, audit.run(self.coordinator().delete(group))).await;
         Ok(deleted.unwrap_or_else(|| Err(timeout_error()))?)
@@ -288,6 +296,7 @@ impl Broker {
     ) -> Result<DeletedOffsets, GroupCallError> {
         let timeout = self.admission().admit(context, Access::group(Operation::Delete, group))?;
         self.admit_topics(context, Operation::Read, partitions.iter().map(|(topic, _)| topic))?;
+        self.coordinator().prove(group).await?;
         let items = partitions.iter().map(|(topic, index)| format!("{topic}/{index}"));
         let audit = Audit::begin("delete_group_offsets").group(group).items(items);
         let deleted =
@@ -336,12 +345,14 @@ impl Broker {
         Ok(())
     }
 
-    /// Waits a limited time for the coordinator to load a group.
+    /// Waits a limited time for the coordinator to load a group, and proves that this broker still coordinates it. Call it
+    /// before reading the group's offsets.
     ///
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn wait_for_group(&self, context: &Context, group: &str) -> Result<(), GroupCallError> {
-        self.prepare_group(context, group, Operation::Describe).await.map(drop)
+        self.prepare_group(context, group, Operation::Describe).await?;
+        Ok(self.coordinator().prove(group).await?)
     }
 
     /// Ensures that the group has a coordinator and waits for it to load. Returns the timeout of the whole call.

@@ -152,7 +152,7 @@ impl Groups for Services {
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
         let context = self.call_context(&request);
         let group = request.into_inner().group;
-        let ((error, message), described) = outcome(self.describe(&context, &group));
+        let ((error, message), described) = outcome(self.describe(&context, &group).await);
         let Some((description, offsets)) = described else {
             let rejection =
                 v1::DescribeGroupResponse { error, message, ..v1::DescribeGroupResponse::default() };
@@ -272,8 +272,13 @@ impl Services {
         self.broker.view(context)?.has_groups().then_some(()).ok_or_else(not_found)
     }
 
-    fn describe(&self, context: &Context, group: &str) -> Result<(Description, CommittedOffsets), Failure> {
+    async fn describe(
+        &self,
+        context: &Context,
+        group: &str,
+    ) -> Result<(Description, CommittedOffsets), Failure> {
         self.require_groups(context, Access::group(Operation::Describe, group))?;
+        self.broker.wait_for_group(context, group).await?;
         let description = self.broker.describe_group(context, group)?.ok_or_else(not_found)?;
         Ok((description, self.broker.committed_offsets(context, group, None)?))
     }

@@ -15,6 +15,7 @@ use crate::{
     socket::{Socket, accept_client},
 };
 use bytes::{BufMut as _, BytesMut};
+use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::ExtendedRequest;
 use std::{collections::VecDeque, future::pending, io, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
@@ -29,6 +30,8 @@ const CLIENT_ID_POSITION: usize = 8;
 const CLIENT_ID_BYTES_LOGGED: usize = 255;
 /// How long a connection stays open after a failed login. Some clients drop an error response that arrives together with the close.
 const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
+/// For this long, a new connection to a cut-off broker may request metadata, so that the client learns the other brokers.
+const CUT_OFF_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a connection ended other than by an orderly close.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,8 @@ pub(super) enum CloseReason {
     Io(#[from] io::Error),
     #[error("the client is not reading responses")]
     WriteTimeout,
+    #[error("this broker is cut off from the cluster, so the client should use another one")]
+    CutOff,
     #[error("the client disconnected")]
     Disconnected,
     #[error("the client did not log in in time (handshake-timeout-ms)")]
@@ -100,6 +105,7 @@ fn client_id(request: &[u8]) -> Option<String> {
 pub(super) struct Connection {
     /// Higher for each new connection.
     number: u64,
+    opened: Monotonic,
     pub(super) shared: Arc<Shared>,
     pub(super) stream: Socket<TcpStream>,
     pub(super) client: Arc<Client>,
@@ -133,6 +139,7 @@ impl Connection {
         let draining = shared.broker.admission().draining().child_token();
         Self {
             number: shared.connections.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
+            opened: shared.broker.clock().now(),
             shared,
             stream,
             client,
@@ -255,6 +262,15 @@ impl Connection {
             None if request.is_api_versions() => Principal::Anonymous,
             None => return Err(CloseReason::NotLoggedIn),
         };
+        // Clients send these requests on any open connection, and no error code makes them choose another.
+        let broker = &self.shared.broker;
+        if broker.is_cut_off()
+            && request.is_for_any_broker()
+            && broker.clock().now().since(self.opened) >= CUT_OFF_GRACE
+        {
+            self.flush_pending().await?;
+            return Err(CloseReason::CutOff);
+        }
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }

@@ -184,6 +184,15 @@ impl Request {
         )
     }
 
+    /// Whether a client may send this request to any broker, and needs a current response to make progress.
+    pub(super) fn is_for_any_broker(&self) -> bool {
+        match &self.body {
+            Body::Original(RequestBody::Metadata(_) | RequestBody::FindCoordinator(_)) => true,
+            Body::Original(RequestBody::InitProducerId(request)) => request.transactional_id.is_none(),
+            _ => false,
+        }
+    }
+
     /// Starts the request. Produce batches are passed to their partitions before this returns.
     pub(super) async fn start(
         self,

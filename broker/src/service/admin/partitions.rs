@@ -139,7 +139,10 @@ impl Broker {
         &self,
         context: &Context,
         deletion: &Deletion,
-    ) -> Result<oneshot::Receiver<Result<Offset, DeleteRecordsError>>, TopicError> {
+    ) -> Result<
+        impl Future<Output = Result<Result<Offset, DeleteRecordsError>, oneshot::error::RecvError>> + use<>,
+        TopicError,
+    > {
         self.admission().admit(context, Access::topic(Operation::Delete, &deletion.topic))?;
         let topic = self.user_topic(&deletion.topic)?;
         let partition = TopicPartition { topic: topic.id, partition: deletion.partition };
@@ -154,8 +157,14 @@ impl Broker {
             // The send fails if the caller has timed out.
             let _ = sender.send(outcome);
         });
+        let proof = self.replicas().prove_leadership(partition, None);
         self.replicas().delete_records(partition, deletion.before, done);
-        Ok(receiver)
+        Ok(async move {
+            let outcome: Result<Offset, DeleteRecordsError> = receiver.await?;
+            // Both depend on the high watermark, which a successor may have advanced.
+            let needs_proof = matches!(outcome, Ok(_) | Err(DeleteRecordsError::OutOfRange { .. }));
+            Ok(if needs_proof && proof.await.is_err() { Err(DeleteRecordsError::NotLeader) } else { outcome })
+        })
     }
 
     /// Returns the producer state of each partition, in request order.

@@ -164,7 +164,7 @@ impl FetchSession {
         let active = self.subscriptions.get_mut(&token)?;
         active.subscription.request.bytes_max = bytes_max;
         match self.broker.replicas().read_metered(&active.subscription.request, &mut active.meter) {
-            Err(FetchError::WouldBlock) => {
+            Err(error) if matches!(error, FetchError::WouldBlock) || moves_consumer_back(&error) => {
                 let request = active.subscription.request;
                 self.read_cold(token, request);
                 None
@@ -182,7 +182,8 @@ impl FetchSession {
         Some(requested.min(limits.fetch_response_bytes_max).min(credit))
     }
 
-    /// Starts a disk read. Reserves the credit that it may need, so that concurrent reads do not overdraw it.
+    /// Starts a read that may wait for the disk or a proof.
+    /// Reserves the credit that it may need, so that concurrent reads do not overdraw it.
     fn read_cold(&mut self, token: u64, request: ReadRequest) {
         let reserved_bytes = i64::try_from(request.bytes_max).unwrap_or(i64::MAX);
         self.credit_bytes = self.credit_bytes.saturating_sub(reserved_bytes);
@@ -193,6 +194,7 @@ impl FetchSession {
                 tokio::time::sleep(BLOCKED_RETRY).await;
             }
             let outcome = broker.read_blocking(request).await;
+            let outcome = broker.prove_read(&request, outcome).await;
             ColdRead { token, reserved_bytes, outcome }
         });
     }
@@ -245,6 +247,15 @@ impl FetchSession {
     }
 }
 
+/// Whether the error says that the records before the consumer's position do not exist.
+fn moves_consumer_back(error: &FetchError) -> bool {
+    match error {
+        FetchError::OutOfRange { offset, start, .. } => offset >= start,
+        FetchError::Truncated { .. } => true,
+        _ => false,
+    }
+}
+
 impl Drop for FetchSession {
     fn drop(&mut self) {
         let tokens: Vec<u64> = self.subscriptions.keys().copied().collect();
@@ -260,6 +271,24 @@ impl Broker {
     pub fn fetch(&self, context: &Context) -> Result<FetchSession, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
         Ok(FetchSession::new(self.clone()))
+    }
+
+    /// Returns the outcome of a read, after a leadership proof if it would move the consumer back. A follower or a deposed
+    /// leader may merely lack the records that the consumer has read. The proof starts at once.
+    fn prove_read(
+        &self,
+        request: &ReadRequest,
+        outcome: Result<Read, FetchError>,
+    ) -> impl Future<Output = Result<Read, FetchError>> + use<> {
+        let needs_proof = outcome.as_ref().is_err_and(moves_consumer_back);
+        let proof =
+            needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch));
+        async move {
+            if let Some(proof) = proof {
+                proof.await?;
+            }
+            outcome
+        }
     }
 
     /// Reads on a blocking thread. Read permits are scarce, so do not call this for a log that is blocked on disk I/O.

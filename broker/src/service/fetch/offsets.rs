@@ -62,6 +62,8 @@ impl Broker {
     /// The partition cannot be read on this broker.
     pub async fn epoch_end(&self, request: EpochRequest) -> Result<EpochEnd, FetchError> {
         let EpochRequest { partition, leader_epoch, epoch } = request;
+        let proved = self.replicas().prove_leadership(partition, leader_epoch).await;
+        proved.map_err(|error| self.map_not_leader(partition, error))?;
         let replicas = self.replicas().clone();
         let lookup = move |residency| replicas.epoch_end(partition, epoch, leader_epoch, residency);
         let end = match lookup(Residency::Required) {
@@ -96,7 +98,25 @@ impl Broker {
             }
             ListenerKind::Grpc | ListenerKind::Http => self.check_item_count(requests.len())?,
         }
-        with_timeout(timeout, self.list_blocking(requests)).await.ok_or(ListOffsetsError::TimedOut)
+        with_timeout(timeout, self.list_proved(requests)).await.ok_or(ListOffsetsError::TimedOut)
+    }
+
+    async fn list_proved(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
+        // An outdated log start is harmless: it is too low, and a fetch from there is out of range.
+        let prove = |request: &OffsetRequest| {
+            let needs_proof = request.query != OffsetQuery::Earliest;
+            needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch))
+        };
+        let proofs: Vec<_> = requests.iter().map(prove).collect();
+        let mut results = self.list_blocking(requests).await;
+        for (result, proof) in results.iter_mut().zip(proofs) {
+            if let Some(proof) = proof.filter(|_| result.is_ok())
+                && proof.await.is_err()
+            {
+                *result = Err(FetchError::NotLeader);
+            }
+        }
+        results
     }
 
     async fn list_blocking(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {

@@ -43,6 +43,7 @@ impl Broker {
         if !fetch.is_satisfied() && !fetch.wait_max.is_zero() {
             fetch.wait().await;
         }
+        fetch.prove_failures().await;
         Ok(fetch.finish())
     }
 }
@@ -199,6 +200,19 @@ impl<'a> Fetch<'a> {
         );
         if !entry.parked {
             self.ready.push(token);
+        }
+    }
+
+    /// Waits for the leadership proofs that the failed reads need.
+    async fn prove_failures(&mut self) {
+        let mut proofs = Vec::new();
+        for entry in &mut self.entries {
+            if entry.has_failed() {
+                proofs.push((self.broker.prove_read(&entry.request, entry.outcome.clone()), entry));
+            }
+        }
+        for (proof, entry) in proofs {
+            entry.outcome = proof.await;
         }
     }
 

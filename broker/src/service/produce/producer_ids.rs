@@ -11,11 +11,14 @@ use cairn_metadata::{ClusterState, Command, Outcome};
 use std::{
     ops::Range,
     sync::atomic::{AtomicI64, Ordering},
+    time::Duration,
 };
 use tokio::sync::Mutex;
 
 /// The number of ids that one metadata command allocates.
 const BLOCK: u32 = 1000;
+/// How often an allocation checks the contact with the quorum.
+const CONTACT_POLL: Duration = Duration::from_millis(100);
 /// The highest producer epoch. After it, the producer receives a new id.
 const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 
@@ -138,13 +141,24 @@ impl Broker {
         Ok(ProducerIdentity { producer: fresh?, epoch: 0 })
     }
 
+    /// Returns once this broker has no contact with the quorum. A producer then gets its id sooner from another broker.
+    async fn quorum_contact_lost(&self) {
+        while self.metadata().has_quorum_contact() {
+            tokio::time::sleep(CONTACT_POLL).await;
+        }
+    }
+
     pub(in crate::service) async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
         let mut block = self.producer_ids().block.lock().await;
         let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().has_quorum_contact();
         if !is_outdated && let Some(id) = block.ids.next() {
             return Ok(ProducerId(id));
         }
-        let allocated = self.metadata().propose(Command::AllocateProducerIds { count: BLOCK }).await?;
+        let allocated = tokio::select! {
+            biased;
+            () = self.quorum_contact_lost() => return Err(ProposeError::NoLeader),
+            allocated = self.metadata().propose(Command::AllocateProducerIds { count: BLOCK }) => allocated?,
+        };
         let Outcome::ProducerIds { first, count } = allocated.outcome else {
             unreachable!("the metadata answers an allocation with ids");
         };

@@ -72,6 +72,11 @@ impl Broker {
         remote_leader(&self.metadata().image(), self.id(), partition)
     }
 
+    /// Whether this broker is cut off from the cluster, so that clients should get their metadata from another one.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.replicas().is_broker_cut_off()
+    }
+
     /// Leaders that this broker recently lost contact with, and that clients may still treat as leaders.
     pub fn recently_lost_leaders(&self) -> Vec<BrokerId> {
         self.replicas().lost_leaders(LOST_LEADER_LISTED_FOR)

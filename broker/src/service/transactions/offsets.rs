@@ -51,6 +51,7 @@ impl Broker {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
         let commit =
             self.coordinator().commit_in_transaction((group, member), (id, producer, registers), offsets);
+        let commit = self.coordinator().prove_rejection(group, commit);
         Ok(with_timeout(timeout, commit).await.unwrap_or_else(|| Err(timeout_error()))?)
     }
 

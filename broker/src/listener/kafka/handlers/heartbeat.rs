@@ -1,20 +1,24 @@
 //! `Heartbeat`: keeps a member's session alive and reports whether its group is rebalancing.
 
 use super::Call;
-use crate::{coordinator::groups::MemberRef, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::{
+    coordinator::groups::MemberRef, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError,
+};
 use cairn_proto::kafka::{
     ErrorCode,
     heartbeat::{HeartbeatRequest, HeartbeatResponse},
 };
 
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(call: &Call, request: HeartbeatRequest) -> Result<HeartbeatResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: HeartbeatRequest,
+) -> Result<HeartbeatResponse, AdmissionError> {
     let member = MemberRef {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         generation: request.generation_id,
     };
-    let result = call.shared.broker.heartbeat(&call.context, &request.group_id, &member);
+    let result = call.shared.broker.heartbeat(&call.context, &request.group_id, &member).await;
     let error_code = result.map_or_else(|error| error.code(), |()| ErrorCode::NONE);
     // No member expires while the group is loading, and some clients treat this error as fatal.
     let is_loading = error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;

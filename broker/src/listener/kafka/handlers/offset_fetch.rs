@@ -157,10 +157,10 @@ async fn fetch_group(
         };
         topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(keys).collect()
     });
-    // If the coordinator is still not ready, the next call reports it.
-    let _ = call.shared.broker.wait_for_group(context, &group_id).await;
+    let proved = call.shared.broker.wait_for_group(context, &group_id).await;
     let (broker, requested) = (&call.shared.broker, requested.as_deref());
-    let found = match member.map_or(Ok(()), |member| broker.check_offset_fetch(context, &group_id, &member)) {
+    let check = |member| broker.check_offset_fetch(context, &group_id, &member);
+    let found = match proved.and_then(|()| member.map_or(Ok(()), check)) {
         Err(error) => Err(error),
         Ok(()) if is_stable => broker.stable_offsets(context, &group_id, requested).await,
         Ok(()) => {

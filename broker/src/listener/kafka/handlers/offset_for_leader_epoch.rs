@@ -1,15 +1,15 @@
 //! `OffsetForLeaderEpoch`: returns an epoch's end offset, so that a consumer can detect truncation (KIP-101, KIP-320).
 
 use super::Call;
+use crate::service::security::ClusterView;
 use crate::{
     ids::LeaderEpoch,
     listener::kafka::{
         error_code::ToErrorCode as _,
         names::{TopicKey, known_epoch, partition},
     },
-    service::{EpochEnd, EpochRequest, AdmissionError},
+    service::{AdmissionError, EpochEnd, EpochRequest},
 };
-use crate::service::security::ClusterView;
 use cairn_access::Operation;
 use cairn_proto::kafka::{
     ErrorCode,
@@ -18,6 +18,10 @@ use cairn_proto::kafka::{
         OffsetForLeaderTopicResult,
     },
 };
+use futures_util::future::join_all;
+
+/// Maximum partitions that are looked up concurrently, so that their leadership proofs share a round trip.
+const CONCURRENCY: usize = 64;
 
 pub(super) async fn handle(
     call: &Call,
@@ -28,12 +32,14 @@ pub(super) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for requested in &topic.partitions {
-            let result = match epoch_request(&view, &topic.topic, requested) {
-                Ok(query) => broker.epoch_end(query).await.map_err(|error| error.code()),
-                Err(error_code) => Err(error_code),
-            };
-            partitions.push(encode_result(requested.partition, result));
+        for chunk in topic.partitions.chunks(CONCURRENCY) {
+            let mut lookups = Vec::with_capacity(chunk.len());
+            for requested in chunk {
+                let query = epoch_request(&view, &topic.topic, requested);
+                let result = async move { broker.epoch_end(query?).await.map_err(|error| error.code()) };
+                lookups.push(async move { encode_result(requested.partition, result.await) });
+            }
+            partitions.extend(join_all(lookups).await);
         }
         topics.push(OffsetForLeaderTopicResult { partitions, topic: topic.topic });
     }

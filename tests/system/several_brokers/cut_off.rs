@@ -1,0 +1,118 @@
+//! A broker that reaches no other cannot know whether it was replaced. It gives no response from memory that a client
+//! would act on, and fails requests instead of holding them.
+
+use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, kafka::connect};
+use anyhow::{Result, ensure};
+use cairn_proto::kafka::{
+    ErrorCode, Request,
+    delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
+    find_coordinator::FindCoordinatorRequest,
+    heartbeat::HeartbeatRequest,
+    init_producer_id::InitProducerIdRequest,
+    list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+    offset_fetch::OffsetFetchRequest,
+    offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic},
+};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    fixture::Fixture,
+    kafka::{Fetch, metadata_request},
+};
+use std::time::{Duration, Instant};
+
+/// Starts brokers whose internal topics have one partition.
+pub(super) fn start(fixture: &Fixture, brokers: u8) -> Result<Cluster> {
+    let options = ClusterOptions::of(brokers).expecting_warnings();
+    Cluster::start(fixture, &options.argument("--offsets-topic-partitions", "1"))
+}
+
+/// Repeats a `cairn` command until it succeeds.
+pub(super) async fn run(cluster: &Cluster, command: &str) -> Result<()> {
+    let cairn = cairn(cluster, 1)?;
+    eventually(command, async || cairn.run(command.split(' '))?.expect_code(0).map(|_| Some(()))).await
+}
+
+/// Sends a request to broker 1 on a new connection.
+async fn call<R: Request>(cluster: &Cluster, version: i16, request: R) -> Result<R::Response> {
+    connect(cluster, 1).await?.call(version, &request).await
+}
+
+/// Sends requests that need no write, all at once. Returns the error codes of the leader and of the coordinator.
+async fn responses_from_memory(cluster: &Cluster) -> Result<([ErrorCode; 4], [ErrorCode; 2])> {
+    let partitions =
+        vec![ListOffsetsPartition { timestamp: -1, current_leader_epoch: -1, partition_index: 0 }];
+    let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
+    let latest = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
+    let partitions =
+        vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: 0 }];
+    let topics = vec![OffsetForLeaderTopic { topic: "t".into(), partitions }];
+    let epoch_end = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
+    let topic_id = uuid::Uuid::nil();
+    let past_end = Fetch { topic: "t", topic_id, offset: 9, min_bytes: 0, max_wait_ms: 0, max_bytes: 1000 };
+    let (latest, epoch_end, deleted, past_end, offsets, heartbeat) = tokio::try_join!(
+        call(cluster, 5, latest),
+        call(cluster, 3, epoch_end),
+        call(cluster, 1, DeleteRecordsRequest { topics, timeout_ms: 20_000 }),
+        call(cluster, 11, past_end.request()),
+        call(cluster, 5, OffsetFetchRequest { group_id: "g".into(), topics: None, ..Default::default() }),
+        call(
+            cluster,
+            3,
+            HeartbeatRequest { group_id: "g".into(), member_id: "m".into(), ..Default::default() }
+        ),
+    )?;
+    let leader = [
+        latest.topics[0].partitions[0].error_code,
+        epoch_end.topics[0].partitions[0].error_code,
+        deleted.topics[0].partitions[0].error_code,
+        past_end.responses[0].partitions[0].error_code,
+    ];
+    Ok((leader, [offsets.error_code, heartbeat.error_code]))
+}
+
+async fn wait_until_broker_1_serves(cluster: &Cluster) -> Result<()> {
+    let none = ErrorCode::NONE;
+    let served = ([none, none, none, ErrorCode::OFFSET_OUT_OF_RANGE], [none, ErrorCode::UNKNOWN_MEMBER_ID]);
+    eventually("responses from broker 1", async || {
+        run(cluster, "topic elect-leaders").await?;
+        let codes = responses_from_memory(cluster).await?;
+        ensure!(codes == served, "{codes:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Result<()> {
+    let fixture = fixture()?;
+    let cluster = start(&fixture, 3)?;
+    let client = cluster.client().await?;
+    create_replicated(&client, "t", 1).await?;
+    client.close().await;
+    call(&cluster, 3, FindCoordinatorRequest { key: "g".into(), ..Default::default() }).await?;
+    run(&cluster, "topic reassign t --replicas 1,2,3").await?;
+    run(&cluster, "topic reassign __consumer_offsets --replicas 1,2,3").await?;
+    wait_until_broker_1_serves(&cluster).await?;
+
+    let mut old_connection = connect(&cluster, 1).await?;
+    [2, 3].into_iter().try_for_each(|id| cluster.pause(id, true))?;
+    // A process does not stop at the instant of the signal.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    let codes = responses_from_memory(&cluster).await?;
+    ensure!(codes == ([ErrorCode::NOT_LEADER_OR_FOLLOWER; 4], [ErrorCode::NOT_COORDINATOR; 2]), "{codes:?}");
+
+    let (started, metadata) = (Instant::now(), metadata_request("t", false));
+    while old_connection.call(9, &metadata).await.is_ok() {
+        ensure!(started.elapsed() < TIMEOUT, "the broker keeps serving old metadata");
+    }
+    ensure!(call(&cluster, 9, metadata).await?.brokers.len() == 3, "a new client learns the other brokers");
+    let init = call(&cluster, 1, InitProducerIdRequest { transactional_id: None, ..Default::default() });
+    // A proposal would wait for ten seconds.
+    let init = tokio::time::timeout(Duration::from_secs(5), init).await??;
+    ensure!(init.error_code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, "{init:?}");
+
+    [2, 3].into_iter().try_for_each(|id| cluster.pause(id, false))?;
+    wait_until_broker_1_serves(&cluster).await
+}
