@@ -66,6 +66,8 @@ pub(super) struct Process {
     pub(super) image: Arc<ClusterState>,
     /// Whether applying the last image produced commands that may need a retry.
     needs_reapply: bool,
+    /// When the quorum's leader last sent its commit index.
+    quorum_contact_at: Duration,
     outbox: Outbox,
     proposals: Proposals,
     /// Outgoing datagrams.
@@ -143,6 +145,7 @@ impl Process {
             epoch: None,
             image,
             needs_reapply: false,
+            quorum_contact_at: env.now(),
             outbox: Outbox::default(),
             proposals: Proposals::default(),
             datagrams: Vec::new(),
@@ -261,6 +264,7 @@ impl Process {
                 }
                 self.request_unfence(epoch, env);
                 self.replicas.tick();
+                self.tick_proofs(env);
                 self.propose_isr_changes(env);
                 self.streams.reconcile((self.id, epoch), &self.image, &self.replicas, env);
                 self.send_heartbeat(epoch, env);
@@ -284,6 +288,7 @@ impl Process {
             match purpose {
                 Purpose::Register => self.on_registered(&response, env),
                 Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
+                Purpose::Proof(proof) => self.replicas.on_quorum_proof(&proof, &response),
                 Purpose::Notify | Purpose::Unfence | Purpose::Control(_) => {}
             }
         }
@@ -298,6 +303,9 @@ impl Process {
 
     /// Handles a datagram.
     pub(super) fn receive(&mut self, from: Endpoint, datagram: Datagram, env: &mut Env) {
+        if let Datagram::Committed(_) = datagram {
+            self.quorum_contact_at = env.now();
+        }
         match datagram {
             Datagram::Coordination(packet) => {
                 if let Some(coordinators) = &mut self.coordinators {

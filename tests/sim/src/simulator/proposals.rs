@@ -3,7 +3,7 @@
 
 use cairn_metadata::ProposeError;
 use cairn_metadata::{Command, Committed};
-use cairn_replication::stream::IsrChange;
+use cairn_replication::{QuorumProof, stream::IsrChange};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The quorum leader's response, or a timeout.
@@ -22,6 +22,8 @@ pub(super) enum Purpose {
     Control(u64),
     /// A leader requests an ISR change.
     Isr(IsrChange),
+    /// A leader has the quorum confirm its leader epoch.
+    Proof(Box<QuorumProof>),
 }
 
 struct Pending {

@@ -40,7 +40,7 @@ pub struct Scenario {
     /// Whether the clients are transactional group members, instead of plain producers and consumers.
     pub transactions: bool,
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
-    /// is then the long isolation of a broker.
+    /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,
     /// The planted bugs.
     pub plants: Plants,

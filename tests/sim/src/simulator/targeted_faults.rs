@@ -9,7 +9,7 @@ use super::{
 };
 use crate::faulty_disk::CrashPolicy;
 use cairn_base::ids::BrokerId;
-use cairn_metadata::Command;
+use cairn_metadata::{BrokerSet, Command};
 use rand::Rng;
 use std::time::Duration;
 
@@ -20,7 +20,12 @@ impl World {
     /// Returns how long to delay a datagram, if at all. During the delay, crashes a broker that the datagram names.
     pub(super) fn delay_isr_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
         let Datagram::Propose { command, .. } = datagram else { return None };
-        let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };
+        let Command::ChangePartition { partition, broker: leader, isr, .. } = &**command else { return None };
+        // A leadership proof proposes the current ISR.
+        let members: BrokerSet = isr.iter().map(|(member, _)| *member).collect();
+        if self.env.quorum.latest().partition(*partition).is_some_and(|record| record.isr == members) {
+            return None;
+        }
         if self.nemesis.is_over() || !self.env.random.random_bool(PROBABILITY) {
             return None;
         }

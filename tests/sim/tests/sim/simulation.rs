@@ -63,6 +63,11 @@ fn transactions_and_groups_keep_their_invariants() {
 }
 
 #[test]
+fn transactions_and_groups_keep_their_invariants_while_a_broker_is_cut_off() {
+    run(Scenario { transactions: true, stale_resolvers: true, ..Scenario::default() }, 20);
+}
+
+#[test]
 fn transactions_and_groups_keep_their_invariants_while_disks_fail() {
     run(Scenario { transactions: true, faults: FaultProfile::Disks, ..Scenario::default() }, 20);
 }

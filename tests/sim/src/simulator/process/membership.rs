@@ -15,8 +15,22 @@ use cairn_base::{
 };
 use cairn_disk::CleanShutdown;
 use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection};
+use std::time::Duration;
+
+/// A broker has lost contact with the quorum after this long without a message from its leader.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Process {
+    /// Runs the time-driven work of leadership proofs.
+    pub(super) fn tick_proofs(&mut self, env: &mut Env) {
+        // Safety must not depend on a broker noticing that it is cut off, so in one scenario none does.
+        let has_contact =
+            env.settings.stale_resolvers || env.now() < self.quorum_contact_at + CONTACT_TIMEOUT;
+        for proof in self.replicas.tick_proofs(has_contact) {
+            self.propose(proof.command.clone(), Purpose::Proof(Box::new(proof)), env);
+        }
+    }
+
     /// Shuts down cleanly: syncs everything, then writes the broker epoch to the clean-shutdown file.
     pub(in crate::simulator) fn close(&self) -> Result<()> {
         self.replicas.close()?;

@@ -19,7 +19,7 @@ use cairn_coordinator::{
     transaction::{Outgoing, Route, TransactionCoordinator, TransactionWorker, route},
 };
 use cairn_metadata::ClusterState;
-use cairn_replication::{Isolation, PeerResult, ProduceError, ReadRequest, Replicas, Residency};
+use cairn_replication::{Isolation, OffsetQuery, PeerResult, ProduceError, ReadRequest, Replicas, Residency};
 use rand::Rng as _;
 use std::{
     cell::RefCell,
@@ -111,7 +111,16 @@ impl Coordinators {
     pub(in crate::simulator) fn receive(&mut self, from: Endpoint, packet: Packet, env: &mut Env) {
         match packet {
             Packet::Request { task, number, request } => {
-                let response = self.serve(request, env);
+                let prover = request.needs_group_proof().then(|| self.groups.0.clone());
+                let serve = self.serve(request, env);
+                let response = async move {
+                    if let Some(groups) = prover
+                        && groups.prove(GROUP).await.is_err()
+                    {
+                        return Response::NotProved;
+                    }
+                    serve.await
+                };
                 self.serving.push((
                     from,
                     task,
@@ -166,6 +175,7 @@ impl Coordinators {
                     Response::Produced(receiver.await.unwrap_or(Err(ProduceError::ShuttingDown)))
                 }
                 Request::Fetch(partition, offset) => fetch(&replicas, partition, offset),
+                Request::Latest(partition) => latest(&replicas, partition).await,
                 Request::DeleteRecords(partition) => {
                     replicas.delete_records(partition, None, Box::new(drop));
                     Response::Committed(Ok(Vec::new()))
@@ -289,6 +299,11 @@ impl Coordinators {
             |group| self.groups.0.stable_offsets(group, None).ok().filter(|found| found.unstable.is_empty());
         Some([stable(GROUP)?.offsets, stable(SIDE_GROUP)?.offsets])
     }
+}
+
+async fn latest(replicas: &Replicas, partition: TopicPartition) -> Response {
+    let proved = replicas.prove_leadership(partition, None).await;
+    Response::Latest(proved.and_then(|()| replicas.list_offset(partition, OffsetQuery::Latest, None)))
 }
 
 fn fetch(replicas: &Replicas, partition: TopicPartition, offset: Offset) -> Response {

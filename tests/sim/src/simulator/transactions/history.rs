@@ -167,6 +167,12 @@ impl History {
         Ok(())
     }
 
+    /// The highest offset that any producer has had acknowledged in a partition.
+    pub(super) fn last_acknowledged(&self, partition: TopicPartition) -> Option<Offset> {
+        let records = self.transactions.values().flat_map(|transaction| &transaction.acknowledged);
+        records.filter(|(at, _)| *at == partition).map(|(_, offset)| *offset).max()
+    }
+
     pub(super) fn request_commit(&mut self, serial: u64) -> Result<()> {
         let (number, (id, first)) = (self.next_number(), self.transaction(serial)?.instance.clone());
         let is_fenced = self.newest.get(&id).is_some_and(|newest| *newest > first);

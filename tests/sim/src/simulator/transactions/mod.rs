@@ -177,7 +177,14 @@ impl World {
         {
             *task.image.borrow_mut() = Arc::clone(&newer.image);
         }
-        let (from, to) = (Endpoint::Client(task.client), request.receiver(&task.image.borrow()));
+        let (from, mut to) = (Endpoint::Client(task.client), request.receiver(&task.image.borrow()));
+        // A real client forgets the newer leader when it reconnects, and may return to a broker that is cut off.
+        let deposed = running
+            .iter()
+            .find(|other| to != Some(other.id) && request.receiver(&other.image) == Some(other.id));
+        if let Some(deposed) = deposed.filter(|_| self.env.random.random_bool(request.return_probability())) {
+            to = Some(deposed.id);
+        }
         self.env.log(format_args!("{from} sends {number} to {to:?}: {request:?}"));
         let Some(to) = to.filter(|to| self.machines.get(to).is_some_and(|machine| machine.process.is_some()))
         else {

@@ -97,6 +97,9 @@ impl Instance<'_> {
         let offset = found.offsets.get(&key).map_or(0, |committed| committed.offset);
         let serial = port.history().begin((self.id, self.first), Content { input, offset });
         self.read_output(serial).await?;
+        if port.chance(0.2) {
+            self.check_latest_offset().await?;
+        }
         let mut next = Next::Commit;
         for step in 0..port.pick(1..4) {
             let [first, second] = self.layout.outputs;
@@ -118,6 +121,18 @@ impl Instance<'_> {
             _ if port.chance(0.03) => Ok(false),
             next => self.end(serial, next == Next::Commit && port.chance(0.8)).await,
         }
+    }
+
+    /// I20: the latest offset covers every record that was acknowledged before the request.
+    async fn check_latest_offset(&self) -> Result<()> {
+        let partition = self.layout.outputs[1];
+        let acknowledged = self.port.history().last_acknowledged(partition);
+        if let Some(Response::Latest(Ok(latest))) =
+            self.port.call(Request::Latest(partition), false, CALL_TIMEOUT).await
+        {
+            ensure!(latest.offset > acknowledged, "I20: {latest:?} omits the acknowledged {acknowledged:?}");
+        }
+        Ok(())
     }
 
     /// Reads what other transactions wrote, which makes this one depend on them.

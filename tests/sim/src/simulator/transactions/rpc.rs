@@ -12,7 +12,7 @@ use cairn_coordinator::{
 };
 use cairn_metadata::ClusterState;
 use cairn_replication::{
-    FetchError, PeerCall, PeerResult, ProduceError, Produced, Read, TransactionalWriter,
+    FetchError, OffsetLookup, PeerCall, PeerResult, ProduceError, Produced, Read, TransactionalWriter,
 };
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -57,6 +57,7 @@ pub(in crate::simulator) enum Request {
     /// A `read_committed` fetch.
     Fetch(TopicPartition, Offset),
     DeleteRecords(TopicPartition),
+    Latest(TopicPartition),
     /// Commits offsets: in the named producer's transaction, or at once.
     Commit {
         group: &'static str,
@@ -77,9 +78,12 @@ pub(in crate::simulator) enum Response {
     Transaction(Result<Identity, TransactionError>),
     Produced(Result<Produced, ProduceError>),
     Fetched(Result<Read, FetchError>),
+    Latest(Result<OffsetLookup, FetchError>),
     /// Also has the members that believed that they held the offsets' partitions when the request arrived.
     Committed(Result<Vec<String>, CoordinatorError>),
     StableOffsets(Result<StableOffsets, CoordinatorError>),
+    /// The group coordinator could not prove its leadership.
+    NotProved,
     Joined(Result<Joined, CoordinatorError>),
     Synced(Result<Synced, CoordinatorError>),
     ClassicHeartbeat(Result<(), CoordinatorError>),
@@ -88,6 +92,29 @@ pub(in crate::simulator) enum Response {
 }
 
 impl Request {
+    /// How often a client sends the request to another broker that believes it is the leader. The requests that such a
+    /// broker could respond to from memory go there most often.
+    pub(super) fn return_probability(&self) -> f64 {
+        match self {
+            Self::Transaction(_, transaction::Request::End { .. }) | Self::Latest(_) => 0.6,
+            Self::StableOffsets => 0.3,
+            _ => 0.1,
+        }
+    }
+
+    /// Whether the service layer has the group coordinator prove its leadership before it passes the request on.
+    pub(super) fn needs_group_proof(&self) -> bool {
+        matches!(
+            self,
+            Self::StableOffsets
+                | Self::Join(_)
+                | Self::Sync(_)
+                | Self::ClassicHeartbeat(_)
+                | Self::NativeHeartbeat(_)
+                | Self::ConsumerHeartbeat(_)
+        )
+    }
+
     /// Returns the broker that handles the request, according to `image`.
     pub(super) fn receiver(&self, image: &ClusterState) -> Option<BrokerId> {
         let record = match self {
@@ -98,6 +125,7 @@ impl Request {
             }
             Self::Produce(Produce { partition, .. }, _)
             | Self::Fetch(partition, _)
+            | Self::Latest(partition)
             | Self::DeleteRecords(partition) => image.partition(*partition),
             _ => image.topic_by_name(OFFSETS_TOPIC)?.partition(PartitionIndex(0)),
         };
