@@ -2,8 +2,11 @@
 //! Calls that need the log's own lock are made before the state is locked.
 
 use super::{
-    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters, deletion::RejectedMarkers,
-    fail_all, leave_role, streams::PartitionStream,
+    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters,
+    deletion::RejectedMarkers,
+    fail_all, leave_role,
+    proof::{OnCutOff, ProofWaiter},
+    streams::PartitionStream,
 };
 use crate::{
     DeleteRecordsError, OnDeleted,
@@ -11,6 +14,7 @@ use crate::{
         isr::Reply,
         leader::{FollowerReport, LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
         messages::{IsrChange, Position, PositionRejection, Push},
+        proof::Proofs,
     },
     setup::is_planted,
 };
@@ -25,6 +29,8 @@ use std::sync::Arc;
 /// A partition that this broker leads.
 pub(super) struct LeaderRole {
     pub(super) state: LeaderState,
+    pub(super) proofs: Proofs<ProofWaiter>,
+    pub(super) on_cut_off: Option<OnCutOff>,
     /// One stream per follower that has reported in this epoch.
     pub(super) streams: Vec<PartitionStream>,
     pub(super) rejected_markers: RejectedMarkers,
@@ -117,6 +123,9 @@ impl Partition {
                 leading.fail_deletes(&DeleteRecordsError::NotLeader, &mut effects);
             }
             fail_all(&mut state, &mut effects, "another leader epoch began before the batch was committed");
+            if let Role::Leader(leading) = &mut state.role {
+                leading.proofs = Proofs::new();
+            }
         }
         self.after_change(&mut state, &mut effects);
         drop(state);
@@ -139,6 +148,8 @@ impl Partition {
         let leader = leader.planted(self.shared.plant);
         let leading = LeaderRole {
             state: leader,
+            proofs: Proofs::new(),
+            on_cut_off: None,
             streams: Vec::new(),
             rejected_markers: RejectedMarkers::default(),
             deletes: Vec::new(),
@@ -294,6 +305,7 @@ impl Partition {
     ) {
         let Role::Leader(leading) = &mut state.role else { return };
         let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
+        leading.proofs.on_echo(&leading.state, sender.follower, position.probe);
         let report = FollowerReport {
             broker: sender.follower,
             broker_epoch: sender.epoch,
