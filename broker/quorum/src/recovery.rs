@@ -1,17 +1,13 @@
 //! Rebuilds the metadata quorum from the data directory of one stopped voter, after the majority was lost permanently. This is
 //! what `cairn cluster recover` runs.
 //!
-//! [`Recovery::prepare`] reads the directory and computes the new state (`plan.rs`). [`Recovery::apply`] stores that state
+//! [`Recovery::prepare`] reads the directory and computes the new state ([`recover`]). [`Recovery::apply`] stores that state
 //! atomically (`raft/store/reset.rs`). Neither writes to the partitions' store. The new state starts a new
 //! [`Generation`], which keeps its numbers apart from those of the lost majority and fences old voters
 //! (`raft/fencing.rs`).
 
-mod plan;
-#[cfg(test)]
-mod tests;
-
 pub use cairn_metadata::Generation;
-pub use plan::{PartitionOutcome, PartitionPlan, RecoveryOptions, RecoveryPlan};
+pub use cairn_metadata::recovery::{PartitionOutcome, PartitionPlan, RecoveryOptions, RecoveryPlan};
 
 use crate::{
     METADATA_DIRECTORY, MetadataError, MetadataOptions, MetadataSetup,
@@ -22,9 +18,11 @@ use cairn_base::{
     ids::{BrokerId, DirectoryId},
 };
 use cairn_disk::{DataDirectory, DirectoryError, SharedDisk, dir::META_FILE};
-use cairn_metadata::ClusterState;
+use cairn_metadata::{
+    ClusterState,
+    recovery::{PlanError, Survivor, recover},
+};
 use cairn_storage::{CommitDriver, OpenError, Store};
-use plan::Survivor;
 use std::path::Path;
 
 /// Where a data directory has the partitions' store.
@@ -48,6 +46,15 @@ pub enum RecoveryError {
     /// The options do not fit the cluster.
     #[error("{0}")]
     Invalid(String),
+}
+
+impl From<PlanError> for RecoveryError {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::NotAVoter(broker) => Self::NotAVoter(broker),
+            PlanError::Invalid(problem) => Self::Invalid(problem),
+        }
+    }
 }
 
 /// A recovery that is planned but not applied. Holds the lock of the data directory.
@@ -109,7 +116,7 @@ impl Recovery {
         if stored.state.cluster != meta.cluster {
             return Err(RecoveryError::NotAVoter(meta.broker));
         }
-        let (state, plan) = plan::recover(&stored.state, &survivor, options)?;
+        let (state, plan) = recover(&stored.state, &survivor, options)?;
         Ok(Self { _directory: directory, setup, stored, state, plan })
     }
 

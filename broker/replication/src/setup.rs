@@ -54,6 +54,8 @@ pub enum ReplicationPlant {
     ChangeForgotten,
     /// The cleaning floor waits for the ISR only, not for all assigned replicas.
     FloorOverIsr,
+    /// A broker deletes every log that the metadata does not assign to it.
+    DeletionUnchecked,
     /// A log with deleted records accepts any sequence from an unknown producer.
     AnySequenceAfterDeletion,
     /// A producer that may have written before continues at any sequence, even if an earlier batch was rejected.

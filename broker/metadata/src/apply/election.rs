@@ -100,9 +100,14 @@ pub(crate) fn elect_by_force(after: &mut PartitionRecord, replica: BrokerId, ind
     elect_with_loss(after, replica, LossCause::Accepted, index);
 }
 
-fn elect_with_loss(after: &mut PartitionRecord, replica: BrokerId, cause: LossCause, index: MetadataIndex) {
+pub(super) fn elect_with_loss(
+    after: &mut PartitionRecord,
+    replica: BrokerId,
+    cause: LossCause,
+    index: MetadataIndex,
+) {
     let leader_epoch = after.leader_epoch.next();
-    after.loss_events.push(LossEvent { leader_epoch, index, replica, cause });
+    after.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
     after.recovery_state = RecoveryState::Recovered;
     after.leader = Some(replica);
     after.isr = BrokerSet::one(replica);

@@ -9,7 +9,7 @@ use crate::{
 use cairn_base::ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition};
 
 impl ClusterState {
-    /// Returns this broker's partitions that need an election by log end and still lack its report. The broker sends
+    /// Returns the partitions that need an election by log end and still lack this broker's report. The broker sends
     /// them with [`Command::ReportLogEnds`](crate::Command::ReportLogEnds).
     pub fn unreported_log_ends(&self, broker: BrokerId) -> Vec<TopicPartition> {
         let Some(epoch) = self.broker(broker).filter(|record| record.is_live()).map(|record| record.epoch)
@@ -19,7 +19,7 @@ impl ClusterState {
         let needs_report = |record: &PartitionRecord| {
             let reported = record.leaderless.iter().flat_map(|leaderless| &leaderless.log_ends);
             has_no_complete_replica(record)
-                && record.replicas.contains(broker)
+                && (record.replicas.contains(broker) || record.is_recovering())
                 && !reported.into_iter().any(|end| end.broker == broker && end.broker_epoch == epoch)
         };
         let all = self.topics.iter().flat_map(|(topic, records)| {
@@ -42,7 +42,7 @@ impl ClusterState {
             let is_current = |record: &&PartitionRecord| {
                 has_no_complete_replica(record)
                     && record.leader_epoch == leader_epoch
-                    && record.replicas.contains(broker)
+                    && (record.replicas.contains(broker) || record.is_recovering())
             };
             let Some(record) = self.partition(partition).filter(is_current) else { continue };
             let change = Change::isr(&record.isr);

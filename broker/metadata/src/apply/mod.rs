@@ -10,6 +10,7 @@ pub(crate) mod partition_changes;
 pub(crate) mod placement;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
+mod recovery_election;
 mod security;
 pub(crate) mod state;
 pub(crate) mod topic;

@@ -1,7 +1,10 @@
 //! The partition state rules as one pure function. Every change to a partition goes through [`reconcile`], which computes
 //! the ISR and the ELR, completes reassignments, elects the leader and asserts the invariants.
 
-use super::election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica};
+use super::{
+    election::{elect, elect_by_force, elect_from_log_ends, elect_sole_replica},
+    recovery_election::{assign_reported_logs, elect_most_recent_log},
+};
 use crate::{
     BrokerSet, Leaderless, LossCause, PartitionRecord, RecoveryState,
     model::{eligibility::Eligibility, plant::is_planted},
@@ -58,16 +61,20 @@ pub(crate) fn reconcile(
     context: &PartitionContext<'_>,
 ) -> PartitionRecord {
     let mut after = changed;
+    if after.is_recovering() {
+        assign_reported_logs(&mut after);
+    }
     after.isr = change.isr.filter(|broker| {
         let left = change.is_unclean(broker) || change.resigned == Some(broker);
         after.replicas.contains(broker) && !left && can_serve(&after, context, broker)
     });
-    complete_reassignment(&mut after, context.configured_min_isr);
+    complete_reassignment(&mut after, context);
     after.prune_fsync_unconfirmed();
     after.min_isr = effective_min_isr(&after, context.configured_min_isr);
     update_elr(before, &mut after, change, context);
     match change.forced_leader {
         Some(replica) => elect_by_force(&mut after, replica, context.index),
+        None if after.is_recovering() => elect_most_recent_log(&mut after, context),
         None => {
             elect(before, &mut after, change, context);
             if after.leader.is_none() {
@@ -76,7 +83,7 @@ pub(crate) fn reconcile(
         }
     }
     record_candidates(before, &mut after);
-    if after.leader.is_none() {
+    if after.leader.is_none() && !after.is_recovering() {
         elect_from_log_ends(&mut after, context);
     }
     clear_elr_at_min_isr(&mut after, context);
@@ -97,12 +104,13 @@ pub(crate) fn is_unfit(record: &PartitionRecord, broker: BrokerId) -> bool {
 
 /// Completes a reassignment once all new replicas, and enough target replicas overall, are in sync. Drops the removed
 /// replicas.
-fn complete_reassignment(after: &mut PartitionRecord, configured_min_isr: u32) {
-    if after.target.is_empty() || !after.adding.is_subset(&after.isr) {
+fn complete_reassignment(after: &mut PartitionRecord, context: &PartitionContext<'_>) {
+    let is_copied = after.adding.is_subset(&after.isr) || is_planted!(context, MoveCompletesEarly);
+    if after.target.is_empty() || !is_copied {
         return;
     }
     let remaining = after.isr.filter(|broker| after.target.contains(broker));
-    if count(&remaining) < configured_min_isr.min(count(&after.target)).max(1) {
+    if count(&remaining) < context.configured_min_isr.min(count(&after.target)).max(1) {
         return;
     }
     after.replicas = std::mem::take(&mut after.target);
@@ -163,7 +171,7 @@ fn record_candidates(before: &PartitionRecord, after: &mut PartitionRecord) {
         after.leaderless = None;
     } else if after.leaderless.is_none() {
         let candidates = before.isr.union(&before.elr).filter(|broker| after.replicas.contains(broker));
-        after.leaderless = Some(Box::new(Leaderless { candidates, log_ends: Vec::new() }));
+        after.leaderless = Some(Box::new(Leaderless { candidates, ..Leaderless::default() }));
     }
 }
 

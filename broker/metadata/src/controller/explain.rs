@@ -30,6 +30,12 @@ pub enum Reason {
         /// The brokers with a complete replica. Starting any one of them is enough.
         waiting_for: BrokerSet,
     },
+    /// After a quorum recovery, the election waits for brokers that count as intact.
+    #[error("no leader: the election after the quorum recovery waits for {}", list(waiting_for))]
+    Recovering {
+        /// The brokers that have not reported their logs. All of them must.
+        waiting_for: BrokerSet,
+    },
     /// No replica is known to be complete.
     #[error("no leader: no replica is known to be complete ({cause})")]
     NoCompleteReplica {
@@ -112,6 +118,10 @@ impl Reason {
                 "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operations.md.",
                 format_one_of(waiting_for)
             ),
+            Self::Recovering { waiting_for } => format!(
+                "Start {} with all data directories. If that is no longer possible, see \"The election\" in docs/recovery.md.",
+                list(waiting_for)
+            ),
             Self::NoCompleteReplica { is_automatic: true, .. } => {
                 "Start its other brokers: a leader is elected once enough of them have reported.".into()
             }
@@ -190,6 +200,14 @@ fn is_draining(state: &ClusterState, broker: BrokerId) -> bool {
 }
 
 fn explain_no_leader(record: &PartitionRecord) -> Reason {
+    let waiting_for = record.unreported_brokers();
+    if !waiting_for.is_empty() {
+        return Reason::Recovering { waiting_for };
+    }
+    if record.is_recovering() {
+        let best = record.most_recent_log(|_| true).map(|end| end.broker);
+        return Reason::NoCompleteReplica { cause: LossCause::Accepted, best, is_automatic: false };
+    }
     let RecoveryState::Suspect(cause) = record.recovery_state else {
         return Reason::WaitingFor { waiting_for: record.elr.clone() };
     };

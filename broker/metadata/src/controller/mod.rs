@@ -7,5 +7,6 @@ pub(crate) mod liveness;
 pub mod plan;
 pub(crate) mod preferred_backoff;
 mod rebuild;
+pub mod recovery;
 pub(crate) mod slow_brokers;
 mod unclean_election;

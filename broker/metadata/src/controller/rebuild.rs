@@ -3,7 +3,10 @@
 //! Nothing is rebuilt while half of the brokers or more are fenced. Such an outage is more likely a fault of the network or of
 //! the site, and the survivors could not hold all the data.
 
-use crate::{BrokerSet, ClusterState, Command, Liveness, PartitionRecord, apply::placement::ReplicaPlacer};
+use crate::{
+    BrokerSet, ClusterState, Command, Liveness, PartitionRecord, apply::placement::ReplicaPlacer,
+    model::plant::is_planted,
+};
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, TopicPartition},
@@ -41,7 +44,8 @@ pub(super) fn plan_rebuilds(
         let leader = record.leader.filter(|_| current.iter().any(|broker| dead.contains(broker)))?;
         let bytes = space.replica_bytes(leader);
         let placer = placer.restricted(dead, |broker| space.has_room(broker, bytes));
-        let replicas = placer.keep_and_fill(current, current.len(), record.log.get())?;
+        let count = current.len() - usize::from(is_planted!(state, RebuildAddsNoReplica));
+        let replicas = placer.keep_and_fill(current, count, record.log.get())?;
         space.reserve(&replicas.filter(|broker| !record.replicas.contains(broker)), bytes);
         Some(Command::ReassignPartition { partition, partition_epoch: record.partition_epoch, replicas })
     };

@@ -32,7 +32,7 @@ pub(super) fn plan_unclean_elections(
         topic.numbered().map(|(partition, record)| (TopicPartition { topic: topic.id, partition }, record))
     });
     partitions
-        .filter(|(_, record)| record.leader.is_none())
+        .filter(|(_, record)| record.leader.is_none() && record.unreported_brokers().is_empty())
         .filter_map(|(partition, record)| {
             let replica = best_replica(state, record).filter(|replica| has_stayed_connected(*replica))?;
             let partition_epoch = record.partition_epoch;

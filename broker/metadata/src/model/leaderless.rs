@@ -53,7 +53,11 @@ pub struct ReportedLogEnd {
 pub struct Leaderless {
     /// The replicas that had all acknowledged records when the last leader was lost. Frozen since then.
     pub candidates: BrokerSet,
-    /// The reported log ends, at most one per candidate.
+    /// The reported log ends, at most one per broker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_ends: Vec<ReportedLogEnd>,
+    /// After a quorum recovery, the brokers that must all report before the election, replicas or not. Otherwise empty, and
+    /// always empty below feature level 3.
+    #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
+    pub intact: BrokerSet,
 }

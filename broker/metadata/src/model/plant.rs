@@ -6,6 +6,12 @@
 pub enum MetadataPlant {
     /// The ELR is not cleared when the ISR reaches its minimum again.
     EligibleKept,
+    /// After a quorum recovery, the election does not wait for all intact brokers.
+    RecoveryElectsEarly,
+    /// A reassignment drops the old replicas before the new ones are in sync.
+    MoveCompletesEarly,
+    /// A rebuild drops a dead broker's replica without replacing it.
+    RebuildAddsNoReplica,
     /// A replica joins the ISR regardless of the broker epoch in which it caught up.
     BrokerEpochUnchecked,
     /// The feature level rises without a report from a fenced broker.

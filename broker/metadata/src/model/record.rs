@@ -6,8 +6,8 @@ use crate::{
     topic_config::{self, TopicDefaults},
 };
 use cairn_base::ids::{
-    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, PartitionEpoch,
-    PartitionIndex, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, Offset,
+    PartitionEpoch, PartitionIndex, ProducerId, TopicId,
 };
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -160,6 +160,9 @@ pub struct LossEvent {
     pub replica: BrokerId,
     /// Why records may be missing.
     pub cause: LossCause,
+    /// The last epoch and the end of the elected log. Set only by the election after a quorum recovery, from feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_end: Option<(LeaderEpoch, Offset)>,
 }
 
 /// Whether the partition's next leader may lack records.

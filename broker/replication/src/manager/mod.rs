@@ -43,6 +43,9 @@ use std::{
 use table::ReplicaTable;
 use tokio::sync::watch;
 
+/// The most unassigned logs that a status lists. The broker logs a warning for each one.
+const KEPT_LOGS_LISTED_MAX: usize = 100;
+
 /// All partitions of this broker. Cheap to clone.
 #[derive(Clone)]
 pub struct Replicas {
@@ -242,6 +245,12 @@ impl Replicas {
         self.inner.table.get(partition)?.log.clone()
     }
 
+    /// Returns a stored log whether or not it is assigned to this broker, for test checkers.
+    #[doc(hidden)]
+    pub fn stored_log(&self, log: cairn_base::ids::LogId) -> Option<Log> {
+        self.inner.stores.log(log)
+    }
+
     /// The producers that a partition remembers. May block.
     ///
     /// # Errors
@@ -265,7 +274,10 @@ impl Replicas {
 
     /// Returns what is wrong with the replicas, as sentences for an operator.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = self.inner.reconciler.lock().problems.clone();
+        let reconciler = self.inner.reconciler.lock();
+        let mut problems = reconciler.problems.clone();
+        problems.extend(reconciler.kept_logs.values().take(KEPT_LOGS_LISTED_MAX).cloned());
+        drop(reconciler);
         problems.extend(self.inner.stores.first().clock_problem());
         problems
     }

@@ -5,11 +5,10 @@
 //! created. A log at or above that mark may be missing after a crash, and is created. A missing log below it is
 //! corruption, and its partition goes offline unless the metadata does not rely on this replica. In that case the
 //! replica is refilled from the leader, or starts empty if the metadata records that it was lost with its directory. To
-//! make this sound, a partition accepts no record until its log is below the mark. A log is deleted only when a
-//! metadata record requires it: the topic was deleted, the partition is assigned to other brokers, or it lost records
-//! (`diverged.rs`). A log that is not in the image is kept and reported.
+//! make this sound, a partition accepts no record until its log is below the mark. `removal.rs` deletes logs.
 
 mod diverged;
+mod removal;
 mod reports;
 
 use super::table::ReplicaTable;
@@ -21,10 +20,10 @@ use cairn_base::ids::{
     BrokerEpoch, BrokerId, LogId, MetadataIndex, Offset, ProducerId, TopicId, TopicPartition,
 };
 use cairn_metadata::{BrokerRecord, ClusterState, Command, PartitionRecord, Topic};
-use cairn_storage::{AppendError, DeletionCause, Log, LogOptions, Store, StoreSet};
+use cairn_storage::{AppendError, Log, LogOptions, StoreSet};
 use imbl::ordmap::DiffItem;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
 };
 
@@ -53,6 +52,8 @@ pub(crate) struct Reconciler {
     has_unsynced_logs: bool,
     /// Problems with individual logs.
     pub(crate) problems: Vec<String>,
+    /// A description of each log that is kept although it is not assigned to this broker.
+    pub(crate) kept_logs: BTreeMap<LogId, String>,
 }
 
 /// The result of applying an image.
@@ -85,6 +86,7 @@ impl Reconciler {
             creation_failed: false,
             has_unsynced_logs: false,
             problems: Vec::new(),
+            kept_logs: BTreeMap::new(),
         }
     }
 
@@ -131,60 +133,6 @@ impl Reconciler {
         }
     }
 
-    fn report_unknown_logs(&mut self, image: &ClusterState) {
-        let mut known_logs: BTreeSet<LogId> =
-            image.deleted.values().flat_map(|topic| topic.logs.iter().copied()).collect();
-        known_logs.extend(
-            image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.log)),
-        );
-        for log in self.stores.all().flat_map(Store::log_ids).filter(|log| !known_logs.contains(log)) {
-            self.problems
-                .push(format!("log {log} belongs to no topic that the metadata knows: it is left as it is"));
-        }
-    }
-
-    /// Deletes logs that have a recorded cause, and reports the deletion once it is durable.
-    fn delete_logs(
-        &mut self,
-        image: &ClusterState,
-        last: &ClusterState,
-        record: &BrokerRecord,
-    ) -> Option<Command> {
-        let local: Vec<_> =
-            image.deleted.values().filter(|topic| topic.remaining.contains(self.broker)).collect();
-        if local.is_empty() {
-            return None;
-        }
-        let mut has_failed = false;
-        for topic in local.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
-            for waiting in [
-                &mut self.unconfirmed,
-                &mut self.switched,
-                &mut self.leaderless,
-                &mut self.fitness_unreported,
-            ] {
-                waiting.retain(|partition| partition.topic != topic.id);
-            }
-            for log in &topic.logs {
-                if let Err(error) = self.delete(*log, DeletionCause::TopicDelete) {
-                    tracing::warn!(topic = topic.name, %log, %error, "cannot delete a log of a deleted topic yet");
-                    has_failed = true;
-                }
-            }
-        }
-        // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
-        self.stores.on_each(Store::sync).ok().filter(|()| !has_failed)?;
-        let topics = local.iter().map(|topic| topic.id).collect();
-        Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
-    }
-
-    fn delete(&self, log: LogId, cause: DeletionCause) -> Result<(), cairn_storage::TruncateError> {
-        if let Some(partition) = self.table.remove_log(log) {
-            partition.stop(true);
-        }
-        self.stores.delete_log(log, cause)
-    }
-
     /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
     fn reconcile_topic(
         &mut self,
@@ -218,26 +166,8 @@ impl Reconciler {
                 let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
                 self.reconcile_partition(id, partition, settings, record);
             } else {
-                self.remove_replica(id, partition.log);
+                self.remove_replica(id, &topic.name, partition);
             }
-        }
-    }
-
-    /// Deletes any local replica of a partition that is now assigned to other brokers.
-    fn remove_replica(&mut self, id: TopicPartition, log: LogId) {
-        for waiting in
-            [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.fitness_unreported]
-        {
-            waiting.remove(&id);
-        }
-        if self.stores.log(log).is_none() && self.table.by_log(log).is_none() {
-            return;
-        }
-        tracing::info!(topic_id = %id.topic, partition = id.partition.get(),
-            "deleting the replica, which has moved to other brokers");
-        if let Err(error) = self.delete(log, DeletionCause::Moved) {
-            tracing::warn!(topic_id = %id.topic, partition = id.partition.get(), %error,
-                "cannot delete the log yet");
         }
     }
 
@@ -248,8 +178,9 @@ impl Reconciler {
         settings: &Arc<Settings>,
         record: &BrokerRecord,
     ) {
+        self.kept_logs.remove(&partition.log);
         if self.may_have_diverged(partition) {
-            self.remove_diverged(id, partition.log);
+            self.remove_diverged(id, partition);
         }
         if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
             // The replica was compared with the leader's log or is the leader, and the loss is recorded.

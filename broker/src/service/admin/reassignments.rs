@@ -270,7 +270,10 @@ fn drain_progress(image: &ClusterState, broker: BrokerId) -> DrainProgress {
     let mut progress = DrainProgress::default();
     // A leaderless partition has no source to copy from, and a broker that is down or full cannot receive a replica.
     let blocks_drain = |record: &PartitionRecord, reason: &Reason| match reason {
-        Reason::NoDrainTarget { .. } | Reason::WaitingFor { .. } | Reason::NoCompleteReplica { .. } => true,
+        Reason::NoDrainTarget { .. }
+        | Reason::WaitingFor { .. }
+        | Reason::Recovering { .. }
+        | Reason::NoCompleteReplica { .. } => true,
         Reason::BrokerDown { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),
         _ => false,
     };

@@ -26,10 +26,13 @@ pub(crate) struct RecoverArgs {
     /// Brokers without a vote that lost their data [default: none]
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     lost: Vec<u32>,
+    /// Brokers that have their data, but joined the cluster after this directory's metadata ends [default: none]
+    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
+    joined: Vec<u32>,
     /// The generation to start; needed if the cluster was recovered after this directory was copied [default: the next one]
     #[arg(long, value_name = "N")]
     generation: Option<u32>,
-    /// Apply the recovery; whatever the survivor lacks is lost permanently. Without this flag the command only prints its plan
+    /// Apply the recovery; whatever the intact brokers lack is lost permanently. Without this flag the command only prints its plan
     #[arg(long)]
     accept_data_loss: bool,
 }

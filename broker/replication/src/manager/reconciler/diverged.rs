@@ -2,10 +2,10 @@
 //! at deleted offsets, so such a replica is removed and replicated again from the leader's log start. This applies only
 //! to replicas that the cluster does not rely on.
 
-use super::Reconciler;
-use cairn_base::ids::{LogId, Offset, TopicPartition};
-use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord};
-use cairn_storage::{DeletionCause, Log};
+use super::{Reconciler, removal::Removal};
+use cairn_base::ids::{Offset, TopicPartition};
+use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord, log_deletion::Evidence};
+use cairn_storage::Log;
 
 impl Reconciler {
     /// Recreates the logs that their replica receivers have found to be completely diverged.
@@ -14,7 +14,7 @@ impl Reconciler {
             let Some(replica) = self.table.by_log(log) else { continue };
             // If the log cannot be recreated now, its receiver detects the divergence again.
             if let Some(partition) = image.partition(replica.id).filter(|one| self.may_start_empty(one)) {
-                self.remove_diverged(replica.id, log);
+                self.remove_diverged(replica.id, partition);
                 self.reconcile_partition(replica.id, partition, &replica.settings(), record);
             }
         }
@@ -31,16 +31,15 @@ impl Reconciler {
             && self.stores.log(partition.log).is_some_and(is_emptied)
     }
 
-    pub(super) fn remove_diverged(&self, id: TopicPartition, log: LogId) {
+    pub(super) fn remove_diverged(&mut self, id: TopicPartition, partition: &PartitionRecord) {
+        if self.delete(partition.log, Evidence::Diverged(partition)) != Removal::Deleted {
+            return;
+        }
         tracing::info!(
             event = "log_recreated",
             topic_id = %id.topic,
             partition = id.partition.get(),
             "the log may have diverged from the leader's after a recorded loss, replicating it again"
         );
-        if let Err(error) = self.delete(log, DeletionCause::Moved) {
-            tracing::warn!(topic_id = %id.topic, partition = id.partition.get(), %error,
-                "cannot delete the log yet");
-        }
     }
 }

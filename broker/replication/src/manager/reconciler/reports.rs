@@ -3,7 +3,7 @@
 
 use super::Reconciler;
 use crate::{manager::table::ReplicaTable, partition::Partition};
-use cairn_base::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{
     BrokerRecord, ClusterState, Command, Durability, LogEnd, PartitionRecord, ReplicaHealth,
 };
@@ -108,7 +108,11 @@ impl Reconciler {
             return Vec::new();
         }
         let wanted = image.unreported_log_ends(self.broker);
-        let ends: Vec<LogEnd> = wanted.into_iter().filter_map(|id| self.log_end(image, id)).collect();
+        // An offline directory may hold a log that seems to be absent.
+        let sees_all_logs =
+            !wanted.is_empty() && self.stores.all().count() == self.stores.directories().1.len();
+        let log_end = |id| self.log_end(id, image.partition(id)?, sees_all_logs);
+        let ends: Vec<LogEnd> = wanted.into_iter().filter_map(log_end).collect();
         let report = |ends: &[LogEnd]| Command::ReportLogEnds {
             broker: self.broker,
             epoch: record.epoch,
@@ -117,9 +121,26 @@ impl Reconciler {
         ends.chunks(LOG_ENDS_MAX).map(report).collect()
     }
 
-    fn log_end(&self, image: &ClusterState, id: TopicPartition) -> Option<LogEnd> {
-        let (replica, partition) = self.table.get(id).zip(image.partition(id))?;
-        let log = replica.log.as_ref()?;
+    fn log_end(
+        &self,
+        id: TopicPartition,
+        partition: &PartitionRecord,
+        sees_all_logs: bool,
+    ) -> Option<LogEnd> {
+        let Some(log) = self.stores.log(partition.log) else {
+            // The election after a quorum recovery also waits for brokers without a log.
+            return (partition.is_recovering() && sees_all_logs).then_some(LogEnd {
+                partition: id,
+                leader_epoch: partition.leader_epoch,
+                last_epoch: LeaderEpoch(-1),
+                end: Offset::ZERO,
+                suspect: true,
+            });
+        };
+        let is_damaged = match self.table.get(id) {
+            Some(replica) => is_unfit(&self.table, (&replica, partition), self.broker),
+            None => log.first_damaged().is_some(),
+        };
         let end = match partition.election_durability() {
             Durability::Fsync => log.durable(),
             // Without a leader nothing is appended, so everything in the log was written or recovered.
@@ -130,8 +151,7 @@ impl Reconciler {
             leader_epoch: partition.leader_epoch,
             last_epoch: log.trim_epochs().unwrap_or(LeaderEpoch(-1)),
             end,
-            suspect: is_unfit(&self.table, (&replica, partition), self.broker)
-                || self.suspect.contains(&partition.log),
+            suspect: is_damaged || self.suspect.contains(&partition.log),
         })
     }
 }

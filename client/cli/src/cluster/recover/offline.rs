@@ -31,6 +31,7 @@ pub(crate) fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let options = RecoveryOptions {
         intact: brokers(&args.intact),
         lost: brokers(&args.lost),
+        joined: brokers(&args.joined),
         generation: args.generation.map(Generation),
         extra_directories: args.extra_data_dirs.clone(),
     };
@@ -89,6 +90,8 @@ fn plan_json(plan: &RecoveryPlan, applied: bool) -> Value {
         "metadata_index": plan.metadata_index,
         "voters": ids(&plan.voters),
         "lost_brokers": ids(&plan.lost),
+        "intact_brokers": ids(&plan.intact),
+        "compares_all_logs": plan.compares_all_logs,
         "partitions": partitions.collect::<Vec<_>>(),
     })
 }
@@ -96,13 +99,23 @@ fn plan_json(plan: &RecoveryPlan, applied: bool) -> Value {
 fn consequence(partition: &PartitionPlan) -> String {
     let end = partition.offsets.as_ref().map_or(0, |offsets| offsets.end.get());
     match &partition.outcome {
-        PartitionOutcome::InSync => "no loss is known".into(),
+        PartitionOutcome::InSync => format!("records from offset {end} on, if any, are lost"),
         PartitionOutcome::Behind => format!("records from offset {end} on are lost"),
         PartitionOutcome::Adopted => "the topic's name and settings are lost".into(),
         PartitionOutcome::Waits(brokers) => {
-            format!("the longest log on brokers {} leads", list(&ids(brokers)))
+            format!("the most recent log on brokers {} leads", list(&ids(brokers)))
         }
         PartitionOutcome::Lost => "all records are lost".into(),
+    }
+}
+
+fn election_note(plan: &RecoveryPlan) -> &'static str {
+    if plan.compares_all_logs {
+        "No partition gets a leader until all intact brokers have reported their logs. Check that list: correct it with \
+         --intact, --lost and --joined."
+    } else {
+        "Below feature level 3, only the replicas that were in sync here can be elected. Other replicas truncate their logs to \
+         match, and unassigned logs are kept but not served. Copy the directories of the other intact brokers first."
     }
 }
 
@@ -110,8 +123,9 @@ fn plan_text(plan: &RecoveryPlan, applied: bool) -> String {
     let RecoveryPlan { cluster, survivor, generation, metadata_index, .. } = plan;
     let lost = if plan.lost.is_empty() { "none".into() } else { list(&ids(&plan.lost)) };
     let mut text = format!(
-        "cluster {cluster}   survivor broker {survivor}   generation {generation}\nvoters {}   lost brokers {lost}\n\n",
-        list(&ids(&plan.voters))
+        "cluster {cluster}   survivor broker {survivor}   generation {generation}\nvoters {}   intact brokers {}   lost brokers {lost}\n\n",
+        list(&ids(&plan.voters)),
+        list(&ids(&plan.intact))
     );
     let mut table = Table::new(&[
         ("TOPIC", Align::Left),
@@ -133,7 +147,8 @@ fn plan_text(plan: &RecoveryPlan, applied: bool) -> String {
     let _ = writeln!(
         text,
         "\nMetadata changes after index {metadata_index} are lost. If the other voters went on without broker {survivor}, \
-         partitions that are in sync here lose records too.\n"
+         it may lack records even where it was in sync, and partitions may have moved to other brokers. {}\n",
+        election_note(plan)
     );
     let _ = match applied {
         true => writeln!(

@@ -1,13 +1,12 @@
-//! Plans recoveries of hand-built states, then checks what the usual rules make of the result.
+//! Plans recoveries of constructed states, then checks what the usual rules make of the result.
 
-use super::{
-    plan::{Survivor, recover},
-    *,
+mod stale_survivor;
+
+use super::*;
+use crate::{
+    LogEnd, Outcome, snapshot,
+    testing::{Cluster, partition, set, uuid},
 };
-use crate::snapshot;
-use cairn_base::ids::{DirectoryId, LeaderEpoch, LogId, Offset};
-use cairn_metadata::testing::{Cluster, partition, set, uuid};
-use cairn_metadata::{Command, LogEnd, Outcome};
 
 /// Broker 1 of the voters 1, 2 and 3, with ten records in each of these logs.
 fn survivor(cluster: &Cluster, logs: &[u64]) -> Survivor {
@@ -29,9 +28,10 @@ fn recover_and_start(
     options: &RecoveryOptions,
 ) -> Vec<PartitionOutcome> {
     let (state, plan) = recover(&cluster.state, survivor, options).expect("recoverable");
-    cluster.state = snapshot::decode(&snapshot::encode(&state, None)).expect("a valid state").0;
+    cluster.state = snapshot::decode::<()>(&snapshot::encode::<()>(&state, None)).expect("a valid state").0;
     let mut registration = cluster.registration(1);
     registration.disk_epoch = survivor.disk_epoch;
+    registration.level_max = state.level_to_register(state.feature_level);
     cluster.start(registration);
     plan.partitions.into_iter().map(|partition| partition.outcome).collect()
 }
@@ -151,9 +151,9 @@ fn contradictory_options_and_non_voters_are_rejected() {
             ..Default::default()
         };
         let rejected = recover(&cluster.state, &survivor(&cluster, &[]), &options);
-        assert!(matches!(rejected, Err(RecoveryError::Invalid(_))), "{options:?}");
+        assert!(matches!(rejected, Err(PlanError::Invalid(_))), "{options:?}");
     }
     let observer = Survivor { broker: BrokerId(4), ..survivor(&cluster, &[]) };
     let rejected = recover(&cluster.state, &observer, &RecoveryOptions::default());
-    assert!(matches!(rejected, Err(RecoveryError::NotAVoter(_))));
+    assert!(matches!(rejected, Err(PlanError::NotAVoter(_))));
 }

@@ -1,20 +1,34 @@
-//! Computes the recovered state from the survivor's metadata and logs. Does no I/O.
+//! Plans a quorum recovery: computes the recovered state from the survivor's metadata and logs. Does no I/O.
 //!
 //! The lost majority may have committed changes that the survivor never saw, so no ISR can be trusted. Every broker is fenced, every
 //! partition loses its leader, and every partition gets a loss event no later than its next election. The loss event allows
 //! replicas to truncate below their high watermark.
+//!
+//! From feature level 3, the logs of all intact brokers decide that election (`apply/recovery_election.rs`). Lower levels cannot
+//! store such an election, so only the replicas that the survivor knew to be in sync take part.
 
-use super::RecoveryError;
+use crate::{
+    BrokerRecord, BrokerSet, ClusterState, Command, DiskCondition, Generation, Leaderless, LossCause,
+    LossEvent, PartitionRecord, RecoveryState, Topic,
+};
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, LogId, MetadataIndex, Offset, PartitionEpoch,
     PartitionIndex, ProducerId, TopicId,
 };
-use cairn_metadata::{
-    BrokerRecord, BrokerSet, ClusterState, Command, DiskCondition, Generation, Leaderless, LossCause,
-    LossEvent, PartitionRecord, RecoveryState, Topic,
-};
+use cairn_base::levels::Feature;
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use uuid::Uuid;
+
+/// Why a recovery cannot be planned.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    /// The survivor is not a voter of a formed cluster.
+    #[error("broker {0} is not a voter")]
+    NotAVoter(BrokerId),
+    /// The options do not fit the cluster.
+    #[error("{0}")]
+    Invalid(String),
+}
 
 /// What the operator knows. By default the other voters are lost and all brokers without a vote are intact.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +37,8 @@ pub struct RecoveryOptions {
     pub intact: Vec<BrokerId>,
     /// Brokers without a vote that lost their data.
     pub lost: Vec<BrokerId>,
+    /// Intact brokers that joined the cluster after the survivor's metadata ends.
+    pub joined: Vec<BrokerId>,
     /// The generation to start, if the cluster has reached a later one than the survivor knows.
     pub generation: Option<Generation>,
     /// The survivor's data directories after the first.
@@ -44,6 +60,10 @@ pub struct RecoveryPlan {
     pub voters: BrokerSet,
     /// The brokers whose replicas are considered lost.
     pub lost: BrokerSet,
+    /// The brokers that are considered intact, including the survivor.
+    pub intact: BrokerSet,
+    /// Whether every election waits for all intact brokers and compares their logs. False below feature level 3.
+    pub compares_all_logs: bool,
     /// Every partition, ordered by topic name and index.
     pub partitions: Vec<PartitionPlan>,
 }
@@ -70,34 +90,46 @@ pub enum PartitionOutcome {
     Behind,
     /// The survivor's metadata does not know this log, so it becomes the only partition of a new topic.
     Adopted,
-    /// These brokers were in sync and are considered intact. The one with the longest log leads once enough of them run.
+    /// These intact brokers may hold the most recent log, which leads once they have reported.
     Waits(BrokerSet),
     /// The survivor has no log, and every replica that was in sync is lost.
     Lost,
 }
 
 /// What the survivor's directory holds besides the cluster state.
-pub(super) struct Survivor {
-    pub(super) broker: BrokerId,
-    pub(super) directory: DirectoryId,
-    pub(super) disk_epoch: Option<BrokerEpoch>,
-    pub(super) boot_id: Option<String>,
+pub struct Survivor {
+    /// Its broker id.
+    pub broker: BrokerId,
+    /// Its first data directory.
+    pub directory: DirectoryId,
+    /// The broker epoch in that directory.
+    pub disk_epoch: Option<BrokerEpoch>,
+    /// The boot id of its host.
+    pub boot_id: Option<String>,
     /// The later generation that fenced this directory, if any.
-    pub(super) fenced_by: Option<Generation>,
-    pub(super) voters: BrokerSet,
-    pub(super) logs: BTreeMap<LogId, Range<Offset>>,
+    pub fenced_by: Option<Generation>,
+    /// The voters of the lost quorum.
+    pub voters: BrokerSet,
+    /// The offsets of each log that it stores.
+    pub logs: BTreeMap<LogId, Range<Offset>>,
 }
 
 /// Returns the recovered state and its description.
-pub(super) fn recover(
+///
+/// # Errors
+/// See [`PlanError`].
+pub fn recover(
     stored: &ClusterState,
     survivor: &Survivor,
     options: &RecoveryOptions,
-) -> Result<(ClusterState, RecoveryPlan), RecoveryError> {
+) -> Result<(ClusterState, RecoveryPlan), PlanError> {
     let is_voter = survivor.voters.contains(survivor.broker) && stored.broker(survivor.broker).is_some();
-    let cluster = stored.cluster.filter(|_| is_voter).ok_or(RecoveryError::NotAVoter(survivor.broker))?;
+    let cluster = stored.cluster.filter(|_| is_voter).ok_or(PlanError::NotAVoter(survivor.broker))?;
     let generation = next_generation(stored, survivor, options.generation)?;
     let lost = lost_brokers(stored, survivor, options)?;
+    let known = stored.brokers.keys().copied().filter(|broker| !lost.contains(*broker));
+    let intact: BrokerSet = known.chain(options.joined.iter().copied()).collect();
+    let compares_all_logs = stored.feature_level.allows(Feature::MetadataFormat4);
     let mut state = stored.clone();
     adopt_unknown_logs(&mut state, survivor)?;
     state.index = MetadataIndex(generation.first());
@@ -118,7 +150,15 @@ pub(super) fn recover(
             let record = Arc::make_mut(record);
             let offsets = survivor.logs.get(&record.log).cloned();
             skip_epochs(record, generation.epoch_gap_since(stored_generation));
-            let outcome = choose_leader(record, survivor, &lost, state.index);
+            let mut outcome = remove_leader(record, survivor, &lost);
+            if compares_all_logs {
+                record.leaderless.get_or_insert_default().intact = intact.clone();
+                if intact.len() > 1 {
+                    outcome = PartitionOutcome::Waits(intact.clone());
+                }
+            } else if matches!(outcome, PartitionOutcome::InSync | PartitionOutcome::Behind) {
+                choose_survivor(record, survivor.broker, state.index);
+            }
             let outcome = if is_adopted { PartitionOutcome::Adopted } else { outcome };
             partitions.push(PartitionPlan { topic: topic.name.clone(), partition, offsets, outcome });
         }
@@ -132,6 +172,8 @@ pub(super) fn recover(
         metadata_index: stored.index,
         voters: survivor.voters.clone(),
         lost,
+        intact,
+        compares_all_logs,
         partitions,
     };
     Ok((state, plan))
@@ -142,16 +184,14 @@ fn next_generation(
     stored: &ClusterState,
     survivor: &Survivor,
     requested: Option<Generation>,
-) -> Result<Generation, RecoveryError> {
+) -> Result<Generation, PlanError> {
     let counters = survivor.logs.keys().map(|log| log.get()).chain(survivor.disk_epoch.map(BrokerEpoch::get));
     let seen = counters.chain([stored.index.get()]).map(Generation::of).chain(survivor.fenced_by).max();
     let min = Generation(seen.unwrap_or_default().0.saturating_add(1));
     let generation = requested.unwrap_or(min);
     if !(min..=Generation::MAX).contains(&generation) {
         let max = Generation::MAX;
-        return Err(RecoveryError::Invalid(format!(
-            "cannot start generation {generation}: use {min} to {max}"
-        )));
+        return Err(PlanError::Invalid(format!("cannot start generation {generation}: use {min} to {max}")));
     }
     Ok(generation)
 }
@@ -160,10 +200,15 @@ fn lost_brokers(
     stored: &ClusterState,
     survivor: &Survivor,
     options: &RecoveryOptions,
-) -> Result<BrokerSet, RecoveryError> {
+) -> Result<BrokerSet, PlanError> {
+    if let Some(broker) = options.joined.iter().find(|broker| stored.broker(**broker).is_some()) {
+        return Err(PlanError::Invalid(format!(
+            "the survivor knows broker {broker}: remove it from --joined"
+        )));
+    }
     for broker in options.intact.iter().chain(&options.lost) {
         let problem = if stored.broker(*broker).is_none() {
-            "is not a broker of this cluster"
+            "is not a broker of this cluster, as far as the survivor knows: if it joined later and has its data, use --joined"
         } else if *broker == survivor.broker {
             "is the survivor: name only other brokers as intact or lost"
         } else if options.intact.contains(broker) && options.lost.contains(broker) {
@@ -171,7 +216,7 @@ fn lost_brokers(
         } else {
             continue;
         };
-        return Err(RecoveryError::Invalid(format!("broker {broker} {problem}")));
+        return Err(PlanError::Invalid(format!("broker {broker} {problem}")));
     }
     let is_lost = |broker: &BrokerId| {
         let is_other_voter = *broker != survivor.broker && survivor.voters.contains(*broker);
@@ -181,7 +226,7 @@ fn lost_brokers(
 }
 
 /// Creates a topic for each log that is newer than the survivor's metadata, so that its records can be read.
-fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(), RecoveryError> {
+fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(), PlanError> {
     // Topic creation requires a running broker. The caller replaces all broker records afterwards.
     if let Some(record) = state.brokers.get_mut(&survivor.broker) {
         (record.fenced, record.shutting_down, record.disk) = (false, false, DiskCondition::Healthy);
@@ -198,7 +243,7 @@ fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(
             internal: false,
         };
         state.create_topic(&create).map_err(|rejection| {
-            RecoveryError::Invalid(format!("cannot create a topic for log {log}: {rejection}"))
+            PlanError::Invalid(format!("cannot create a topic for log {log}: {rejection}"))
         })?;
     }
     Ok(())
@@ -227,17 +272,12 @@ fn skip_epochs(record: &mut PartitionRecord, gap: i32) {
     record.partition_epoch = PartitionEpoch(record.partition_epoch.get().saturating_add(gap));
 }
 
-/// Removes the leader and the ISR, and leaves the record in a state from which the usual rules elect the next leader.
-fn choose_leader(
-    record: &mut PartitionRecord,
-    survivor: &Survivor,
-    lost: &BrokerSet,
-    index: MetadataIndex,
-) -> PartitionOutcome {
+/// Removes the leader and the ISR, and prepares an election by log end. Returns the outcome by the survivor's metadata.
+fn remove_leader(record: &mut PartitionRecord, survivor: &Survivor, lost: &BrokerSet) -> PartitionOutcome {
     let (survivor_only, complete) = (BrokerSet::one(survivor.broker), complete_replicas(record));
     let offsets = survivor.logs.get(&record.log);
     if !record.replicas.contains(survivor.broker) && offsets.is_some_and(|offsets| !offsets.is_empty()) {
-        // The partition may have been reassigned to the survivor. A broker deletes a log that is not assigned to it.
+        // The partition may have been reassigned to the survivor.
         record.replicas = record.replicas.union(&survivor_only);
         if !record.target.is_empty() {
             record.removing = record.removing.union(&survivor_only);
@@ -252,19 +292,20 @@ fn choose_leader(
         (false, true, false) => (complete, PartitionOutcome::Lost),
     };
     (record.leader, record.isr, record.suspects) = (None, BrokerSet::default(), BrokerSet::default());
-    record.leaderless = Some(Box::new(Leaderless { candidates: candidates.clone(), log_ends: Vec::new() }));
-    if matches!(outcome, PartitionOutcome::InSync | PartitionOutcome::Behind) {
-        // The survivor is the only eligible replica, so it leads as soon as it is unfenced.
-        (record.elr, record.last_elr) = (candidates, BrokerSet::default());
-        record.recovery_state = RecoveryState::Recovered;
-        let (leader_epoch, replica) = (record.leader_epoch, survivor.broker);
-        record.loss_events.push(LossEvent { leader_epoch, index, replica, cause: LossCause::Accepted });
-    } else {
-        // The election by log ends records the loss event.
-        (record.elr, record.last_elr) = (BrokerSet::default(), candidates);
-        record.recovery_state = RecoveryState::Suspect(LossCause::Accepted);
-    }
+    record.leaderless =
+        Some(Box::new(Leaderless { candidates: candidates.clone(), ..Leaderless::default() }));
+    // The election records the loss event.
+    (record.elr, record.last_elr) = (BrokerSet::default(), candidates);
+    record.recovery_state = RecoveryState::Suspect(LossCause::Accepted);
     outcome
+}
+
+/// Makes the survivor the only eligible replica, so that it leads as soon as it is unfenced.
+fn choose_survivor(record: &mut PartitionRecord, replica: BrokerId, index: MetadataIndex) {
+    (record.elr, record.last_elr) = (BrokerSet::one(replica), BrokerSet::default());
+    record.recovery_state = RecoveryState::Recovered;
+    let (leader_epoch, cause) = (record.leader_epoch, LossCause::Accepted);
+    record.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
 }
 
 /// The replicas that had every acknowledged record, as far as this record knows.
@@ -278,3 +319,6 @@ fn complete_replicas(record: &PartitionRecord) -> BrokerSet {
         _ => complete,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! Deletes logs, and reports those that are kept although they are not assigned to this broker. Every deletion goes through
+//! [`Reconciler::delete`], which applies the rule in [`cairn_metadata::log_deletion`] (I47).
+
+use super::Reconciler;
+use crate::setup::is_planted;
+use cairn_base::ids::{LogId, Offset, TopicPartition};
+use cairn_metadata::{
+    BrokerRecord, ClusterState, Command, PartitionRecord,
+    log_deletion::{Evidence, Keep, LocalLog},
+};
+use cairn_storage::{DeletionCause, Log, Store};
+use std::collections::BTreeSet;
+
+/// The result of an attempt to delete a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    Deleted,
+    Kept(Keep),
+    /// The log's directory has failed.
+    Failed,
+}
+
+impl Reconciler {
+    /// Deletes a log and stops its replica, if `evidence` allows it.
+    pub(super) fn delete(&mut self, id: LogId, evidence: Evidence<'_>) -> Removal {
+        let (log, was_assigned) = (self.stores.log(id), self.table.by_log(id).is_some());
+        let local = LocalLog {
+            broker: self.broker,
+            id,
+            offsets: log.as_ref().map_or(Offset::ZERO..Offset::ZERO, |log| log.start()..log.end()),
+            // Trimming is safe only while no replica uses the log.
+            last_epoch: log.as_ref().filter(|_| !was_assigned).and_then(Log::trim_epochs),
+            was_assigned,
+        };
+        let cause = match local.check_deletion(evidence) {
+            Ok(cause) => cause,
+            Err(_) if is_planted!(self.shared, DeletionUnchecked) => DeletionCause::Moved,
+            Err(reason) => return Removal::Kept(reason),
+        };
+        self.close_replica(id);
+        self.kept_logs.remove(&id);
+        match self.stores.delete_log(id, cause) {
+            Ok(()) => Removal::Deleted,
+            Err(error) => {
+                tracing::warn!(log = %id, ?cause, %error, "cannot delete the log yet");
+                Removal::Failed
+            }
+        }
+    }
+
+    fn close_replica(&self, log: LogId) {
+        if let Some(partition) = self.table.remove_log(log) {
+            partition.stop(true);
+        }
+    }
+
+    fn pending_reports(&mut self) -> [&mut BTreeSet<TopicPartition>; 4] {
+        [&mut self.unconfirmed, &mut self.switched, &mut self.leaderless, &mut self.fitness_unreported]
+    }
+
+    /// Deletes the logs of deleted topics, and reports the deletion once it is durable.
+    pub(super) fn delete_logs(
+        &mut self,
+        image: &ClusterState,
+        last: &ClusterState,
+        record: &BrokerRecord,
+    ) -> Option<Command> {
+        let local: Vec<_> =
+            image.deleted.values().filter(|topic| topic.remaining.contains(self.broker)).collect();
+        if local.is_empty() {
+            return None;
+        }
+        let mut has_failed = false;
+        for topic in local.iter().filter(|topic| !last.deleted.contains_key(&topic.id)) {
+            for pending in self.pending_reports() {
+                pending.retain(|partition| partition.topic != topic.id);
+            }
+            for log in &topic.logs {
+                has_failed |= self.delete(*log, Evidence::TopicDeleted(topic)) != Removal::Deleted;
+            }
+        }
+        // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
+        self.stores.on_each(Store::sync).ok().filter(|()| !has_failed)?;
+        let topics = local.iter().map(|topic| topic.id).collect();
+        Some(Command::ConfirmDeletion { broker: self.broker, epoch: record.epoch, topics })
+    }
+
+    /// Stops any local replica of a partition that is assigned to other brokers, and deletes or reports its log.
+    pub(super) fn remove_replica(&mut self, id: TopicPartition, topic: &str, partition: &PartitionRecord) {
+        for pending in self.pending_reports() {
+            pending.remove(&id);
+        }
+        if partition.is_recovering() {
+            self.leaderless.insert(id);
+        }
+        let log = partition.log;
+        if self.stores.log(log).is_none() && self.table.by_log(log).is_none() {
+            return;
+        }
+        match self.delete(log, Evidence::Moved(partition)) {
+            Removal::Deleted => tracing::info!(topic_id = %id.topic, partition = id.partition.get(),
+                "deleting the replica, which has moved to other brokers"),
+            Removal::Kept(reason) => {
+                self.close_replica(log);
+                self.report_kept_log(id, topic, log, reason);
+            }
+            Removal::Failed => {}
+        }
+    }
+
+    fn report_kept_log(&mut self, id: TopicPartition, topic: &str, log: LogId, reason: Keep) {
+        let Some(stored) = self.stores.log(log) else { return };
+        let reason = match reason {
+            Keep::MissedRecovery => "it may hold records that a quorum recovery lost",
+            Keep::NoLeader | Keep::InUse => "the partition has no leader",
+        };
+        let (broker, partition, start, end) = (self.broker, id.partition.get(), stored.start(), stored.end());
+        let problem = format!(
+            "broker {broker} keeps an unassigned log of {topic}/{partition} with offsets {start}..{end}, because {reason}: \
+             see \"Unassigned logs\" in docs/recovery.md"
+        );
+        if self.kept_logs.get(&log) != Some(&problem) {
+            tracing::warn!(event = "log_kept", topic_id = %id.topic, partition, "{problem}");
+            self.kept_logs.insert(log, problem);
+        }
+    }
+
+    pub(super) fn report_unknown_logs(&mut self, image: &ClusterState) {
+        let mut known_logs: BTreeSet<LogId> =
+            image.deleted.values().flat_map(|topic| topic.logs.iter().copied()).collect();
+        known_logs.extend(
+            image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.log)),
+        );
+        for log in self.stores.all().flat_map(Store::log_ids).filter(|log| !known_logs.contains(log)) {
+            self.problems
+                .push(format!("log {log} belongs to no topic that the metadata knows: it is left as it is"));
+        }
+    }
+}
