@@ -256,7 +256,7 @@ async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_ho
         copy(&backup(id), &cluster.data(id)?)?;
     }
     let plan = recover(&cluster, 3, &["--intact", "1,2", "--accept-data-loss"])?.expect_code(0)?.json()?;
-    ensure!(outcomes(&plan, "one").iter().filter(|entry| entry[0] == "waits").count() == 2, "{plan}");
+    ensure!(outcomes(&plan, "one").iter().filter(|entry| entry[0] == "waits").count() == 3, "{plan}");
     for id in [1, 2] {
         fs::remove_dir_all(cluster.data(id)?.join("metadata"))?;
     }
@@ -295,4 +295,56 @@ async fn records_that_are_newer_than_the_survivors_metadata_stay_readable() -> R
         expect_values(&client, &format!("recovered-log-{log}"), &["unknown"]).await?;
     }
     Ok(())
+}
+
+/// Moves a topic from broker 1 to broker 2 while broker 3 is down. Then stops the cluster, and broker 1 loses its disk.
+async fn move_unseen_and_lose_the_quorum(cluster: &mut Cluster) -> Result<()> {
+    let client = wait_until_healthy(cluster).await?;
+    client.admin().create_topic(NewTopic::named("t").partitions(PARTITIONS).replication_factor(1)).await?;
+    let reassign = |cluster: &Cluster, to: &str| {
+        block_in_place(|| cairn(cluster, 1)?.run(["topic", "reassign", "t", "--replicas", to]))?
+            .expect_code(0)
+    };
+    reassign(cluster, "1")?;
+    write(cluster, "t", "early").await?;
+    cluster.stop(3)?;
+    reassign(cluster, "2")?;
+    write(cluster, "t", "late").await?;
+    client.close().await;
+    cluster.kill_all()?;
+    cluster.wipe(1)?;
+    Ok(fs::remove_dir_all(cluster.data(2)?.join("metadata"))?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn election_waits_for_an_intact_broker_and_chooses_its_unassigned_log() -> Result<()> {
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    move_unseen_and_lose_the_quorum(&mut cluster).await?;
+    let plan = recover(&cluster, 3, &["--intact", "2", "--accept-data-loss"])?.expect_code(0)?.json()?;
+    ensure!(outcomes(&plan, "t") == vec![json!(["waits", null]); 3], "{plan}");
+    cluster.start_some(&[1, 3])?;
+    wait_for_status(&cluster, 3, &["the quorum recovery waits for broker 2"]).await?;
+    cluster.start_one(2)?;
+    expect_values(&wait_until_healthy(&cluster).await?, "t", &["early", "late"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_that_missed_the_election_is_kept_and_wins_a_second_recovery() -> Result<()> {
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    move_unseen_and_lose_the_quorum(&mut cluster).await?;
+    recover(&cluster, 3, &["--accept-data-loss"])?.expect_code(0)?;
+    cluster.start_some(&[1, 3])?;
+    expect_values(&cluster.client().await?, "t", &[]).await?;
+    cluster.start_one(2)?;
+    wait_for_status(&cluster, 2, &["broker 2 keeps an unassigned log of t/0 with offsets 0..2"]).await?;
+
+    cluster.kill_all()?;
+    recover(&cluster, 3, &["--intact", "1,2", "--accept-data-loss"])?.expect_code(0)?;
+    for id in [1, 2] {
+        fs::remove_dir_all(cluster.data(id)?.join("metadata"))?;
+    }
+    cluster.start_all()?;
+    expect_values(&wait_until_healthy(&cluster).await?, "t", &["early", "late"]).await
 }

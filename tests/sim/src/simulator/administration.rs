@@ -26,6 +26,7 @@ impl World {
     /// Performs one administrative action through any running broker.
     pub(super) fn run_admin_action(&mut self) -> Result<()> {
         self.env.schedule_between(200, 800, Event::Administration);
+        self.step_balancer();
         self.delete_first_topic()?;
         let latest = self.env.quorum.latest();
         let wants_topic = if self.env.settings.transactions {
@@ -38,6 +39,8 @@ impl World {
         };
         let command = if wants_topic {
             self.new_topic(&latest, self.env.settings.compacted_fraction)
+        } else if self.is_scripted() {
+            None
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)
         } else {

@@ -23,6 +23,12 @@ impl Controller {
         Self { term, liveness: Liveness::new(LivenessOptions::default(), now), reviewed: now }
     }
 
+    /// Sets the delay of automatic rebuilds on a new controller.
+    pub(super) fn with_rebuilds(self, rebuild_after: Option<Duration>) -> Self {
+        let options = LivenessOptions { rebuild_after, ..LivenessOptions::default() };
+        Self { liveness: Liveness::new(options, self.reviewed), ..self }
+    }
+
     /// Returns the term in which this controller started.
     pub(super) fn term(&self) -> u64 {
         self.term

@@ -45,6 +45,11 @@ impl Quorum {
         Ok((Arc::new(next), outcome))
     }
 
+    /// Replaces the log with a recovered state.
+    pub(super) fn restart_from(&mut self, recovered: ClusterState) {
+        (self.images, self.leader) = (vec![Arc::new(recovered)], None);
+    }
+
     /// Commits a command.
     pub(super) fn commit(&mut self, command: &Command) -> Result<Committed, Rejection> {
         let (next, outcome) = self.preview(command)?;

@@ -33,6 +33,8 @@ pub enum FaultProfile {
 pub struct Scenario {
     /// Whether a failure shows the whole trace, instead of only its last lines.
     pub full_trace: bool,
+    /// If set, the run starts with an automatic rebuild and this sequel.
+    pub after_rebuild: Option<super::AfterRebuild>,
     /// Which faults to inject.
     pub faults: FaultProfile,
     /// Whether every topic is compacted, instead of one in five.

@@ -16,6 +16,8 @@ pub(super) struct Settings {
     pub(super) topics: u32,
     /// The maximum replication factor of a new partition.
     pub(super) replicas_max: u32,
+    /// The controller's `rebuild-after-ms`.
+    pub(super) rebuild_after: Option<Duration>,
     pub(super) producers: usize,
     pub(super) consumers: usize,
     /// Batches that each producer sends.
@@ -63,6 +65,7 @@ impl Settings {
             brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
             replicas_max: 3,
             topics: random.random_range(1..=3),
+            rebuild_after: None,
             producers: random.random_range(2..=4),
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),

@@ -9,10 +9,12 @@ use super::{
     event::{Datagram, Endpoint, Event, Message},
     event_queue::EventQueue,
     invariants,
+    log_deletions::StoredLogs,
     machine::Machine,
     nemesis::Nemesis,
     network::{ConnectionId, Network},
     oracle::Oracle,
+    outage::Script,
     pipelined_producer::PipelinedProducer,
     producer::Producer,
     quorum::Quorum,
@@ -54,6 +56,9 @@ pub(super) struct World {
     /// Partitions that have clients.
     pub(super) served: BTreeSet<TopicPartition>,
     pub(super) nemesis: Nemesis,
+    /// See [`Scenario::after_rebuild`].
+    pub(super) script: Option<Script>,
+    pub(super) stored_logs: StoredLogs,
     /// Number of events processed.
     pub(super) events: u64,
     /// The last checked index of the quorum's log; `partitions` holds the partitions at that index.
@@ -78,6 +83,7 @@ impl World {
             history: Default::default(),
             settings,
         };
+        let script = scenario.after_rebuild.map(|sequel| Script::new(sequel, &mut env.settings));
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
         env.quorum.commit(&Command::FormCluster { cluster })?;
         let mut machines = BTreeMap::new();
@@ -95,6 +101,8 @@ impl World {
             transactional: transactions::Clients::default(),
             served: BTreeSet::new(),
             nemesis: Nemesis::default(),
+            script,
+            stored_logs: StoredLogs::default(),
             events: 0,
             checked: MetadataIndex(0),
             partitions: Vec::new(),
@@ -110,6 +118,7 @@ impl World {
             let affected = self.handle(event)?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
             self.check(affected)?;
+            self.check_log_deletions(affected)?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(false));
             if self.has_recovered()? {
                 return Ok(());
@@ -175,6 +184,7 @@ impl World {
                 elections::publish(&mut self.env);
             }
             Event::Administration => self.run_admin_action()?,
+            Event::Fault if self.is_scripted() => self.continue_script()?,
             Event::Fault => self.inject_fault()?,
         }
         Ok(None)

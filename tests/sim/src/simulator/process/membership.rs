@@ -66,7 +66,7 @@ impl Process {
             applied: self.image.index,
             disk,
             level_max,
-            load: Default::default(),
+            load: cairn_metadata::DiskLoad { free_bytes: 1 << 40, ..Default::default() },
         };
         if let Some((_, connection)) = self.heartbeats {
             env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat));
@@ -81,7 +81,9 @@ impl Process {
         }
         let (term, now) = (env.quorum.term, self.clock.now());
         self.controller.take_if(|controller| controller.term() != term);
-        let controller = self.controller.get_or_insert_with(|| Controller::new(term, now));
+        let controller = self
+            .controller
+            .get_or_insert_with(|| Controller::new(term, now).with_rebuilds(env.settings.rebuild_after));
         let local = Endpoint::Broker(self.id);
         let is_closed = |broker| env.network.refuses(local, Endpoint::Broker(broker));
         let voters: Vec<_> = (1..=env.settings.brokers).map(BrokerId).collect();
