@@ -24,5 +24,5 @@ pub use command_line::run;
 /// The cluster metadata and the quorum that replicates it.
 pub mod metadata {
     pub use cairn_metadata::*;
-    pub use cairn_quorum::*;
+    pub use cairn_quorum::{recovery, *};
 }
