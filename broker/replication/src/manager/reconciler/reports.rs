@@ -137,6 +137,10 @@ impl Reconciler {
                 suspect: true,
             });
         };
+        if partition.is_recovering() && !sees_all_logs && log.end() == Offset::ZERO {
+            // The older metadata may have made this broker create the log a second time.
+            return None;
+        }
         let is_damaged = match self.table.get(id) {
             Some(replica) => is_unfit(&self.table, (&replica, partition), self.broker),
             None => log.first_damaged().is_some(),
