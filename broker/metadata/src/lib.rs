@@ -16,8 +16,10 @@ pub mod testing;
 
 pub use apply::state::ClusterState;
 pub use controller::explain::{Reason, explain};
+pub use controller::fence_gate::{CallBacks, FenceDecision, FenceGate};
 pub use controller::liveness::{DiskLoad, Heartbeat, Liveness, LivenessOptions, SessionStatus};
 pub use controller::plan;
+pub use controller::reachability::InboundLinks;
 pub use controller::slow_brokers::SpeedChange;
 pub use model::acls::{Acls, Subject};
 pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};

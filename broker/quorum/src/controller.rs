@@ -10,7 +10,8 @@ use cairn_base::{
 };
 use cairn_metadata::ProposeError;
 use cairn_metadata::{
-    BrokerSet, ClusterState, Command, Liveness, LivenessOptions, SpeedChange,
+    BrokerSet, ClusterState, Command, FenceDecision, FenceGate, Liveness, LivenessOptions, SessionStatus,
+    SpeedChange,
     plan::{dead_brokers, plan_brokers, plan_level, plan_partitions},
 };
 use futures_util::future::select_all;
@@ -39,6 +40,7 @@ pub struct Controller {
     last_review: Monotonic,
     /// The brokers that were last logged as dead.
     dead: BrokerSet,
+    gate: FenceGate,
 }
 
 impl Controller {
@@ -59,7 +61,7 @@ impl Controller {
         });
         metadata.register_stream_server(PeerStreamKind::Heartbeats, Arc::new(Arc::clone(&receiver)));
         let (last_review, dead) = (Monotonic::default(), BrokerSet::default());
-        Self { metadata, transport, options, clock, receiver, last_review, dead }
+        Self { metadata, transport, options, clock, receiver, last_review, dead, gate: FenceGate::default() }
     }
 
     /// Runs until `stop` is cancelled or the metadata is closed.
@@ -85,6 +87,7 @@ impl Controller {
                 continue;
             };
             *self.receiver.liveness.lock() = Some(Liveness::new(self.options, self.clock.now()));
+            self.gate = FenceGate::default();
             tracing::info!(term, "this broker is the controller");
             tokio::select! {
                 () = self.run_term(term) => {}
@@ -149,10 +152,13 @@ impl Controller {
         if self.metadata.confirm_leadership().await.ok() != Some(term) {
             return Err(());
         }
-        // Missing heartbeats may mean that this broker is the unreachable one.
-        let fences = commands.iter().any(|command| matches!(command, Command::FenceBroker { .. }));
-        if fences && self.metadata.step_down_if_unreachable(term).await {
-            return Err(());
+        match self.check_fence(&commands).await {
+            None | Some(FenceDecision::Fence) => {}
+            Some(FenceDecision::Wait) => return Ok(RETRY_DELAY),
+            Some(FenceDecision::StepDown) => {
+                self.metadata.step_down(term);
+                return Err(());
+            }
         }
         if let Some(liveness) = self.receiver.liveness.lock().as_ref() {
             commands.iter().for_each(|command| log_command(command, liveness));
@@ -172,6 +178,24 @@ impl Controller {
             delay = RETRY_DELAY;
         }
         Ok(delay)
+    }
+
+    /// Checks that missing heartbeats do not mean that this broker is the unreachable one. Returns `None` if the commands
+    /// fence no broker.
+    async fn check_fence(&mut self, commands: &[Command]) -> Option<FenceDecision> {
+        let (broker, epoch) = commands.iter().find_map(|command| match command {
+            Command::FenceBroker { broker, epoch } => Some((*broker, *epoch)),
+            _ => None,
+        })?;
+        let call_backs = self.metadata.request_call_backs().await;
+        let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
+        let own_id = self.metadata.quorum().borrow().leader;
+        let guard = self.receiver.liveness.lock();
+        // A heartbeat may have arrived during the call-backs.
+        let expired =
+            guard.as_ref().filter(|liveness| liveness.status(broker, epoch, now) == SessionStatus::Expired);
+        let Some((liveness, own_id)) = expired.zip(own_id) else { return Some(FenceDecision::Wait) };
+        Some(self.gate.decide(call_backs, liveness.hears_majority(own_id, &voters, now), now))
     }
 
     /// Returns the commands that are due, and how long to wait if there are none.

@@ -220,9 +220,14 @@ impl Handle {
         raft::confirm_leadership(&self.inner.shared).await
     }
 
-    /// Gives up this term's leadership if a majority of voters cannot connect to this broker. Returns whether it did.
-    pub(crate) async fn step_down_if_unreachable(&self, term: u64) -> bool {
-        raft::step_down_if_unreachable(&self.inner.shared, term).await
+    /// Requests the other voters to connect to this broker.
+    pub(crate) async fn request_call_backs(&self) -> cairn_metadata::CallBacks {
+        raft::request_call_backs(&self.inner.shared).await
+    }
+
+    /// Gives up this term's leadership because the voters cannot connect to this broker.
+    pub(crate) fn step_down(&self, term: u64) {
+        raft::step_down(&self.inner.shared, term);
     }
 
     /// Adds a voter, replacing any voter with the same id. Only on the leader.

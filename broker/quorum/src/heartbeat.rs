@@ -10,8 +10,18 @@ pub use sender::{Heartbeats, HeartbeatsSetup};
 
 use bytes::Bytes;
 use cairn_base::ids::MetadataIndex;
-use cairn_metadata::Heartbeat;
+use cairn_metadata::{Heartbeat, InboundLinks};
 use serde::{Deserialize, Serialize};
+
+/// A heartbeat as it is sent.
+#[derive(Debug, Serialize, Deserialize)]
+struct HeartbeatRequest {
+    #[serde(flatten)]
+    heartbeat: Heartbeat,
+    /// Builds below level 3 omit the field, and ignore it.
+    #[serde(default)]
+    links: InboundLinks,
+}
 
 /// The controller's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +37,7 @@ fn encode<T: Serialize>(message: &T) -> Bytes {
     }
 }
 
-fn decode_heartbeat(message: &[u8]) -> Result<Heartbeat, String> {
+fn decode_heartbeat(message: &[u8]) -> Result<HeartbeatRequest, String> {
     serde_json::from_slice(message).map_err(|error| format!("not a heartbeat: {error}"))
 }
 

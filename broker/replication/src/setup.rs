@@ -27,6 +27,8 @@ pub struct ReplicasOptions {
     pub retention_interval: Duration,
     /// A follower that has not been caught up for this long leaves the ISR.
     pub lag_time: Duration,
+    /// A follower's link is down once its stream has been silent for this long, or closed for half as long.
+    pub link_timeout: Duration,
     /// Record bytes that may be in flight to one follower. The follower reports what it consumed after each sync.
     pub window_bytes: u64,
     /// Rate limit for a leader's disk reads for one follower that is catching up. `None` is unlimited.
@@ -52,6 +54,8 @@ pub enum ReplicationPlant {
     LogStartCopied,
     /// A leader drops a pending ISR change whose outcome is unknown.
     ChangeForgotten,
+    /// A leader waits the whole lag time for a follower whose link is down.
+    DownLinkAwaited,
     /// The cleaning floor waits for the ISR only, not for all assigned replicas.
     FloorOverIsr,
     /// A log with deleted records accepts any sequence from an unknown producer.
@@ -96,6 +100,7 @@ impl Default for ReplicasOptions {
             decompressed_bytes_max: 128 << 20,
             retention_interval: Duration::from_secs(30),
             lag_time: Duration::from_secs(10),
+            link_timeout: Duration::from_millis(2_500),
             window_bytes: 32 << 20,
             catch_up_bytes_per_second: None,
             #[cfg(feature = "planted-bugs")]

@@ -127,6 +127,7 @@ pub const KEYS: &[Key] = &[
     key("election-timeout-ms", Kind::Number(50, 600_000), "1000", "Voters start an election after one to two times this long without contact with the quorum's leader"),
     key("session-timeout-ms", Kind::Number(100, 600_000), "2000", "A broker that sends no heartbeat for this long is fenced and loses its leaderships"),
     key("reconnect-grace-ms", Kind::Number(0, 600_000), "250", "A broker that loses its connection to the controller is fenced unless it reconnects within this time"),
+    key("preferred-leader-delay-ms", Kind::Number(0, 3_600_000), "5000", "A broker regains its preferred leaderships once it has been connected to the controller for this long"),
     key("slow-broker-timeout-ms", Kind::Number(0, 86_400_000), "30000", "A broker whose disk is much slower than its peers' for this long gives up its leaderships until it recovers; 0: never"),
     key("rebuild-after-ms", Kind::Number(0, i64::MAX as u64), "1800000", "The replicas of a broker that is down for this long are rebuilt on brokers that have room; 0: never"),
     key("replica-lag-time-ms", Kind::Number(100, 3_600_000), "10000", "A replica that has not caught up for this long leaves the ISR"),

@@ -150,6 +150,7 @@ pub struct Config {
     pub election_timeout_ms: u64,
     pub session_timeout_ms: u64,
     pub reconnect_grace_ms: u64,
+    pub preferred_leader_delay_ms: u64,
     pub slow_broker_timeout_ms: u64,
     pub rebuild_after_ms: u64,
     pub replica_lag_time_ms: u64,

@@ -51,6 +51,7 @@ impl ClusterTasks {
         let liveness = LivenessOptions {
             session_timeout: Duration::from_millis(config.session_timeout_ms),
             reconnect_grace: Duration::from_millis(config.reconnect_grace_ms),
+            preferred_leader_delay: Duration::from_millis(config.preferred_leader_delay_ms),
             slow_timeout: unless_zero(config.slow_broker_timeout_ms),
             rebuild_after: unless_zero(config.rebuild_after_ms),
             ..LivenessOptions::default()
@@ -133,6 +134,7 @@ impl ClusterTasks {
             broker: self.broker,
             epoch,
             applied: images.clone(),
+            links: replicas.inbound_links(),
             options: self.liveness,
         };
         let (heartbeats, heartbeat_task) = Heartbeats::new(setup, stop.clone());

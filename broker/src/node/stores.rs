@@ -196,6 +196,8 @@ fn replicas_options(config: &Config, budget: FileBudget, feature_level: FeatureL
         },
         decompressed_bytes_max: config.decompressed_bytes_max,
         lag_time: Duration::from_millis(config.replica_lag_time_ms),
+        // Longer than a session, so that the controller fences a dead follower before each leader proposes to remove it.
+        link_timeout: Duration::from_millis(config.session_timeout_ms) * 5 / 4,
         window_bytes: config.replica_window_bytes,
         catch_up_bytes_per_second: Some(config.catch_up_bytes_per_second).filter(|rate| *rate > 0),
         ..ReplicasOptions::default()

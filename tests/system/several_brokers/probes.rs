@@ -3,7 +3,10 @@
 use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_client::{NewTopic, Record};
-use cairn_tests::cluster::{Cluster, ClusterOptions};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    relay::Relay,
+};
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -65,6 +68,37 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
     .await?;
     assert_eq!(get(&cluster, 3, "/readyz").await?.0, 200);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_is_not_ready_and_does_not_lead_until_its_peers_reach_it() -> Result<()> {
+    let fixture = fixture()?;
+    // Without the controller's help, the leader would resign only after two hours.
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--replica-lag-time-ms", "1h");
+    let (mut cluster, relay) = (Cluster::stopped(&fixture, &options)?, Relay::start()?);
+    relay.set_target(&cluster.addresses()[2].replace(":9095", ":9096"))?;
+    relay.set_silent(true);
+    cluster.set_command(
+        3,
+        cluster.command_of(3)?.argument("--advertise-internal").argument(relay.address().to_string()),
+    )?;
+    block_in_place(|| cluster.start_some(&[1, 2, 3]))?;
+    // Restart it, because the first broker of a new cluster has no peer to wait for.
+    block_in_place(|| cluster.stop(3).and_then(|()| cluster.start_one(3)))?;
+    let client = cluster.client().await?;
+    eventually("the topic", async || create_replicated(&client, "orders", 3).await.map(Some)).await?;
+    eventually("broker 3 only follows", async || {
+        let partitions = client.admin().describe_topic("orders").await?.partitions;
+        Ok(partitions
+            .iter()
+            .all(|partition| partition.isr.len() == 3 && partition.leader != Some(3))
+            .then_some(()))
+    })
+    .await?;
+    let (code, body) = get(&cluster, 3, "/readyz").await?;
+    assert!(code == 503 && body.contains("has not connected to this broker"), "{body}");
+    relay.set_silent(false);
+    wait_until_ok(&cluster, 3, "/readyz").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@
 
 use super::{
     preferred_backoff::PreferredElections,
+    reachability::{InboundLinks, Reachability},
     slow_brokers::{SlowBrokers, SpeedChange},
 };
 use crate::{ClusterState, DiskCondition};
@@ -25,6 +26,8 @@ pub struct LivenessOptions {
     /// A broker that does not connect to a new controller within this time is considered dead: it failed together with
     /// the previous controller.
     pub takeover_grace: Duration,
+    /// How long a broker must stay connected before it regains its preferred leaderships.
+    pub preferred_leader_delay: Duration,
     /// A broker whose disk is slow for this long gives up its leaderships. `None` turns that off.
     pub slow_timeout: Option<Duration>,
     /// The replicas of a broker that is silent for this long are rebuilt on others. `None` turns that off.
@@ -37,6 +40,7 @@ impl Default for LivenessOptions {
             session_timeout: Duration::from_secs(2),
             reconnect_grace: Duration::from_millis(250),
             takeover_grace: Duration::from_secs(1),
+            preferred_leader_delay: Duration::from_secs(5),
             slow_timeout: None,
             rebuild_after: None,
         }
@@ -117,6 +121,7 @@ pub struct Liveness {
     /// Recent preferred leader elections.
     pub(crate) preferred_elections: PreferredElections,
     pub(crate) slow_brokers: SlowBrokers,
+    pub(crate) reachability: Reachability,
 }
 
 impl Liveness {
@@ -128,6 +133,7 @@ impl Liveness {
             sessions: BTreeMap::new(),
             preferred_elections: PreferredElections::default(),
             slow_brokers: SlowBrokers::default(),
+            reachability: Reachability::default(),
         }
     }
 
@@ -174,6 +180,24 @@ impl Liveness {
             is_port_closed: false,
         };
         self.sessions.insert(broker, session);
+    }
+
+    /// Records the links that arrived with a heartbeat, after [`Liveness::record_heartbeat`]. Returns whether they changed.
+    pub fn record_links(&mut self, heartbeat: &Heartbeat, links: InboundLinks, now: Monotonic) -> bool {
+        let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
+        self.session(broker, epoch).is_some() && self.reachability.record((broker, epoch), links, now)
+    }
+
+    /// Whether the controller and the voters that send it heartbeats form a majority of `voters`.
+    pub fn hears_majority(&self, controller: BrokerId, voters: &[BrokerId], now: Monotonic) -> bool {
+        let is_alive = |session: &Session| session.is_connected() && now < self.expiry(session);
+        let is_heard =
+            |voter: &&BrokerId| **voter == controller || self.sessions.get(*voter).is_some_and(is_alive);
+        voters.iter().filter(is_heard).count() * 2 > voters.len()
+    }
+
+    pub(crate) fn preferred_leader_delay(&self) -> Duration {
+        self.options.preferred_leader_delay
     }
 
     /// Records that a connection ended. Ignored if the broker has a newer one.
@@ -240,6 +264,7 @@ impl Liveness {
             }
         }
         self.sessions.retain(|broker, _| state.brokers.contains_key(broker));
+        self.reachability.prune(state);
     }
 
     /// Returns the liveness of this incarnation of a broker.

@@ -2,10 +2,12 @@
 
 pub(crate) mod explain;
 mod feature_level;
+pub(crate) mod fence_gate;
 pub(crate) mod liveness;
 #[doc(hidden)]
 pub mod plan;
 pub(crate) mod preferred_backoff;
+pub(crate) mod reachability;
 mod rebuild;
 pub(crate) mod slow_brokers;
 mod unclean_election;

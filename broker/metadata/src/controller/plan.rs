@@ -2,7 +2,9 @@
 //! commands until they are applied; epoch checks reject those that are stale by then.
 //!
 //! Order of work: first fence one dead broker, on its own, because the resulting elections affect later decisions. Then
-//! unfence brokers that have returned. Change partitions only while no broker is missing or suspect: hold the unclean
+//! unfence brokers that have returned, and then replace leaders that their followers cannot reach.
+//!
+//! Make other changes only while no broker is missing or suspect: hold the unclean
 //! elections that topics allow, restore preferred leaders, move leadership from leaders that are slow or cannot write
 //! to better in-sync replicas, move replicas (including pending ones) off draining and dead brokers, and grow internal
 //! topics to the default replication factor. Finally, complete reassignments that nothing else would complete.
@@ -10,19 +12,19 @@
 pub use super::feature_level::{plan_level, plan_level_alone};
 pub use super::rebuild::dead_brokers;
 
-use super::{rebuild::plan_rebuilds, unclean_election::plan_unclean_elections};
+use super::{reachability::plan_handover, rebuild::plan_rebuilds, unclean_election::plan_unclean_elections};
 use crate::{
     ClusterState, Command, DiskCondition, Liveness, PartitionRecord, SessionStatus,
-    apply::placement::ReplicaPlacer, model::eligibility::Eligibility,
+    apply::placement::ReplicaPlacer,
+    model::{eligibility::Eligibility, plant::is_planted},
 };
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, TopicPartition},
 };
-use std::time::Duration;
 
-/// How long a broker must stay connected before it regains its preferred leaderships.
-const STABLE_PERIOD: Duration = Duration::from_secs(5);
+/// The maximum number of unreachable leaders that one step replaces. The next step follows at once.
+const HANDOVERS_MAX: usize = 256;
 /// Preferred leaders are restored within about this many steps, regardless of the partition count.
 const PREFERRED_ELECTION_STEPS: usize = 64;
 /// The lower bound of the limit on leader moves per step.
@@ -36,7 +38,8 @@ pub fn plan(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Co
     if commands.is_empty() { plan_partitions(state, liveness, now) } else { commands }
 }
 
-/// Plans fencing, unfencing and disk condition updates. Linear in the number of brokers.
+/// Plans fencing, unfencing and disk condition updates, or else replaces unreachable leaders. Linear in the number of
+/// brokers, and in the number of partitions while a link is down.
 pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -> Vec<Command> {
     // A single broker has no peer to detect its failure or to take over.
     if state.brokers.len() < 2 {
@@ -65,6 +68,11 @@ pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -
             commands.push(Command::ReportDisk { broker, epoch, disk: last.disk });
         }
     }
+    if commands.is_empty() && liveness.reachability.has_outage(state) {
+        let handovers =
+            partitions(state).filter_map(|(id, record, _)| plan_handover(state, liveness, (id, record), now));
+        commands.extend(handovers.take(HANDOVERS_MAX));
+    }
     commands
 }
 
@@ -92,12 +100,14 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
         record.leader.is_some_and(|leader| leader != preferred)
             && !record.unfit.contains(preferred)
             && liveness.slow_brokers.may_lead(preferred)
+            && (liveness.reachability.is_reliable(preferred, record, now)
+                || is_planted!(state, UnreachableLeaderPreferred))
             && broker.is_some_and(|broker| {
                 let is_fully_eligible =
                     broker.is_live() && broker.disk == DiskCondition::Healthy && !broker.retiring;
                 let connected_for = liveness.connected_for(preferred, broker.epoch, now);
                 is_fully_eligible
-                    && connected_for >= STABLE_PERIOD
+                    && connected_for >= liveness.preferred_leader_delay()
                     && !liveness.preferred_elections.is_backing_off(
                         partition,
                         record.leader_epoch,
@@ -111,29 +121,31 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
         let to = if can_elect_preferred(partition, record) {
             None
         } else {
-            Some(more_eligible_leader(state, record).or_else(|| faster_leader(state, liveness, record))?)
+            Some(better_leader(state, liveness, record, now)?)
         };
         Some(Command::MoveLeader { partition, partition_epoch: record.partition_epoch, to })
     });
     moves.take(limit).collect()
 }
 
-/// Returns a fully eligible replacement for a last-resort leader. Elections already prefer one, but a new partition has
-/// had no election.
-fn more_eligible_leader(state: &ClusterState, record: &PartitionRecord) -> Option<BrokerId> {
-    let is_fully_eligible = |broker: BrokerId| state.eligibility(broker) == Eligibility::Eligible;
-    let is_more_eligible = |broker: &BrokerId| record.isr.contains(*broker) && is_fully_eligible(*broker);
-    let last_resort = record.leader.filter(|leader| !is_fully_eligible(*leader));
-    last_resort.and_then(|_| record.replicas.iter().find(is_more_eligible))
-}
-
-/// Returns a replacement for a leader that is demoted because its disk is slow.
-fn faster_leader(state: &ClusterState, liveness: &Liveness, record: &PartitionRecord) -> Option<BrokerId> {
-    record.leader.filter(|leader| liveness.slow_brokers.is_demoted(*leader))?;
+/// Returns a fully eligible replacement for a last-resort leader, or for one that is demoted because its disk is slow.
+/// Elections already avoid a last resort, but a new partition has had no election.
+fn better_leader(
+    state: &ClusterState,
+    liveness: &Liveness,
+    record: &PartitionRecord,
+    now: Monotonic,
+) -> Option<BrokerId> {
+    let leader = record.leader?;
+    let is_last_resort = state.eligibility(leader) != Eligibility::Eligible;
+    if !is_last_resort && !liveness.slow_brokers.is_demoted(leader) {
+        return None;
+    }
     record.replicas.iter().find(|broker| {
         record.isr.contains(*broker)
             && state.eligibility(*broker) == Eligibility::Eligible
-            && liveness.slow_brokers.may_lead(*broker)
+            && (is_last_resort || liveness.slow_brokers.may_lead(*broker))
+            && liveness.reachability.is_reliable(*broker, record, now)
     })
 }
 

@@ -1,6 +1,5 @@
-//! Backs off preferred leader elections that do not last. A broker that others cannot connect to resigns its
-//! leaderships, because no follower reaches it. Its outgoing connections work, so it is soon in sync again and would
-//! regain leadership indefinitely: its partitions would accept writes for one second in thirty.
+//! Backs off preferred leader elections that do not last. A broker whose disk stalls under a leader's load, or whose incoming
+//! connections fail intermittently, is soon in sync again and would otherwise regain and lose leadership indefinitely.
 
 use crate::{ClusterState, Command};
 use cairn_base::{

@@ -8,6 +8,12 @@ pub enum MetadataPlant {
     EligibleKept,
     /// A replica joins the ISR regardless of the broker epoch in which it caught up.
     BrokerEpochUnchecked,
+    /// The controller does not replace a leader that its followers cannot connect to.
+    UnreachableLeaderKept,
+    /// A preferred leader is elected although its followers cannot connect to it.
+    UnreachableLeaderPreferred,
+    /// The simulated controller fences brokers unless a majority reports that it cannot connect back.
+    FencedWithoutMajority,
     /// The feature level rises without a report from a fenced broker.
     FencedNotCounted,
     /// Commands get the newest format, whatever the cluster's level.

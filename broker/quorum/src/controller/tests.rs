@@ -175,6 +175,7 @@ async fn join_cluster(
         broker: BrokerId(broker),
         epoch: joined.epoch,
         applied: metadata.watch(),
+        links: tokio::sync::watch::channel(Default::default()).1,
         options,
     };
     let (heartbeats, heartbeat_task) = Heartbeats::new(setup, stop);
@@ -351,6 +352,29 @@ async fn unreachable_controller_steps_down_without_fencing() {
     cluster.wait_until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
     assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
     for broker in 1..=3 {
+        cluster.kill(broker).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreachable_controller_fences_no_broker_while_a_voter_is_down() {
+    let mut cluster = Cluster::new(LivenessOptions::default());
+    cluster.start(&[1, 2, 3]).await;
+    cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
+    let controller = cluster.controller().await;
+    let (dead, healthy) = (controller % 3 + 1, (controller + 1) % 3 + 1);
+    cluster.network.block_inbound(&address(controller));
+    cluster.kill(dead).await;
+    let mut images = cluster.running[&controller].metadata.watch();
+    let fenced =
+        timeout(Duration::from_secs(6), images.wait_for(|state| live_count(state) < 3)).await.is_ok();
+    assert!(!fenced, "the controller has no proof that it is reachable");
+    cluster.network.unblock_inbound();
+    let only_dead_is_fenced = |state: &Arc<ClusterState>| {
+        state.brokers.iter().all(|(id, record)| record.fenced == (id.get() == dead))
+    };
+    cluster.wait_until("the dead broker is fenced", only_dead_is_fenced).await;
+    for broker in [controller, healthy] {
         cluster.kill(broker).await;
     }
 }

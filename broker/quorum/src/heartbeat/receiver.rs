@@ -1,7 +1,7 @@
 //! The controller side of heartbeats: validates the sender, records its liveness and responds. A broker that does not
 //! lead the quorum rejects heartbeats, so that the sender looks for the leader.
 
-use super::{HeartbeatResponse, decode_heartbeat, encode};
+use super::{HeartbeatRequest, HeartbeatResponse, decode_heartbeat, encode};
 use crate::{BoxStream, PeerStreamServer, QuorumView};
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::BrokerId};
@@ -55,7 +55,7 @@ impl PeerStreamServer for Arc<Receiver> {
 
 impl HeartbeatStream {
     fn handle_heartbeat(&mut self, message: &[u8]) -> Result<Bytes, String> {
-        let heartbeat = decode_heartbeat(message)?;
+        let HeartbeatRequest { heartbeat, links } = decode_heartbeat(message)?;
         let receiver = &self.receiver;
         if !receiver.quorum.borrow().is_leader {
             return Err("this broker is not the controller".into());
@@ -72,8 +72,9 @@ impl HeartbeatStream {
         let is_new = liveness.status(broker, epoch, now) != SessionStatus::Alive
             || disk_before != Some(heartbeat.disk);
         liveness.record_heartbeat(self.stream_id, heartbeat, now);
+        let has_new_links = liveness.record_links(&heartbeat, links, now);
         self.broker = Some(broker);
-        if is_new || state.broker(broker).is_some_and(|record| record.fenced) {
+        if is_new || has_new_links || state.broker(broker).is_some_and(|record| record.fenced) {
             receiver.changed.notify_one();
         }
         Ok(encode(&HeartbeatResponse { applied_everywhere: liveness.applied_everywhere(&state, now) }))

@@ -1,11 +1,11 @@
 //! The broker side of heartbeats: one task that finds the controller through the quorum view and sends to it. It is
 //! idle while this is the only broker.
 
-use super::{HeartbeatResponse, encode};
+use super::{HeartbeatRequest, HeartbeatResponse, encode};
 use crate::{BoxStream, Handle, PeerStreamKind, PeerTransport, TransportError};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
-use cairn_metadata::{ClusterState, DiskCondition, DiskLoad, Heartbeat, LivenessOptions};
+use cairn_metadata::{ClusterState, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{
@@ -36,6 +36,8 @@ pub struct HeartbeatsSetup {
     pub epoch: BrokerEpoch,
     /// The images that this broker has applied.
     pub applied: watch::Receiver<Arc<ClusterState>>,
+    /// The peers that do not reach this broker.
+    pub links: watch::Receiver<InboundLinks>,
     /// The controller's timeouts.
     pub options: LivenessOptions,
 }
@@ -185,15 +187,17 @@ impl Task {
             () = sleep(interval) => {}
             () = progress => {}
             Ok(()) = self.disk.changed() => {}
+            Ok(()) = self.setup.links.changed() => {}
         }
     }
 
-    fn heartbeat(&mut self) -> Heartbeat {
+    fn heartbeat(&mut self) -> HeartbeatRequest {
         let HeartbeatsSetup { broker, epoch, .. } = self.setup;
         let applied = self.setup.applied.borrow_and_update().index;
         let level_max = self.setup.metadata.image().level_to_report(self.setup.metadata.level_limit());
         let (disk, load) = (*self.disk.borrow_and_update(), *self.load.borrow());
-        Heartbeat { broker, epoch, applied, disk, level_max, load }
+        let links = self.setup.links.borrow_and_update().clone();
+        HeartbeatRequest { heartbeat: Heartbeat { broker, epoch, applied, disk, level_max, load }, links }
     }
 
     fn handle_response(&self, response: &[u8]) -> Result<(), String> {

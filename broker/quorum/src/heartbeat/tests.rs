@@ -77,6 +77,7 @@ async fn disconnect_fences_and_reconnect_unfences() {
         broker: BrokerId(1),
         epoch: first_epoch,
         applied: metadata.watch(),
+        links: tokio::sync::watch::channel(Default::default()).1,
         options,
     };
     let (heartbeats, task) = Heartbeats::new(setup, stop.clone());

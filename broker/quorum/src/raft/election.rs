@@ -13,11 +13,12 @@ use super::{
     },
     membership,
     node::{Node, lease},
-    reachability::step_down_if_unreachable,
+    reachability::{request_call_backs, step_down},
     shared::{Shared, random_up_to},
 };
 use crate::{TransportError, Voter};
 use cairn_base::clock::Monotonic;
+use cairn_metadata::CallBacks;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{sync::Arc, time::Duration};
 
@@ -46,8 +47,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 node.record_leader_contact(shared.now());
                 membership::resume_interrupted_change(&shared);
                 // Outgoing connections were enough to win, so check that incoming ones work too.
-                if last_led_term.replace(term) != Some(term) {
-                    step_down_if_unreachable(&shared, term).await;
+                if last_led_term.replace(term) != Some(term)
+                    && request_call_backs(&shared).await == CallBacks::Failed
+                {
+                    step_down(&shared, term);
                 }
             }
             // This task has nothing to do until the view changes.

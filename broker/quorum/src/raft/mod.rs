@@ -42,7 +42,7 @@ pub(crate) use health::{awaits_vote, check_health, unresponsive};
 pub(crate) use membership::{add as add_voter, confirm_leadership, remove as remove_voter};
 pub(crate) use observer_sender::serve_observer;
 pub(crate) use proposals::Proposal;
-pub(crate) use reachability::step_down_if_unreachable;
+pub(crate) use reachability::{request_call_backs, step_down};
 pub(crate) use runtime::{Started, start};
 pub(crate) use serve::{AcceptedMessages, handle_request};
 pub(crate) use shared::Shared;

@@ -85,11 +85,11 @@ impl Network {
         self.saw_newer_log.swap(false, Ordering::Relaxed)
     }
 
-    /// Suppresses this broker's messages as the leader of `term`. Returns `false` if that was already done in this
-    /// term.
+    /// Suppresses this broker's messages as the leader of `term`. Returns `false` if they are already suppressed, or the
+    /// term is stale.
     pub(super) fn begin_step_down(&self, term: u64) -> bool {
         let mut step_down = self.step_down.lock();
-        let is_new = step_down.term < term;
+        let is_new = step_down.term < term || (step_down.term == term && !step_down.is_active);
         if is_new {
             *step_down = StepDown { term, is_active: true };
         }

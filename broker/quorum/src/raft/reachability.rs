@@ -2,28 +2,26 @@
 //! useless, because proposals and heartbeats arrive over connections that the others open. The leader therefore asks
 //! them to call back, and goes silent if they cannot, so that they elect another leader.
 //!
-//! The leader steps aside at most once per term, and only if the voters that cannot reach it form a majority by
-//! themselves. To the Raft core the silence looks like lost messages, so it cannot affect what is committed.
+//! To the Raft core the silence looks like lost messages, so it cannot affect what is committed.
 
 use super::{
     codec::{
         messages::{Request, decode_call_back_reply},
         types::NodeId,
     },
-    node::Node,
     shared::Shared,
 };
 use crate::Voter;
+use cairn_metadata::CallBacks;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::sync::Arc;
 
 /// The length of the silence, in election timeouts. The others wait for up to two, and their first election may fail.
 const STEP_DOWN_TIMEOUTS: u32 = 5;
 
-/// Goes silent if a majority cannot connect to this leader, and returns whether it is silent in `term`. If they can
-/// connect, the check takes two round trips even when other voters are down.
-pub(crate) async fn step_down_if_unreachable(shared: &Arc<Shared>, term: u64) -> bool {
-    if is_unreachable(shared, &shared.node()).await && shared.network.begin_step_down(term) {
+/// Goes silent as the leader of `term`, so that the other voters elect another leader if they can.
+pub(crate) fn step_down(shared: &Arc<Shared>, term: u64) {
+    if shared.network.begin_step_down(term) {
         tracing::warn!(
             "most voters cannot connect to this broker at {}, so it is giving up leadership of the metadata quorum: \
              check --advertise-internal and any firewalls",
@@ -36,7 +34,6 @@ pub(crate) async fn step_down_if_unreachable(shared: &Arc<Shared>, term: u64) ->
             network.end_step_down(term);
         });
     }
-    shared.network.is_stepping_down(term)
 }
 
 /// Whether this broker can connect to the caller, at an address that it would normally use.
@@ -44,22 +41,24 @@ pub(super) async fn call_back(shared: &Shared, id: NodeId, caller: &Voter) -> bo
     shared.network.find_address(id, caller, shared.options.election_timeout).await.is_some()
 }
 
-async fn is_unreachable(shared: &Shared, node: &Node) -> bool {
+/// Requests the other voters to connect to this broker. If they can, this takes two round trips even when some are down.
+pub(crate) async fn request_call_backs(shared: &Shared) -> CallBacks {
+    let node = shared.node();
     let members = node.members();
-    let Some(own) = members.membership().get_node(&node.id) else { return false };
+    let Some(own) = members.membership().get_node(&node.id) else { return CallBacks::Inconclusive };
     let request = Request::CallBack(node.id, own.clone());
     let others = members.voter_ids().filter(|id| *id != node.id);
     let mut calls = FuturesUnordered::new();
     for voter in others.filter_map(|id| members.membership().get_node(&id)) {
         calls.push(shared.call(voter, &request, shared.options.election_timeout * 2));
     }
-    let mut missing = members.voter_ids().count() / 2 + 1;
-    while (1..=calls.len()).contains(&missing)
+    let (voters, mut succeeded, mut failed) = (members.voter_ids().count(), 0, 0);
+    while CallBacks::of(succeeded, failed, voters) == CallBacks::Inconclusive
         && let Some(reply) = calls.next().await
     {
-        // A voter that does not respond cannot elect another leader, so it does not count.
         let has_reached = reply.ok().and_then(|reply| decode_call_back_reply(reply).ok());
-        missing -= usize::from(has_reached == Some(false));
+        succeeded += usize::from(has_reached == Some(true));
+        failed += usize::from(has_reached == Some(false));
     }
-    missing == 0
+    CallBacks::of(succeeded, failed, voters)
 }

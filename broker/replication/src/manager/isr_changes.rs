@@ -1,6 +1,10 @@
 //! The interface for proposing leaders' ISR changes, and the periodic replication tick.
 
-use crate::{Replicas, partition::Effects, protocol::messages::IsrChange};
+use crate::{
+    Replicas,
+    partition::Effects,
+    protocol::{links::keepalive_interval, messages::IsrChange},
+};
 use cairn_metadata::{Committed, ProposeError};
 use tokio::sync::watch;
 
@@ -28,17 +32,19 @@ impl Replicas {
     }
 
     /// Runs time-driven work: detects lagging followers, pushes offset updates that no records carried, and retries
-    /// rejected partitions. Call it about every 50 ms. It costs nothing while no follower lags.
+    /// rejected partitions. Call it about every 50 ms. It visits no partition while no follower lags.
     pub fn tick(&self) {
         let shared = &self.inner.shared;
         let now = shared.clock.now();
+        self.check_links(now);
+        let keepalive = keepalive_interval(shared.links.read().timeout);
         let mut effects = Effects::default();
         for partition in shared.take_watched().values() {
             partition.on_tick(now, &mut effects);
         }
         shared.senders().iter().for_each(|sender| sender.on_tick(now));
         for receiver in shared.receivers() {
-            if receiver.on_tick() {
+            if receiver.on_tick(now, keepalive) {
                 receiver.wake();
             }
             for partition in receiver.take_retries(now) {

@@ -4,6 +4,7 @@ pub(crate) mod append_workers;
 pub(crate) mod directories;
 pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
+mod links;
 pub(crate) mod produce;
 mod reads;
 pub(crate) mod receiver;

@@ -20,6 +20,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
 /// the full lag time, producers would wait for seconds whenever a broker returns under load.
 const JOINING_LAG_DIVISOR: u32 = 20;
+/// A leader that no in-sync follower reaches may be the faulty broker. It gives the controller this long to move the
+/// leadership before it continues alone.
+const HANDOVER_GRACE: Duration = Duration::from_secs(2);
 
 /// A proposed ISR whose outcome is not yet known.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,7 +146,8 @@ impl LeaderState {
         let lagging = |follower: &&Progress| {
             self.metadata.isr.contains(follower.broker)
                 && follower.replicated() < log_end
-                && !follower.is_caught_up(context.now, context.lag_time)
+                && (!follower.is_caught_up(context.now, context.lag_time)
+                    || self.is_cut_off(follower.broker, context))
         };
         let left: BrokerSet = self.followers.iter().filter(lagging).map(|follower| follower.broker).collect();
         if joined.is_empty() && left.is_empty() {
@@ -161,6 +165,17 @@ impl LeaderState {
         isr.extend(joined.iter().map(|report| (report.broker, report.broker_epoch)));
         self.pending =
             Some(PendingChange { isr, state: ProposalState::Due(context.now), may_have_arrived: false });
+    }
+
+    /// Whether the follower's link is down and commits can continue without it. If they cannot, the follower stays in the
+    /// ISR, where the controller can make it the leader.
+    fn is_cut_off(&self, follower: BrokerId, context: IsrContext<'_>) -> bool {
+        let Some(down_for) = (context.down_for)(follower) else { return false };
+        let connected =
+            self.metadata.isr.iter().filter(|member| (context.down_for)(*member).is_none()).count();
+        self.metadata.meets_min_isr(connected)
+            && (connected > 1 || down_for >= HANDOVER_GRACE)
+            && !is_planted!(self, DownLinkAwaited)
     }
 
     /// Whether a change is to be sent, now or later.

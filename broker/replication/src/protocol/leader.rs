@@ -36,7 +36,7 @@ impl PartitionMetadata {
         Self { leader_epoch, partition_epoch, replicas, isr, unfit, min_isr, durability }
     }
 
-    fn meets_min_isr(&self, members: usize) -> bool {
+    pub(super) fn meets_min_isr(&self, members: usize) -> bool {
         u32::try_from(members).is_ok_and(|members| members >= self.min_isr)
     }
 }
@@ -60,6 +60,8 @@ pub(crate) struct IsrContext<'a> {
     pub(crate) live: &'a dyn Fn(BrokerId) -> Option<BrokerEpoch>,
     /// Like `live`, but only if the broker may join an ISR, which excludes one with a failed disk.
     pub(crate) joinable: &'a dyn Fn(BrokerId) -> Option<BrokerEpoch>,
+    /// Returns how long a follower's link to this broker has been known to be down.
+    pub(crate) down_for: &'a dyn Fn(BrokerId) -> Option<Duration>,
 }
 
 /// A leader of one partition.

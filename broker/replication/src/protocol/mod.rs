@@ -4,6 +4,7 @@ pub(crate) mod floor;
 pub(crate) mod follower;
 pub(crate) mod isr;
 pub(crate) mod leader;
+pub(crate) mod links;
 pub(crate) mod messages;
 pub(crate) mod rejections;
 pub(crate) mod resign;

@@ -79,7 +79,7 @@ mod tests {
     fn at(seconds: u64) -> IsrContext<'static> {
         let now = Monotonic(Duration::from_secs(seconds));
         let live = &|_: BrokerId| Some(BrokerEpoch(1));
-        IsrContext { now, lag_time: Duration::from_secs(10), live, joinable: live }
+        IsrContext { now, lag_time: Duration::from_secs(10), live, joinable: live, down_for: &|_| None }
     }
 
     fn leader(isr: u32) -> LeaderState {

@@ -28,6 +28,8 @@ struct Changes<P> {
     bytes_at_tick: u64,
     /// Report `bytes_consumed` even if no position changed.
     is_overdue: bool,
+    /// When the last keepalive report was requested.
+    keepalive_at: Option<Monotonic>,
     /// The reporter needs a wake-up for the next change.
     asleep: bool,
 }
@@ -42,6 +44,7 @@ impl<P> Changes<P> {
             bytes_reported: 0,
             bytes_at_tick: 0,
             is_overdue: false,
+            keepalive_at: None,
             asleep: false,
         }
     }
@@ -72,7 +75,7 @@ impl<P: PartitionHandle> ReceiverQueue<P> {
         let mut changes = self.changes.lock();
         // This call drains all changes, so any later change must wake the reporter again.
         changes.asleep = true;
-        if changes.changed.is_empty() && !std::mem::take(&mut changes.is_overdue) {
+        if !std::mem::take(&mut changes.is_overdue) && changes.changed.is_empty() {
             return None;
         }
         changes.bytes_reported = changes.bytes_consumed;
@@ -95,10 +98,14 @@ impl<P: PartitionHandle> ReceiverQueue<P> {
     }
 
     /// Forces a report on the second tick for consumed bytes that led to no sync, which nothing else would report.
-    /// Returns whether the reporter must be woken.
-    pub(crate) fn on_tick(&self) -> bool {
+    /// Also forces one per `keepalive` interval. Returns whether the reporter must be woken.
+    pub(crate) fn on_tick(&self, now: Monotonic, keepalive: Duration) -> bool {
         let mut changes = self.changes.lock();
-        changes.is_overdue = changes.bytes_reported < changes.bytes_at_tick;
+        changes.is_overdue |= changes.bytes_reported < changes.bytes_at_tick;
+        if now.since(*changes.keepalive_at.get_or_insert(now)) >= keepalive && !changes.ended {
+            changes.keepalive_at = Some(now);
+            changes.is_overdue = true;
+        }
         changes.bytes_at_tick = changes.bytes_consumed;
         changes.is_overdue && std::mem::take(&mut changes.asleep)
     }

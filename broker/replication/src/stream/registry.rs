@@ -5,14 +5,16 @@
 use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
 use crate::{
     ReplicasOptions, RequestGrant,
-    protocol::{leader::IsrContext, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX},
+    protocol::{
+        leader::IsrContext, links::LinkMonitor, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX,
+    },
     traffic::BrokerTraffic,
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, LogId, TopicPartition},
 };
-use cairn_metadata::{BrokerRecord, DiskCondition};
+use cairn_metadata::{BrokerRecord, DiskCondition, InboundLinks};
 use cairn_record::BatchHeader;
 use imbl::OrdMap;
 use parking_lot::{Mutex, RwLock};
@@ -52,6 +54,9 @@ pub(crate) struct SharedState<P> {
     receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue<P>>>>,
     /// For each leader whose connection is down, the time when it broke.
     lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
+    /// The health of the connections from followers, and its latest summary.
+    pub(crate) links: RwLock<LinkMonitor>,
+    pub(crate) inbound_links: watch::Sender<InboundLinks>,
     /// Source of increasing stream and connection numbers.
     numbers: AtomicU64,
     /// Partitions that the next tick must check.
@@ -89,6 +94,8 @@ impl<P: PartitionHandle> SharedState<P> {
             senders: RwLock::default(),
             receivers: RwLock::default(),
             lost_leaders: Mutex::default(),
+            links: RwLock::new(LinkMonitor::new(options.link_timeout)),
+            inbound_links: watch::Sender::default(),
             numbers: AtomicU64::new(0),
             watched: Mutex::default(),
             damage_changed: Mutex::default(),
@@ -130,6 +137,16 @@ impl<P: PartitionHandle> SharedState<P> {
         self.brokers.read().get(&broker).filter(|record| record.is_live()).map(|record| record.epoch)
     }
 
+    /// Returns the other brokers that may be in an ISR.
+    pub(crate) fn live_peers(&self) -> Vec<BrokerId> {
+        let brokers = self.brokers.read();
+        brokers
+            .iter()
+            .filter(|(id, record)| **id != self.broker && record.is_live())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
     /// Like `live`, for a broker that may join an ISR. The controller admits no broker whose disk has failed.
     fn joinable(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         let may_join = |record: &&BrokerRecord| record.is_live() && record.disk != DiskCondition::Failed;
@@ -139,7 +156,8 @@ impl<P: PartitionHandle> SharedState<P> {
     /// Runs a decision with the given time and the current broker state.
     pub(crate) fn with_context<T>(&self, now: Monotonic, decide: impl FnOnce(IsrContext<'_>) -> T) -> T {
         let (live, joinable) = (&|broker| self.live(broker), &|broker| self.joinable(broker));
-        decide(IsrContext { now, lag_time: self.lag_time, live, joinable })
+        let down_for = &|broker| self.links.read().down_for(broker);
+        decide(IsrContext { now, lag_time: self.lag_time, live, joinable, down_for })
     }
 
     pub(crate) fn sender(&self, follower: BrokerId) -> Option<Arc<SenderQueue<P>>> {

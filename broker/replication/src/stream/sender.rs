@@ -70,6 +70,8 @@ struct Queues<P> {
     /// The sender found nothing to send and needs a wake-up.
     asleep: bool,
     cold_asleep: bool,
+    /// Whether a report has arrived since the last check of the link.
+    has_reported: bool,
     /// The earliest time for the next disk read, if catch-up is rate limited.
     cold_due: Monotonic,
 }
@@ -88,6 +90,7 @@ impl<P> Queues<P> {
             retries: Vec::new(),
             asleep: false,
             cold_asleep: false,
+            has_reported: false,
             cold_due: Monotonic::default(),
         }
     }
@@ -267,12 +270,18 @@ impl<P: PartitionHandle> SenderQueue<P> {
         let mut queues = self.queues.lock();
         queues.scheduler.catch_up_bytes_max = catch_up_bytes_max;
         queues.scheduler.record_consumed(bytes_consumed);
+        queues.has_reported = true;
         let has_next = queues.scheduler.has_next();
         let may_read = queues.scheduler.may_catch_up() && !queues.cold.is_empty();
         Wakeups {
             sender: queues.wake_if(has_next),
             disk_reader: may_read && std::mem::take(&mut queues.cold_asleep),
         }
+    }
+
+    /// Returns whether a report has arrived since the last call.
+    pub(crate) fn take_activity(&self) -> bool {
+        std::mem::take(&mut self.queues.lock().has_reported)
     }
 
     /// Delays the next disk read by the time that `bytes` take at this rate, minus the accumulated burst allowance.

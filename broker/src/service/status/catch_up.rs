@@ -1,4 +1,5 @@
-//! Holds back readiness after a start until this broker is in the ISR of its partitions and, if it is a voter, has its vote.
+//! Holds back readiness after a start until this broker is in the ISR of its partitions, every live broker has connected to it
+//! and, if it is a voter, it has its vote.
 //!
 //! Partitions without a leader do not count: their leader may be a broker that has not started yet. Once the broker has caught up, the
 //! check is never made again, so later lag or a new replica does not make it unready.
@@ -50,6 +51,11 @@ impl Broker {
     pub(super) fn catch_up_reason(&self) -> Option<String> {
         let Progress { in_sync, lagging } = self.catch_up_progress()?;
         if lagging.is_empty() {
+            if let Some(peer) = self.replicas().unconnected_peers(&self.metadata().image()).iter().next() {
+                return Some(format!(
+                    "catching up: broker {peer} has not connected to this broker; if this lasts, check --advertise-internal, name resolution and firewalls"
+                ));
+            }
             return Some(
                 "catching up: this voter has a new data directory and has not regained its vote".into(),
             );
@@ -67,8 +73,10 @@ impl Broker {
         if self.readiness().has_caught_up() {
             return None;
         }
-        let progress = progress(&self.metadata().image(), self.id());
-        if progress.lagging.is_empty() && !self.metadata().awaits_vote() {
+        let image = self.metadata().image();
+        let progress = progress(&image, self.id());
+        let is_reachable = self.replicas().unconnected_peers(&image).is_empty();
+        if progress.lagging.is_empty() && is_reachable && !self.metadata().awaits_vote() {
             self.readiness().set_caught_up();
             return None;
         }

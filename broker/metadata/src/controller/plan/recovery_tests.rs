@@ -6,6 +6,7 @@ use crate::{
     testing::{Cluster, set},
 };
 use cairn_base::{ids::MetadataIndex, levels::FeatureLevel};
+use std::time::Duration;
 
 const NORMAL: DiskLoad = DiskLoad { sync_us: Some(2_000), free_bytes: 100 << 30, log_bytes: 10 << 30 };
 const SLOW: DiskLoad = DiskLoad { sync_us: Some(300_000), ..NORMAL };

@@ -1,5 +1,7 @@
 //! Tests of the controller's planner, with simulated time.
 
+mod reachability;
+
 use super::*;
 use crate::explain;
 use crate::{
@@ -7,6 +9,7 @@ use crate::{
     testing::{Cluster, partition, set},
 };
 use cairn_base::ids::MetadataIndex;
+use std::time::Duration;
 
 fn at(ms: u64) -> Monotonic {
     Monotonic(Duration::from_millis(ms))

@@ -39,7 +39,7 @@ fn live(_: BrokerId) -> Option<BrokerEpoch> {
 }
 
 fn context_at(seconds: u64) -> IsrContext<'static> {
-    IsrContext { now: at(seconds), lag_time: LAG_TIME, live: &live, joinable: &live }
+    IsrContext { now: at(seconds), lag_time: LAG_TIME, live: &live, joinable: &live, down_for: &|_| None }
 }
 
 fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_end: i64, seconds: u64) {
@@ -59,6 +59,21 @@ fn proposed(state: &mut LeaderState, seconds: u64) -> Option<Vec<u32>> {
 fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
     let isr = state.pending.as_ref().expect("pending").isr.clone();
     state.on_reply(&isr, EPOCHS, reply, at(seconds))
+}
+
+#[test]
+fn follower_with_a_down_link_leaves_only_if_commits_can_continue() {
+    let proposal = |min_isr, down: &[u32], seconds| {
+        let mut state = leader(&[1, 2, 3]);
+        state.metadata.min_isr = min_isr;
+        let down_for = |broker: BrokerId| down.contains(&broker.get()).then_some(at(seconds).0);
+        state.observe(Offset(11), IsrContext { down_for: &down_for, ..context_at(seconds) });
+        proposed(&mut state, seconds)
+    };
+    assert_eq!(proposal(2, &[3], 0), Some(vec![1, 2]));
+    assert_eq!(proposal(2, &[2, 3], 5), None);
+    assert_eq!(proposal(1, &[2, 3], 1), None, "the controller may move the leadership");
+    assert_eq!(proposal(1, &[2, 3], 2), Some(vec![1]));
 }
 
 #[test]
@@ -91,7 +106,7 @@ fn corrupt_fenced_or_reregistered_follower_does_not_join() {
         state.on_follower(
             report,
             Offset(10),
-            IsrContext { now: at(0), lag_time: LAG_TIME, live: &live, joinable: &live },
+            IsrContext { now: at(0), lag_time: LAG_TIME, live: &live, joinable: &live, down_for: &|_| None },
         );
         assert_eq!(proposed(&mut state, 0), None, "{epoch:?}");
     }

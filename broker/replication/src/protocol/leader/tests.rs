@@ -43,6 +43,7 @@ fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_en
         lag_time: Duration::from_secs(10),
         live: &|_| Some(BrokerEpoch(1)),
         joinable: &|_| Some(BrokerEpoch(1)),
+        down_for: &|_| None,
     };
     state.on_follower(report, Offset(log_end), context)
 }

@@ -1,0 +1,49 @@
+//! Checks the replication streams that peers have opened to this broker, and publishes the result.
+
+use super::Replicas;
+use crate::protocol::links::Activity;
+use cairn_base::{clock::Monotonic, ids::BrokerId, levels::Feature};
+use cairn_metadata::{BrokerSet, ClusterState, InboundLinks};
+use tokio::sync::watch;
+
+impl Replicas {
+    /// Watches the peers that do not reach this broker. [`Replicas::tick`] updates the value.
+    pub fn inbound_links(&self) -> watch::Receiver<InboundLinks> {
+        self.inner.shared.inbound_links.subscribe()
+    }
+
+    /// Returns the other live brokers of `image` that have no replication stream to this broker.
+    pub fn unconnected_peers(&self, image: &ClusterState) -> BrokerSet {
+        let shared = &self.inner.shared;
+        let peers = image.brokers.iter().filter(|(id, record)| **id != shared.broker && record.is_live());
+        peers.map(|(id, _)| *id).filter(|id| shared.sender(*id).is_none()).collect()
+    }
+
+    pub(super) fn check_links(&self, now: Monotonic) {
+        let shared = &self.inner.shared;
+        // Builds of lower levels send no keepalives, so their silence proves nothing.
+        let expects_keepalives = self.level().allows(Feature::MetadataFormat4);
+        let activity = |peer: BrokerId| match shared.sender(peer) {
+            Some(sender) if sender.take_activity() || !expects_keepalives => Activity::Active,
+            Some(_) => Activity::Silent,
+            None => Activity::Closed,
+        };
+        let peers: Vec<_> = shared.live_peers().into_iter().map(|peer| (peer, activity(peer))).collect();
+        let is_live = shared.live(shared.broker).is_some();
+        let links = {
+            let mut monitor = shared.links.write();
+            monitor.observe(&peers, is_live, now);
+            monitor.report()
+        };
+        if *shared.inbound_links.borrow() == links {
+            return;
+        }
+        let before = shared.inbound_links.send_replace(links.clone());
+        for peer in links.down.iter().filter(|peer| !before.down.contains(*peer)) {
+            tracing::info!(
+                "broker {peer} has no working replication stream to this broker: if it is running, check \
+                 --advertise-internal, name resolution and firewalls"
+            );
+        }
+    }
+}
