@@ -38,6 +38,8 @@ impl World {
         };
         let command = if wants_topic {
             self.new_topic(&latest, self.env.settings.compacted_fraction)
+        } else if self.env.settings.lasting_fault.is_some() {
+            None
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)
         } else {

@@ -3,7 +3,8 @@
 
 use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_metadata::{
-    ClusterState, Command, Heartbeat, Liveness, LivenessOptions,
+    CallBacks, ClusterState, Command, FenceDecision, FenceGate, Heartbeat, InboundLinks, Liveness,
+    LivenessOptions, MetadataPlant,
     plan::{plan_brokers, plan_level, plan_partitions},
 };
 use std::time::Duration;
@@ -16,11 +17,17 @@ pub(super) struct Controller {
     term: u64,
     liveness: Liveness,
     reviewed: Monotonic,
+    gate: FenceGate,
 }
 
 impl Controller {
     pub(super) fn new(term: u64, now: Monotonic) -> Self {
-        Self { term, liveness: Liveness::new(LivenessOptions::default(), now), reviewed: now }
+        Self {
+            term,
+            liveness: Liveness::new(LivenessOptions::default(), now),
+            reviewed: now,
+            gate: FenceGate::default(),
+        }
     }
 
     /// Returns the term in which this controller started.
@@ -29,8 +36,29 @@ impl Controller {
     }
 
     /// Handles a heartbeat.
-    pub(super) fn on_heartbeat(&mut self, connection: u64, heartbeat: Heartbeat, now: Monotonic) {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        connection: u64,
+        heartbeat: Heartbeat,
+        links: InboundLinks,
+        now: Monotonic,
+    ) {
         self.liveness.record_heartbeat(connection, heartbeat, now);
+        self.liveness.record_links(&heartbeat, links, now);
+    }
+
+    /// Decides whether the controller on broker `local` may fence a broker now.
+    pub(super) fn check_fence(
+        &mut self,
+        image: &ClusterState,
+        (local, voters): (BrokerId, &[BrokerId]),
+        call_backs: CallBacks,
+        now: Monotonic,
+    ) -> FenceDecision {
+        if image.plant == Some(MetadataPlant::FencedWithoutMajority) && call_backs != CallBacks::Failed {
+            return FenceDecision::Fence;
+        }
+        self.gate.decide(call_backs, self.liveness.hears_majority(local, voters, now), now)
     }
 
     /// Handles the loss of a broker's connection.
@@ -57,6 +85,7 @@ impl Controller {
         if commands.is_empty() && now.since(self.reviewed) >= REVIEW_INTERVAL {
             self.reviewed = now;
             commands = plan_partitions(image, &self.liveness, now);
+            self.liveness.record_planned(image, &commands, now);
         }
         plan_level(image, voters, &self.liveness, now).into_iter().chain(commands).collect()
     }

@@ -9,7 +9,7 @@ use super::{
     trace::summarize,
 };
 use cairn_base::ids::BrokerId;
-use cairn_metadata::{Command, ProposeError};
+use cairn_metadata::{CallBacks, Command, ProposeError};
 use rand::seq::IndexedRandom;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -26,9 +26,19 @@ fn running_voters(machines: &BTreeMap<BrokerId, Machine>, now: Duration) -> Vec<
 /// Whether `broker` reaches a majority of the voters, including itself.
 fn has_majority(broker: BrokerId, running: &[BrokerId], voters: usize, env: &Env) -> bool {
     let is_reachable = |other: &&BrokerId| {
-        **other == broker || env.network.is_connected(Endpoint::Broker(broker), Endpoint::Broker(**other))
+        **other == broker || env.network.can_connect(Endpoint::Broker(broker), Endpoint::Broker(**other))
     };
     running.contains(&broker) && running.iter().filter(is_reachable).count() * 2 > voters
+}
+
+/// Returns the result of a request by `broker` to the other voters to connect back.
+pub(super) fn call_backs(broker: BrokerId, env: &Env) -> CallBacks {
+    let local = Endpoint::Broker(broker);
+    let running = env.quorum.running.iter().copied().map(Endpoint::Broker);
+    let responding = running.filter(|other| *other != local && env.network.can_connect(local, *other));
+    let (succeeded, failed): (Vec<_>, Vec<_>) =
+        responding.partition(|other| env.network.can_connect(*other, local));
+    CallBacks::of(succeeded.len(), failed.len(), (1..=env.settings.brokers).count())
 }
 
 /// Elects a new leader if the current one has had no majority for the election timeout.
@@ -36,6 +46,7 @@ pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut En
     env.schedule_between(CHECK_INTERVAL_MS / 2, CHECK_INTERVAL_MS, Event::Election);
     let (now, voters) = (env.now(), machines.len());
     let running = running_voters(machines, now);
+    env.quorum.running.clone_from(&running);
     if env.quorum.leader.is_some_and(|leader| has_majority(leader, &running, voters, env)) {
         env.quorum.majority_lost_at = None;
         return;
@@ -44,8 +55,11 @@ pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut En
     if now.saturating_sub(since) < ELECTION_TIMEOUT {
         return;
     }
-    let candidates: Vec<BrokerId> =
-        running.iter().copied().filter(|candidate| has_majority(*candidate, &running, voters, env)).collect();
+    // A leader that a majority cannot call back steps down as its term begins.
+    let can_lead = |candidate: &BrokerId| {
+        has_majority(*candidate, &running, voters, env) && call_backs(*candidate, env) != CallBacks::Failed
+    };
+    let candidates: Vec<BrokerId> = running.iter().copied().filter(can_lead).collect();
     let elected = candidates.choose(&mut env.random).copied();
     if let Some(leader) = elected {
         env.quorum.term += 1;
@@ -98,6 +112,13 @@ pub(super) fn publish(env: &mut Env) {
     let Some(leader) = env.quorum.leader else { return };
     let (index, brokers) = (env.quorum.latest().index, env.settings.brokers);
     for broker in (1..=brokers).map(BrokerId) {
-        env.send_datagram(Endpoint::Broker(leader), broker, &Datagram::Committed(index));
+        // During a lasting fault, a broker that the leader cannot reach has time to follow the log through another voter.
+        let (leader, local) = (Endpoint::Broker(leader), Endpoint::Broker(broker));
+        let needs_relay = env.settings.lasting_fault.is_some() && !env.network.can_send(leader, local);
+        let can_relay = |voter: &Endpoint| {
+            needs_relay && env.network.can_connect(leader, *voter) && env.network.can_connect(local, *voter)
+        };
+        let relay = env.quorum.running.iter().copied().map(Endpoint::Broker).find(can_relay);
+        env.send_datagram(relay.unwrap_or(leader), broker, &Datagram::Committed(index));
     }
 }

@@ -72,6 +72,12 @@ impl Env {
 
     /// Sends a datagram.
     pub(super) fn send_datagram(&mut self, from: Endpoint, to: BrokerId, datagram: &Datagram) {
+        // A proposal needs a connection that its sender opens. Results and commits can use one that the receiver opened.
+        if matches!(datagram, Datagram::Propose { .. })
+            && self.network.is_rerouted(from, Endpoint::Broker(to))
+        {
+            return;
+        }
         let now = self.now();
         for due in self.network.send_datagram(from, Endpoint::Broker(to), now, &mut self.random) {
             self.queue.schedule_at(due, Event::Datagram { from, to, datagram: datagram.clone() });

@@ -24,6 +24,7 @@ mod env;
 mod event;
 mod event_queue;
 mod invariants;
+mod lasting_faults;
 mod liveness;
 mod machine;
 mod nemesis;
@@ -45,5 +46,6 @@ mod transactions;
 mod view;
 mod world;
 
+pub use lasting_faults::LastingFault;
 pub use run::{Failure, Report, simulate, simulate_all};
 pub use scenario::{FaultProfile, Plants, Scenario};

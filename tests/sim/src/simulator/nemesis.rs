@@ -27,6 +27,8 @@ pub(super) struct Nemesis {
     lost_data: BTreeMap<BrokerId, BrokerEpoch>,
     /// The last fault's target, if the next fault hits it again.
     repeat_target: Option<BrokerId>,
+    /// The lasting fault, once it has begun.
+    pub(super) outage: Option<super::lasting_faults::Outage>,
     /// The machine that suffers bit rot, if any.
     pub(super) bit_rot: Option<BitRot>,
 }
@@ -51,6 +53,7 @@ enum Fault {
     Pause,
     NetworkConditions,
     OneWay,
+    StaleName,
     Isolate,
     NetworkRestored,
     Clock,
@@ -77,6 +80,7 @@ const FAULTS: &[Fault] = &[
     Fault::NetworkConditions,
     Fault::NetworkConditions,
     Fault::OneWay,
+    Fault::StaleName,
     Fault::Isolate,
     Fault::NetworkRestored,
     Fault::NetworkRestored,
@@ -111,6 +115,9 @@ impl World {
         if self.env.settings.stale_resolvers {
             self.isolate_for_long();
             return Ok(());
+        }
+        if let Some(fault) = self.env.settings.lasting_fault {
+            return self.continue_lasting_fault(fault);
         }
         self.clear_finished_bit_rot();
         if let Some(broker) = self.nemesis.repeat_target.take() {
@@ -148,6 +155,7 @@ impl World {
                     self.crash(broker, Crash::DiskLost);
                 }
             }
+            Fault::StaleName => self.make_name_stale(broker),
             Fault::KillAll => brokers.into_iter().for_each(|broker| self.crash(broker, Crash::Kill)),
             Fault::PowerLossAll => {
                 if !self.has_async_partition() {

@@ -64,7 +64,7 @@ impl Conditions {
     }
 }
 
-/// Maximum time for an endpoint to detect a broken connection.
+/// The default of [`Network::keepalive`].
 const KEEPALIVE: Duration = Duration::from_millis(1_500);
 
 /// Maximum delay of a datagram.
@@ -77,6 +77,8 @@ struct Connection {
     arrivals: (Duration, Duration),
     /// Whether further messages are dropped.
     is_broken: bool,
+    /// Whether the next message breaks the connection: its route has changed, or it fails the brokers' identity check.
+    is_stale: bool,
 }
 
 /// The outcome of sending a message.
@@ -93,6 +95,10 @@ pub(super) enum SendOutcome {
 pub(super) struct Network {
     pub(super) conditions: Conditions,
     blocked: BTreeSet<(Endpoint, Endpoint)>,
+    /// Where the connections from one endpoint to another end up instead, if anywhere.
+    routes: BTreeMap<(Endpoint, Endpoint), Option<Endpoint>>,
+    /// Maximum time for an endpoint to detect a broken connection.
+    pub(super) keepalive: Duration,
     /// Endpoints whose kernel refuses connections.
     closed: BTreeSet<Endpoint>,
     connections: BTreeMap<ConnectionId, Connection>,
@@ -104,6 +110,8 @@ impl Network {
         Self {
             conditions: Conditions::HEALTHY,
             blocked: BTreeSet::new(),
+            routes: BTreeMap::new(),
+            keepalive: KEEPALIVE,
             closed: BTreeSet::new(),
             connections: BTreeMap::new(),
             next: 0,
@@ -115,9 +123,34 @@ impl Network {
         self.blocked.insert((from, to));
     }
 
+    /// Makes new connections from `from` to `to` reach `target`, or nothing, and breaks the open ones. Connections that `to`
+    /// opens still work in both directions.
+    pub(super) fn reroute(&mut self, from: Endpoint, to: Endpoint, target: Option<Endpoint>) {
+        self.routes.insert((from, to), target);
+        for connection in self.connections.values_mut() {
+            connection.is_stale |= connection.ends == (from, to);
+        }
+    }
+
+    /// Whether the connections that `from` opens to `to` end up elsewhere or nowhere.
+    pub(super) fn is_rerouted(&self, from: Endpoint, to: Endpoint) -> bool {
+        self.routes.contains_key(&(from, to))
+    }
+
+    /// Whether `from` can open a connection that reaches `to`.
+    pub(super) fn can_connect(&self, from: Endpoint, to: Endpoint) -> bool {
+        self.is_connected(from, to) && !self.is_rerouted(from, to)
+    }
+
+    fn destination(&self, from: Endpoint, to: Endpoint) -> Option<Endpoint> {
+        let target = self.routes.get(&(from, to)).copied().unwrap_or(Some(to));
+        target.filter(|target| self.is_connected(from, *target))
+    }
+
     /// Removes all blocks and restores normal conditions.
     pub(super) fn restore(&mut self) {
         self.blocked.clear();
+        self.routes.clear();
         self.conditions = Conditions::HEALTHY;
     }
 
@@ -142,7 +175,7 @@ impl Network {
 
     /// Whether a connection attempt from `from` to `to` is refused.
     pub(super) fn refuses(&self, from: Endpoint, to: Endpoint) -> bool {
-        self.is_connected(from, to) && self.closed.contains(&to)
+        self.destination(from, to).is_some_and(|target| self.closed.contains(&target))
     }
 
     fn delay(&self, random: &mut ChaCha8Rng) -> Duration {
@@ -151,13 +184,13 @@ impl Network {
 
     /// Opens a connection; `None` if the endpoints cannot reach each other.
     pub(super) fn connect(&mut self, from: Endpoint, to: Endpoint) -> Option<ConnectionId> {
-        if !self.is_connected(from, to) {
-            return None;
-        }
+        // Clients, like released ones, do not check which broker they reached.
+        let is_stale = self.is_rerouted(from, to) && matches!(from, Endpoint::Broker(_));
+        let to = self.destination(from, to)?;
         self.next += 1;
         let id = ConnectionId(self.next);
         let arrivals = (Duration::ZERO, Duration::ZERO);
-        self.connections.insert(id, Connection { ends: (from, to), arrivals, is_broken: false });
+        self.connections.insert(id, Connection { ends: (from, to), arrivals, is_broken: false, is_stale });
         Some(id)
     }
 
@@ -182,9 +215,9 @@ impl Network {
         if connection.is_broken {
             return SendOutcome::Dropped;
         }
-        if !can_send || breaks {
+        if !can_send || breaks || connection.is_stale {
             connection.is_broken = true;
-            let mut detected_at = || now + random.random_range(Duration::from_millis(1)..KEEPALIVE);
+            let mut detected_at = || now + random.random_range(Duration::from_millis(1)..self.keepalive);
             return SendOutcome::Breaks(detected_at(), detected_at());
         }
         let is_first = connection.ends.0 == from;

@@ -339,10 +339,10 @@ impl Process {
             Message::Hello { follower, epoch } => {
                 self.streams.accept_follower(connection, (follower, epoch), &self.replicas);
             }
-            Message::Heartbeat(heartbeat) => {
+            Message::Heartbeat(heartbeat, links) => {
                 self.heartbeat_senders.insert(connection, heartbeat.broker);
                 if let Some(controller) = &mut self.controller {
-                    controller.on_heartbeat(connection.get(), heartbeat, self.clock.now());
+                    controller.on_heartbeat(connection.get(), heartbeat, links, self.clock.now());
                 }
             }
             Message::Report(report) => self.streams.report(connection, report),

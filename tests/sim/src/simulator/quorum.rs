@@ -11,6 +11,8 @@ pub(super) struct Quorum {
     images: Vec<Arc<ClusterState>>,
     /// The current leader.
     pub(super) leader: Option<BrokerId>,
+    /// The voters that were running at the last election check.
+    pub(super) running: Vec<BrokerId>,
     /// Incremented with every election.
     pub(super) term: u64,
     /// When the leader lost its majority.
@@ -24,7 +26,13 @@ impl Quorum {
         if let Some(plant) = plant {
             plant(&mut first);
         }
-        Self { images: vec![Arc::new(first)], leader: None, term: 0, majority_lost_at: None }
+        Self {
+            images: vec![Arc::new(first)],
+            leader: None,
+            running: Vec::new(),
+            term: 0,
+            majority_lost_at: None,
+        }
     }
 
     /// Returns the image after all committed commands.

@@ -35,6 +35,8 @@ pub struct Scenario {
     pub full_trace: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
+    /// A single fault that replaces the random ones. The cluster must make progress while it lasts.
+    pub lasting_fault: Option<super::LastingFault>,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.

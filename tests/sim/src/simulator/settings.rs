@@ -25,6 +25,8 @@ pub(super) struct Settings {
     /// The fraction of topics that are compacted.
     pub(super) compacted_fraction: f64,
     pub(super) faults: FaultProfile,
+    /// See [`Scenario::lasting_fault`].
+    pub(super) lasting_fault: Option<super::LastingFault>,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// The duration of the fault phase.
@@ -32,7 +34,7 @@ pub(super) struct Settings {
     /// How long the cluster may take to recover after the last fault.
     pub(super) recovery_timeout: Duration,
     /// Brokers stay at feature level 1 until this time, so that some runs raise the level during the fault phase.
-    level_held_until: Duration,
+    pub(super) level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
@@ -73,6 +75,7 @@ impl Settings {
             },
             compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
             faults: *faults,
+            lasting_fault: None,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             fault_phase: Duration::from_secs(random.random_range(10..=25)),

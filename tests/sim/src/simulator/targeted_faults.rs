@@ -21,7 +21,10 @@ impl World {
     pub(super) fn delay_isr_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
         let Datagram::Propose { command, .. } = datagram else { return None };
         let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };
-        if self.nemesis.is_over() || !self.env.random.random_bool(PROBABILITY) {
+        if self.nemesis.is_over()
+            || self.env.settings.lasting_fault.is_some()
+            || !self.env.random.random_bool(PROBABILITY)
+        {
             return None;
         }
         // A joining member is listed after the existing ones.

@@ -66,7 +66,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, scenario: &Scenario) -> Result<Self> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let settings = Settings::sample(&mut random, scenario);
+        let settings = Settings::sample(&mut random, scenario).with_lasting_fault(scenario.lasting_fault);
         let mut env = Env {
             deletes_a_topic: random.random_bool(0.25) && !scenario.transactions,
             queue: EventQueue::new(),

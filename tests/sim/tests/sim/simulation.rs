@@ -1,5 +1,6 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
+mod lasting_faults;
 mod planted;
 mod planted_transactions;
 

@@ -4,6 +4,7 @@
 use super::Process;
 use crate::simulator::{
     controller::Controller,
+    elections::call_backs,
     env::Env,
     event::{Endpoint, Message},
     proposals::{ProposalResult, Purpose},
@@ -14,7 +15,9 @@ use cairn_base::{
     ids::{BrokerEpoch, BrokerId},
 };
 use cairn_disk::CleanShutdown;
-use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection};
+use cairn_metadata::{
+    Command, Committed, DiskCondition, FenceDecision, Heartbeat, Outcome, ProposeError, Rejection,
+};
 
 impl Process {
     /// Shuts down cleanly: syncs everything, then writes the broker epoch to the clean-shutdown file.
@@ -69,7 +72,8 @@ impl Process {
             load: Default::default(),
         };
         if let Some((_, connection)) = self.heartbeats {
-            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat));
+            let links = self.replicas.inbound_links().borrow().clone();
+            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat, links));
         }
     }
 
@@ -85,7 +89,19 @@ impl Process {
         let local = Endpoint::Broker(self.id);
         let is_closed = |broker| env.network.refuses(local, Endpoint::Broker(broker));
         let voters: Vec<_> = (1..=env.settings.brokers).map(BrokerId).collect();
-        for command in controller.plan(&self.image, &voters, now, is_closed) {
+        let commands = controller.plan(&self.image, &voters, now, is_closed);
+        if commands.iter().any(|command| matches!(command, Command::FenceBroker { .. })) {
+            match controller.check_fence(&self.image, (self.id, &voters), call_backs(self.id, env), now) {
+                FenceDecision::Fence => {}
+                FenceDecision::Wait => return,
+                FenceDecision::StepDown => {
+                    env.log(format_args!("b{} steps down as the controller", self.id));
+                    env.quorum.leader = None;
+                    return;
+                }
+            }
+        }
+        for command in commands {
             self.propose(command, Purpose::Control(term), env);
         }
     }

@@ -1,0 +1,169 @@
+//! Keeps one network fault in place on a healthy cluster of three, and checks progress while it lasts (I46): commits resume
+//! in time, leadership stays put, and no bystander is fenced.
+
+use super::{
+    event::{Endpoint, Event},
+    machine::Crash,
+    settings::Settings,
+    world::World,
+};
+use anyhow::{Context as _, Result, ensure};
+use cairn_base::ids::{BrokerId, TopicPartition};
+use rand::Rng;
+use std::{collections::BTreeMap, time::Duration};
+
+/// The fault begins at this time, when all topics exist.
+const BEGIN: Duration = Duration::from_secs(8);
+/// The fault outlasts the lag time and the resignation that would follow it.
+const LENGTH: Duration = Duration::from_secs(25);
+/// The longest time without a commit, including the producers' own timeouts.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// No leader changes once the fault has lasted this long.
+const SETTLED_AFTER: Duration = Duration::from_secs(8);
+/// The real transport takes this long to close a silent connection.
+const KEEPALIVE: Duration = Duration::from_secs(7);
+
+/// A fault between brokers. Clients still reach every broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastingFault {
+    /// One broker can connect to the others, but they cannot connect to it.
+    NoInbound,
+    /// The others can connect to one broker, but it cannot connect to them.
+    NoOutbound,
+    /// Connections to one broker reach another.
+    WrongBroker,
+    /// All traffic between two brokers is dropped.
+    CutLink,
+    /// One voter is down, and the other cannot connect to the controller. No progress is required.
+    ControllerWithoutMajority,
+}
+
+/// A fault that is in place.
+pub(super) struct Outage {
+    /// The brokers at the ends of the fault. Only they may be fenced.
+    affected: Vec<BrokerId>,
+    /// A broker that must not gain leadership.
+    unreachable: Option<BrokerId>,
+    /// The partitions that can commit without any one broker.
+    partitions: BTreeMap<TopicPartition, Observed>,
+}
+
+struct Observed {
+    leader: Option<BrokerId>,
+    batches: usize,
+    committed_at: Duration,
+}
+
+impl Settings {
+    /// Uses the broker's default lag time and fast disks, and keeps the producers busy throughout the fault.
+    pub(super) fn with_lasting_fault(mut self, fault: Option<LastingFault>) -> Self {
+        if fault.is_some() {
+            self.lasting_fault = fault;
+            (self.brokers, self.topics, self.producers, self.consumers) = (3, 3, 2, 0);
+            (self.batches, self.sync_ms_max, self.compacted_fraction) = (130, 3, 0.0);
+            (self.fault_phase, self.level_held_until) = (BEGIN + LENGTH, Duration::ZERO);
+            self.replicas.lag_time = cairn_replication::ReplicasOptions::default().lag_time;
+        }
+        self
+    }
+}
+
+impl World {
+    /// Begins the fault when it is due, and checks the cluster from then on.
+    pub(super) fn continue_lasting_fault(&mut self, fault: LastingFault) -> Result<()> {
+        self.env.schedule_between(20, 20, Event::Fault);
+        if self.env.now() >= BEGIN && self.nemesis.outage.is_none() {
+            self.nemesis.outage = Some(self.begin_outage(fault)?);
+        }
+        self.check_progress()
+    }
+
+    fn begin_outage(&mut self, fault: LastingFault) -> Result<Outage> {
+        let needs_progress = fault != LastingFault::ControllerWithoutMajority;
+        let first = match needs_progress {
+            true => BrokerId(self.env.random.random_range(1..=3)),
+            false => self.env.quorum.leader.context("the quorum has no leader")?,
+        };
+        let (second, third) = (BrokerId(first.get() % 3 + 1), BrokerId((first.get() + 1) % 3 + 1));
+        self.env.log(format_args!("lasting fault: {fault:?} at b{first}"));
+        let [one, two, three] = [first, second, third].map(Endpoint::Broker);
+        let network = &mut self.env.network;
+        network.keepalive = KEEPALIVE;
+        for other in [two, three] {
+            match fault {
+                LastingFault::NoInbound | LastingFault::ControllerWithoutMajority => {
+                    network.reroute(other, one, None)
+                }
+                LastingFault::NoOutbound => network.reroute(one, other, None),
+                LastingFault::WrongBroker => network.reroute(other, one, Some(two)),
+                LastingFault::CutLink => {}
+            }
+        }
+        let (affected, unreachable) = match fault {
+            LastingFault::NoInbound | LastingFault::WrongBroker => (vec![first], Some(first)),
+            LastingFault::NoOutbound => (vec![first], None),
+            LastingFault::CutLink => {
+                network.block(one, two);
+                network.block(two, one);
+                (vec![first, second], None)
+            }
+            LastingFault::ControllerWithoutMajority => {
+                self.machines.get_mut(&second).context("no such machine")?.crash(Crash::Kill, &mut self.env);
+                (vec![second], None)
+            }
+        };
+        let latest = self.env.quorum.latest();
+        let partitions = self.partitions().into_iter().filter_map(|id| {
+            let record = latest
+                .partition(id)
+                .filter(|record| needs_progress && record.isr.len() == 3 && record.min_isr < 3)?;
+            Some((id, Observed { leader: record.leader, batches: 0, committed_at: BEGIN }))
+        });
+        Ok(Outage { affected, unreachable, partitions: partitions.collect() })
+    }
+
+    fn check_progress(&mut self) -> Result<()> {
+        let Some(outage) = &mut self.nemesis.outage else { return Ok(()) };
+        let (latest, now) = (self.env.quorum.latest(), self.env.now());
+        for (broker, record) in &latest.brokers {
+            ensure!(
+                !record.fenced || outage.affected.contains(broker),
+                "I46: the healthy broker b{broker} is fenced"
+            );
+        }
+        for (id, observed) in &mut outage.partitions {
+            let batches = self.env.oracle.partition(*id).committed.len();
+            if std::mem::replace(&mut observed.batches, batches) != batches {
+                observed.committed_at = now;
+            }
+            let pause = now.saturating_sub(observed.committed_at);
+            ensure!(pause <= PAUSE_MAX, "I46: {id} has committed nothing for {pause:?} during a fault");
+            let leader = latest.partition(*id).and_then(|record| record.leader);
+            if std::mem::replace(&mut observed.leader, leader) != leader {
+                ensure!(
+                    now <= BEGIN + SETTLED_AFTER,
+                    "I46: the leadership of {id} still moves during a fault"
+                );
+                ensure!(
+                    leader.is_none() || leader != outage.unreachable,
+                    "I46: an unreachable broker became the leader of {id}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A random fault: for some brokers, a broker's name leads nowhere or to another broker. Some clients reach the other too.
+    pub(super) fn make_name_stale(&mut self, broker: BrokerId) {
+        let env = &mut self.env;
+        let (name, brokers) = (Endpoint::Broker(broker), 1..=env.settings.brokers);
+        let other = Endpoint::Broker(BrokerId(env.random.random_range(brokers.clone())));
+        let target = (other != name && env.random.random_bool(0.7)).then_some(other);
+        let clients = (0..self.clients.len()).filter(|_| target.is_some()).map(Endpoint::Client);
+        for from in brokers.map(BrokerId).map(Endpoint::Broker).chain(clients) {
+            if from != name && env.random.random_bool(0.7) {
+                env.network.reroute(from, name, target);
+            }
+        }
+    }
+}

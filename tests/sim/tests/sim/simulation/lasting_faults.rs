@@ -1,0 +1,72 @@
+//! Checks progress while a network fault lasts, and that the check finds each planted bug.
+
+use super::{planted::assert_found_with, run};
+use cairn_metadata::{ClusterState, MetadataPlant};
+use cairn_replication::{ReplicasOptions, ReplicationPlant};
+use cairn_sim::simulator::{LastingFault, Plants, Scenario};
+
+const SEEDS: u64 = 4;
+
+fn scenario(fault: LastingFault) -> Scenario {
+    Scenario { lasting_fault: Some(fault), ..Scenario::default() }
+}
+
+fn assert_controller_bug_found(fault: LastingFault, plant: fn(&mut ClusterState)) {
+    assert_found_with(Scenario {
+        plants: Plants { metadata: Some(plant), ..Plants::default() },
+        ..scenario(fault)
+    });
+}
+
+#[test]
+fn writes_resume_while_a_broker_accepts_no_connections() {
+    run(scenario(LastingFault::NoInbound), SEEDS);
+}
+
+#[test]
+fn writes_resume_while_a_broker_cannot_connect() {
+    run(scenario(LastingFault::NoOutbound), SEEDS);
+}
+
+#[test]
+fn writes_resume_while_connections_reach_the_wrong_broker() {
+    run(scenario(LastingFault::WrongBroker), SEEDS);
+}
+
+#[test]
+fn writes_resume_while_a_link_is_cut() {
+    run(scenario(LastingFault::CutLink), SEEDS);
+}
+
+#[test]
+fn controller_without_a_majority_fences_no_healthy_broker() {
+    run(scenario(LastingFault::ControllerWithoutMajority), SEEDS);
+}
+
+#[test]
+fn finds_an_unreachable_broker_that_keeps_leading() {
+    assert_controller_bug_found(LastingFault::NoInbound, |state| {
+        state.plant = Some(MetadataPlant::UnreachableLeaderKept)
+    });
+}
+
+#[test]
+fn finds_leadership_that_returns_to_an_unreachable_broker() {
+    assert_controller_bug_found(LastingFault::NoInbound, |state| {
+        state.plant = Some(MetadataPlant::UnreachableLeaderPreferred)
+    });
+}
+
+#[test]
+fn finds_a_controller_that_fences_without_a_majority() {
+    assert_controller_bug_found(LastingFault::ControllerWithoutMajority, |state| {
+        state.plant = Some(MetadataPlant::FencedWithoutMajority)
+    });
+}
+
+#[test]
+fn finds_a_leader_that_waits_for_a_cut_link() {
+    let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::DownLinkAwaited);
+    let plants = Plants { replicas: Some(plant), ..Plants::default() };
+    assert_found_with(Scenario { plants, ..scenario(LastingFault::CutLink) });
+}
