@@ -91,6 +91,8 @@ impl Cluster {
     }
 
     fn start_with(brokers: u32, options: ReplicasOptions) -> Self {
+        // These tests disconnect a follower to make it lag. The simulator covers links that time out.
+        let options = ReplicasOptions { link_timeout: Duration::from_secs(3_600), ..options };
         let mut cluster = Self {
             state: ClusterState::new(),
             members: BTreeMap::new(),
