@@ -101,6 +101,7 @@ impl World {
         self.transactional.layout = Some(layout);
         self.transactional.has_late_member = self.env.random.random_bool(0.2).then_some(false);
         let begins_classic = self.env.random.random_bool(0.5);
+        let is_steady = self.env.settings.stale_resolvers;
         for client in 0..self.env.random.random_range(2..=3) {
             let protocols = [Protocol::Consumer, Protocol::Native];
             let protocol = if begins_classic {
@@ -109,10 +110,13 @@ impl World {
                 *protocols.choose(&mut self.env.random).unwrap_or(&Protocol::Native)
             };
             // Two processors may share an id, like a zombie and its replacement.
-            let id = format!("id-{}", if self.env.random.random_bool(0.3) { 0 } else { client });
+            let id =
+                format!("id-{}", if !is_steady && self.env.random.random_bool(0.3) { 0 } else { client });
             let (member, image) = (Member::new(client, protocol), Rc::default());
             self.spawn(client, &image, |port| Box::pin(member.clone().run(port, layout)));
-            self.spawn(client, &image, |port| Box::pin(processor::run(port, layout, (id, member))));
+            self.spawn(client, &image, |port| {
+                Box::pin(processor::run(port, layout, (id, member), is_steady))
+            });
         }
     }
 

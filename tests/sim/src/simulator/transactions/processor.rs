@@ -34,6 +34,7 @@ struct Instance<'a> {
     identity: Identity,
     /// Protocol version 1 does not survive delayed requests, so its requests are direct.
     is_version_1: bool,
+    is_steady: bool,
     sequences: BTreeMap<TopicPartition, i32>,
     read_to: Offset,
 }
@@ -46,13 +47,20 @@ enum Next {
     Crash,
 }
 
-/// Runs one instance after another, until the faults are over.
-pub(super) async fn run(port: Port, layout: Layout, (id, member): (String, Member)) -> Result<()> {
+/// Runs one instance after another, until the faults are over. The instances of a *steady* processor tend to outlive a
+/// failover, and are often idle when it begins.
+pub(super) async fn run(
+    port: Port,
+    layout: Layout,
+    (id, member): (String, Member),
+    is_steady: bool,
+) -> Result<()> {
     port.history().processors += 1;
     while !port.history().is_ending() {
-        let is_version_1 = port.chance(0.4);
+        let is_version_1 = port.chance(if is_steady { 0.7 } else { 0.4 });
+        let timeout_ms = if is_steady { 8_000..10_000 } else { 800..3_000 };
         let timeout =
-            if port.chance(0.15) { TIMEOUT_MAX } else { Duration::from_millis(port.pick(800..3_000)) };
+            if port.chance(0.15) { TIMEOUT_MAX } else { Duration::from_millis(port.pick(timeout_ms)) };
         let init = Request::Transaction(id.clone(), transaction::Request::Init { timeout, current: None });
         if let Some(Response::Transaction(Ok(identity))) =
             port.call(init, is_version_1, 2 * CALL_TIMEOUT).await
@@ -66,11 +74,12 @@ pub(super) async fn run(port: Port, layout: Layout, (id, member): (String, Membe
                 first: identity,
                 identity,
                 is_version_1,
+                is_steady,
                 sequences,
                 read_to,
             };
             while !port.history().is_ending() && instance.transact(&member, timeout).await? {
-                port.sleep_ms(0..200).await;
+                port.sleep_ms(0..if is_steady { 900 } else { 200 }).await;
             }
         }
         port.sleep_ms(20..if port.chance(0.1) { 4_000 } else { 400 }).await;
@@ -207,7 +216,7 @@ impl Instance<'_> {
             is_internal: false,
         };
         let failed = if self.is_version_1 { Next::Crash } else { Next::Abort };
-        if self.is_version_1 && self.port.chance(0.08) {
+        if self.is_version_1 && !self.is_steady && self.port.chance(0.08) {
             // The batch may still wait for its grant, and could join another transaction of this instance.
             self.port.call(Request::Produce(produce, writer), true, Duration::from_millis(3)).await;
             return self.end(serial, false).await.map(|_| Next::Crash);

@@ -98,6 +98,7 @@ impl Request {
         match self {
             Self::Transaction(_, transaction::Request::End { .. }) | Self::Latest(_) => 0.6,
             Self::StableOffsets => 0.3,
+            Self::Transaction(..) => 0.02,
             _ => 0.1,
         }
     }
