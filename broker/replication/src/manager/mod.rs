@@ -6,6 +6,7 @@ pub(crate) mod feature_level;
 pub(crate) mod isr_changes;
 mod links;
 pub(crate) mod produce;
+mod proofs;
 mod reads;
 pub(crate) mod receiver;
 pub(crate) mod reconciler;

@@ -6,6 +6,7 @@ pub(crate) mod isr;
 pub(crate) mod leader;
 pub(crate) mod links;
 pub(crate) mod messages;
+pub(crate) mod proof;
 pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;
