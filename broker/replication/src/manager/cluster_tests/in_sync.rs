@@ -406,6 +406,7 @@ fn producer_is_unknown_only_if_no_earlier_batch_was_rejected() {
     cluster.advance_time(Duration::from_secs(1));
     for (partition, expected) in [(short, true), (other, false)] {
         let second = cluster.produce(partition, Acks::All, sequenced(&["b"], Some((7, 0, 1))));
+        cluster.run_until_idle();
         let is_expected = matches!(
             second.lock()[..],
             [Err(ProduceError::OutOfOrderSequence { is_known, .. })] if is_known == expected
