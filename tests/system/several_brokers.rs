@@ -2,10 +2,13 @@
 //! leader and coordinator failover, leadership changes, and administration through any broker.
 
 mod administration;
+mod coordinator_loss;
+mod cut_off;
 mod failover;
 mod health;
 mod kafka;
 mod kafka_group;
+mod misrouted;
 mod probes;
 mod rebuild;
 mod recovery;

@@ -3,7 +3,11 @@
 use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_client::{NewTopic, Record};
-use cairn_tests::cluster::{Cluster, ClusterOptions};
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    relay::Relay,
+};
+use rustix::process::Signal;
 use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -68,6 +72,37 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_is_not_ready_and_does_not_lead_until_its_peers_reach_it() -> Result<()> {
+    let fixture = fixture()?;
+    // Without the controller's help, the leader would resign only after two hours.
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--replica-lag-time-ms", "1h");
+    let (mut cluster, relay) = (Cluster::stopped(&fixture, &options)?, Relay::start()?);
+    relay.set_target(&cluster.addresses()[2].replace(":9095", ":9096"))?;
+    relay.set_silent(true);
+    cluster.set_command(
+        3,
+        cluster.command_of(3)?.argument("--advertise-internal").argument(relay.address().to_string()),
+    )?;
+    block_in_place(|| cluster.start_some(&[1, 2, 3]))?;
+    // Restart it, because the first broker of a new cluster has no peer to wait for.
+    block_in_place(|| cluster.stop(3).and_then(|()| cluster.start_one(3)))?;
+    let client = cluster.client().await?;
+    eventually("the topic", async || create_replicated(&client, "orders", 3).await.map(Some)).await?;
+    eventually("broker 3 only follows", async || {
+        let partitions = client.admin().describe_topic("orders").await?.partitions;
+        Ok(partitions
+            .iter()
+            .all(|partition| partition.isr.len() == 3 && partition.leader != Some(3))
+            .then_some(()))
+    })
+    .await?;
+    let (code, body) = get(&cluster, 3, "/readyz").await?;
+    assert!(code == 503 && body.contains("has not connected to this broker"), "{body}");
+    relay.set_silent(false);
+    wait_until_ok(&cluster, 3, "/readyz").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_that_has_caught_up_once_stays_ready_while_it_lags() -> Result<()> {
     let fixture = fixture()?;
     let options =
@@ -128,6 +163,44 @@ async fn safe_to_stop_notices_a_frozen_peer_before_the_metadata_does() -> Result
     let (code, body) = get(&cluster, 1, "/safe-to-stop").await?;
     assert!(code == 503 && body.contains("single/"), "{body}");
     wait_until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await
+}
+
+async fn wait_until_logged(cluster: &Cluster, broker: u8, text: &str) -> Result<()> {
+    eventually(text, async || Ok(cluster.broker(broker)?.output().contains(text).then_some(()))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn safe_stop_keeps_the_broker_serving_until_its_peer_is_back_or_a_second_signal() -> Result<()> {
+    let fixture = fixture()?;
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--safe-stop-timeout-ms", "1h");
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    let client = cluster.client().await?;
+    create_replicated(&client, "orders", 1).await?;
+    cluster.kill(3)?;
+    cluster.broker(1)?.signal(Signal::TERM)?;
+    wait_until_logged(&cluster, 1, "delaying the shutdown").await?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    client.producer().build().await?.send(Record::to("orders").value("a")).await?.await?;
+    assert_eq!(get(&cluster, 1, "/readyz").await?.1, "not ready: waiting until it is safe to stop\n");
+
+    block_in_place(|| cluster.start_one(3))?;
+    eventually("broker 1 exits", async || Ok(get(&cluster, 1, "/livez").await.err().map(drop))).await?;
+
+    cluster.broker(2)?.signal(Signal::TERM)?;
+    wait_until_logged(&cluster, 2, "delaying the shutdown").await?;
+    block_in_place(|| cluster.stop(2))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn safe_stop_ends_in_a_clean_shutdown_after_its_timeout() -> Result<()> {
+    let fixture = fixture()?;
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--safe-stop-timeout-ms", "1s");
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    cluster.kill(3)?;
+    let started = std::time::Instant::now();
+    block_in_place(|| cluster.stop(1))?;
+    assert!(started.elapsed() >= Duration::from_secs(1));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

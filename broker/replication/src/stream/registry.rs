@@ -2,17 +2,21 @@
 //! and the partitions that the tick must check. Every lock here is held briefly, and comes after a partition's lock in
 //! the lock order.
 
-use super::{handles::PartitionHandle, receiver::ReceiverQueue, sender::SenderQueue};
+use super::{
+    handles::PartitionHandle, proof_schedule::ProofSchedule, receiver::ReceiverQueue, sender::SenderQueue,
+};
 use crate::{
     ReplicasOptions, RequestGrant,
-    protocol::{leader::IsrContext, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX},
+    protocol::{
+        leader::IsrContext, links::LinkMonitor, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX,
+    },
     traffic::BrokerTraffic,
 };
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, LogId, TopicPartition},
 };
-use cairn_metadata::{BrokerRecord, DiskCondition};
+use cairn_metadata::{BrokerRecord, DiskCondition, InboundLinks};
 use cairn_record::BatchHeader;
 use imbl::OrdMap;
 use parking_lot::{Mutex, RwLock};
@@ -43,6 +47,7 @@ pub(crate) struct SharedState<P> {
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
+    pub(crate) proofs: ProofSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) request_grant: OnceLock<RequestGrant>,
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
@@ -52,6 +57,9 @@ pub(crate) struct SharedState<P> {
     receivers: RwLock<BTreeMap<BrokerId, Arc<ReceiverQueue<P>>>>,
     /// For each leader whose connection is down, the time when it broke.
     lost_leaders: Mutex<BTreeMap<BrokerId, Monotonic>>,
+    /// The health of the connections from followers, and its latest summary.
+    pub(crate) links: RwLock<LinkMonitor>,
+    pub(crate) inbound_links: watch::Sender<InboundLinks>,
     /// Source of increasing stream and connection numbers.
     numbers: AtomicU64,
     /// Partitions that the next tick must check.
@@ -82,6 +90,7 @@ impl<P: PartitionHandle> SharedState<P> {
             #[cfg(feature = "planted-bugs")]
             plant: options.plant,
             traffic: BrokerTraffic::default(),
+            proofs: ProofSchedule::new(),
             rejections: Mutex::default(),
             request_grant: OnceLock::new(),
             any_topic_may_be_recreated: AtomicBool::new(false),
@@ -89,6 +98,8 @@ impl<P: PartitionHandle> SharedState<P> {
             senders: RwLock::default(),
             receivers: RwLock::default(),
             lost_leaders: Mutex::default(),
+            links: RwLock::new(LinkMonitor::new(options.link_timeout)),
+            inbound_links: watch::Sender::default(),
             numbers: AtomicU64::new(0),
             watched: Mutex::default(),
             damage_changed: Mutex::default(),
@@ -130,6 +141,16 @@ impl<P: PartitionHandle> SharedState<P> {
         self.brokers.read().get(&broker).filter(|record| record.is_live()).map(|record| record.epoch)
     }
 
+    /// Returns the other brokers that may be in an ISR.
+    pub(crate) fn live_peers(&self) -> Vec<BrokerId> {
+        let brokers = self.brokers.read();
+        brokers
+            .iter()
+            .filter(|(id, record)| **id != self.broker && record.is_live())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
     /// Like `live`, for a broker that may join an ISR. The controller admits no broker whose disk has failed.
     fn joinable(&self, broker: BrokerId) -> Option<BrokerEpoch> {
         let may_join = |record: &&BrokerRecord| record.is_live() && record.disk != DiskCondition::Failed;
@@ -139,7 +160,8 @@ impl<P: PartitionHandle> SharedState<P> {
     /// Runs a decision with the given time and the current broker state.
     pub(crate) fn with_context<T>(&self, now: Monotonic, decide: impl FnOnce(IsrContext<'_>) -> T) -> T {
         let (live, joinable) = (&|broker| self.live(broker), &|broker| self.joinable(broker));
-        decide(IsrContext { now, lag_time: self.lag_time, live, joinable })
+        let down_for = &|broker| self.links.read().down_for(broker);
+        decide(IsrContext { now, lag_time: self.lag_time, live, joinable, down_for })
     }
 
     pub(crate) fn sender(&self, follower: BrokerId) -> Option<Arc<SenderQueue<P>>> {
@@ -270,7 +292,7 @@ impl<P: PartitionHandle> SharedState<P> {
         senders.values().for_each(|sender| sender.end());
         let receivers = std::mem::take(&mut *self.receivers.write());
         receivers.values().for_each(|receiver| receiver.end());
-        drop((self.take_watched(), self.take_advanced()));
+        drop((self.take_watched(), self.take_advanced(), self.proofs.take_watched()));
         self.pending_isr.lock().clear();
     }
 }

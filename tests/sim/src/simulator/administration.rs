@@ -39,7 +39,7 @@ impl World {
         };
         let command = if wants_topic {
             self.new_topic(&latest, self.env.settings.compacted_fraction)
-        } else if self.is_scripted() {
+        } else if self.env.settings.lasting_fault.is_some() || self.is_scripted() {
             None
         } else if !self.nemesis.is_over() && self.lossy_count() == 0 && self.env.random.random_bool(0.1) {
             self.random_change(&latest)

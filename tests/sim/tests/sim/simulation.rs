@@ -1,5 +1,6 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
+mod lasting_faults;
 mod outages;
 mod planted;
 mod planted_transactions;
@@ -61,6 +62,11 @@ fn deleted_keys_stay_deleted_in_compacted_topics() {
 #[test]
 fn transactions_and_groups_keep_their_invariants() {
     run(Scenario { transactions: true, ..Scenario::default() }, 60);
+}
+
+#[test]
+fn transactions_and_groups_keep_their_invariants_while_a_broker_is_cut_off() {
+    run(Scenario { transactions: true, stale_resolvers: true, ..Scenario::default() }, 20);
 }
 
 #[test]

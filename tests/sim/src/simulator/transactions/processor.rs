@@ -34,6 +34,7 @@ struct Instance<'a> {
     identity: Identity,
     /// Protocol version 1 does not survive delayed requests, so its requests are direct.
     is_version_1: bool,
+    is_steady: bool,
     sequences: BTreeMap<TopicPartition, i32>,
     read_to: Offset,
 }
@@ -46,13 +47,20 @@ enum Next {
     Crash,
 }
 
-/// Runs one instance after another, until the faults are over.
-pub(super) async fn run(port: Port, layout: Layout, (id, member): (String, Member)) -> Result<()> {
+/// Runs one instance after another, until the faults are over. The instances of a *steady* processor tend to outlive a
+/// failover, and are often idle when it begins.
+pub(super) async fn run(
+    port: Port,
+    layout: Layout,
+    (id, member): (String, Member),
+    is_steady: bool,
+) -> Result<()> {
     port.history().processors += 1;
     while !port.history().is_ending() {
-        let is_version_1 = port.chance(0.4);
+        let is_version_1 = port.chance(if is_steady { 0.7 } else { 0.4 });
+        let timeout_ms = if is_steady { 8_000..10_000 } else { 800..3_000 };
         let timeout =
-            if port.chance(0.15) { TIMEOUT_MAX } else { Duration::from_millis(port.pick(800..3_000)) };
+            if port.chance(0.15) { TIMEOUT_MAX } else { Duration::from_millis(port.pick(timeout_ms)) };
         let init = Request::Transaction(id.clone(), transaction::Request::Init { timeout, current: None });
         if let Some(Response::Transaction(Ok(identity))) =
             port.call(init, is_version_1, 2 * CALL_TIMEOUT).await
@@ -66,11 +74,12 @@ pub(super) async fn run(port: Port, layout: Layout, (id, member): (String, Membe
                 first: identity,
                 identity,
                 is_version_1,
+                is_steady,
                 sequences,
                 read_to,
             };
             while !port.history().is_ending() && instance.transact(&member, timeout).await? {
-                port.sleep_ms(0..200).await;
+                port.sleep_ms(0..if is_steady { 900 } else { 200 }).await;
             }
         }
         port.sleep_ms(20..if port.chance(0.1) { 4_000 } else { 400 }).await;
@@ -97,6 +106,9 @@ impl Instance<'_> {
         let offset = found.offsets.get(&key).map_or(0, |committed| committed.offset);
         let serial = port.history().begin((self.id, self.first), Content { input, offset });
         self.read_output(serial).await?;
+        if port.chance(0.2) {
+            self.check_latest_offset().await?;
+        }
         let mut next = Next::Commit;
         for step in 0..port.pick(1..4) {
             let [first, second] = self.layout.outputs;
@@ -118,6 +130,18 @@ impl Instance<'_> {
             _ if port.chance(0.03) => Ok(false),
             next => self.end(serial, next == Next::Commit && port.chance(0.8)).await,
         }
+    }
+
+    /// I20: the latest offset covers every record that was acknowledged before the request.
+    async fn check_latest_offset(&self) -> Result<()> {
+        let partition = self.layout.outputs[1];
+        let acknowledged = self.port.history().last_acknowledged(partition);
+        if let Some(Response::Latest(Ok(latest))) =
+            self.port.call(Request::Latest(partition), false, CALL_TIMEOUT).await
+        {
+            ensure!(latest.offset > acknowledged, "I20: {latest:?} omits the acknowledged {acknowledged:?}");
+        }
+        Ok(())
     }
 
     /// Reads what other transactions wrote, which makes this one depend on them.
@@ -192,7 +216,7 @@ impl Instance<'_> {
             is_internal: false,
         };
         let failed = if self.is_version_1 { Next::Crash } else { Next::Abort };
-        if self.is_version_1 && self.port.chance(0.08) {
+        if self.is_version_1 && !self.is_steady && self.port.chance(0.08) {
             // The batch may still wait for its grant, and could join another transaction of this instance.
             self.port.call(Request::Produce(produce, writer), true, Duration::from_millis(3)).await;
             return self.end(serial, false).await.map(|_| Next::Crash);
