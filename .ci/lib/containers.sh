@@ -80,6 +80,8 @@ repeat_load() {
       >"$work/load-${#children[@]}.json" &
     children+=("$!")
     for _ in {1..12}; do [ -e "$work/load-ends" ] || sleep 1; done
+    # On a slow machine, unfinished runs would otherwise pile up and slow it further.
+    [ "${#children[@]}" -lt 2 ] || while kill -0 "${children[-2]}" 2>/dev/null; do sleep 1; done
   done
   for child in "${children[@]}"; do wait "$child" || return; done
 }
