@@ -12,3 +12,4 @@ mod consumer;
 mod fake;
 mod groups;
 mod producer;
+mod silent_address;
