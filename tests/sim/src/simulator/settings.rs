@@ -16,6 +16,8 @@ pub(super) struct Settings {
     pub(super) topics: u32,
     /// The maximum replication factor of a new partition.
     pub(super) replicas_max: u32,
+    /// The controller's `rebuild-after-ms`.
+    pub(super) rebuild_after: Option<Duration>,
     pub(super) producers: usize,
     pub(super) consumers: usize,
     /// Batches that each producer sends.
@@ -27,6 +29,8 @@ pub(super) struct Settings {
     pub(super) faults: FaultProfile,
     /// See [`Scenario::full_disks`].
     pub(super) full_disks: bool,
+    /// See [`Scenario::lasting_fault`].
+    pub(super) lasting_fault: Option<super::LastingFault>,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// The duration of the fault phase.
@@ -34,7 +38,7 @@ pub(super) struct Settings {
     /// How long the cluster may take to recover after the last fault.
     pub(super) recovery_timeout: Duration,
     /// Brokers stay at feature level 1 until this time, so that some runs raise the level during the fault phase.
-    level_held_until: Duration,
+    pub(super) level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
@@ -69,6 +73,7 @@ impl Settings {
             brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
             replicas_max: 3,
             topics: random.random_range(1..=3),
+            rebuild_after: None,
             producers: random.random_range(2..=4),
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),
@@ -80,6 +85,7 @@ impl Settings {
             compacted_fraction: if scenario.only_compacted { 1.0 } else { 0.2 },
             faults: *faults,
             full_disks: scenario.full_disks,
+            lasting_fault: None,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             fault_phase: Duration::from_secs(random.random_range(10..=25)),

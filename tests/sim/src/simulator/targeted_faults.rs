@@ -26,7 +26,11 @@ impl World {
         if self.env.quorum.latest().partition(*partition).is_some_and(|record| record.isr == members) {
             return None;
         }
-        if self.nemesis.is_over() || self.env.settings.full_disks || !self.env.random.random_bool(PROBABILITY)
+        if self.nemesis.is_over()
+            || self.env.settings.lasting_fault.is_some()
+            || self.env.settings.full_disks
+            || self.is_scripted()
+            || !self.env.random.random_bool(PROBABILITY)
         {
             return None;
         }

@@ -1,6 +1,8 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
 mod full_disks;
+mod lasting_faults;
+mod outages;
 mod planted;
 mod planted_transactions;
 
