@@ -206,8 +206,8 @@ fn sessions_start_when_replay_finishes() {
         reloaded.replay((&record.key, record.value.as_ref()), 50_000, 50_000).expect("a record");
     }
     reloaded.finish_replay(at(90));
+    assert_eq!(reloaded.tick(at(99)).classic, [("g".to_string(), Effect::Write(1))], "the silence is stored");
     assert_eq!(reloaded.next_deadline(), Some(at(100)));
-    assert!(reloaded.tick(at(99)).classic.is_empty());
     assert_eq!(reloaded.describe("g").map(|group| group.members.len()), Some(1));
 }
 
@@ -295,6 +295,8 @@ fn static_member_with_zero_rebalance_timeout_does_not_spin_the_timer() {
     // Another member joins and leaves. The static member is silent and stays until its session expires.
     groups.join("g", JoinRequest { rebalance_timeout: Duration::ZERO, ..join(3) }, at(4));
     groups.leave("g", &[LeavingMember { member_id: "member-3".into(), instance_id: None }], at(4));
+    // A removal makes one tick due at once.
+    groups.tick(at(4));
     let (mut now, mut ticks) = (at(4), 0);
     while let Some(next) = groups.next_deadline() {
         assert!(next > now, "{next:?} is not after {now:?}");
