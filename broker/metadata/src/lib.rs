@@ -16,8 +16,11 @@ pub mod testing;
 
 pub use apply::state::ClusterState;
 pub use controller::explain::{Reason, explain};
+pub use controller::fence_gate::{CallBacks, FenceDecision, FenceGate};
 pub use controller::liveness::{DiskLoad, Heartbeat, Liveness, LivenessOptions, SessionStatus};
 pub use controller::plan;
+pub use controller::reachability::InboundLinks;
+pub use controller::recovery;
 pub use controller::slow_brokers::SpeedChange;
 pub use model::acls::{Acls, Subject};
 pub use model::balancer::{BalancerState, Rebalance, new_cluster_id};
@@ -37,4 +40,4 @@ pub use model::rejection::Rejection;
 pub use model::security::{QuotaValues, Quotas, SecurityChange, SecurityState, User};
 pub use model::topic_config::{CleanupPolicy, ConfigError, TimestampType, TopicConfig};
 pub use model::topic_name::{NAME_LENGTH_MAX as TOPIC_NAME_LENGTH_MAX, TopicNameError, is_topic_name};
-pub use model::{generation::Generation, group_config, topic_config};
+pub use model::{generation::Generation, group_config, log_deletion, topic_config};

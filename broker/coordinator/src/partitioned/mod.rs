@@ -20,7 +20,7 @@ use cairn_base::{
 use cairn_metadata::ClusterState;
 use cairn_record::{BatchHeader, BatchOptions};
 use cairn_replication::{
-    Acks, CommittedMarker, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
+    Acks, CommittedMarker, OnProduced, ProduceError, ProduceRequest, Produced, Replicas, TransactionalWriter,
 };
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -119,6 +119,8 @@ impl<M> DerefMut for Locked<M> {
 pub(crate) enum Event<M: Machine> {
     Written(Arc<Shard<M>>, M::AfterWrite, Result<Produced, ProduceError>),
     Marker(Arc<Shard<M>>, CommittedMarker),
+    /// The leader is cut off and has given up its writes and markers in flight, which may still be committed.
+    CutOff(Arc<Shard<M>>),
 }
 
 /// The dependencies of a coordinator.
@@ -160,6 +162,16 @@ impl<M: Machine> Context<M> {
         self.shards.read().led.get(&partition).cloned()
     }
 
+    /// Like [`Self::shard`], for a client's request. A broker that is cut off sends the client to another coordinator.
+    pub(crate) fn serving_shard(&self, partition: PartitionIndex) -> Option<Arc<Shard<M>>> {
+        self.shard(partition).filter(|shard| !self.host.replicas.is_cut_off(shard.partition))
+    }
+
+    /// Returns whether this broker proves that the shard had no successor at the time of this call.
+    pub(crate) async fn prove(&self, shard: &Shard<M>) -> bool {
+        self.host.replicas.prove_leadership(shard.partition, Some(shard.leader_epoch)).await.is_ok()
+    }
+
     pub(crate) fn shards(&self) -> Vec<Arc<Shard<M>>> {
         self.shards.read().led.values().cloned().collect()
     }
@@ -169,7 +181,7 @@ impl<M: Machine> Context<M> {
         let mut shard_events = self.shard_events.subscribe();
         loop {
             shard_events.borrow_and_update();
-            match self.partition_of(name).map(|partition| self.shard(partition)) {
+            match self.partition_of(name).map(|partition| self.serving_shard(partition)) {
                 Some(Some(shard)) if shard.state.lock().is_loaded => return true,
                 Some(None) => return false,
                 _ => {}
@@ -214,6 +226,30 @@ impl<M: Machine> Shard<M> {
         records: &[Record],
         action: M::AfterWrite,
     ) {
+        self.submit(context, (options, records), action, |request, done| {
+            context.host.replicas.produce_observed(request, writer, None, done);
+        });
+    }
+
+    /// Like [`Shard::write`], for records that end a transaction. They may use the reserve on a full disk.
+    pub(crate) fn write_decision(
+        self: &Arc<Self>,
+        context: &Context<M>,
+        records: &[Record],
+        action: M::AfterWrite,
+    ) {
+        self.submit(context, (BatchOptions::default(), records), action, |request, done| {
+            context.host.replicas.produce_decision(request, done);
+        });
+    }
+
+    fn submit(
+        self: &Arc<Self>,
+        context: &Context<M>,
+        (options, records): (BatchOptions, &[Record]),
+        action: M::AfterWrite,
+        produce: impl FnOnce(ProduceRequest, OnProduced),
+    ) {
         self.writes.fetch_add(1, Ordering::AcqRel);
         let (shard, events) = (Arc::clone(self), context.events.clone());
         let on_written = Arc::clone(&context.host.on_written);
@@ -228,7 +264,7 @@ impl<M: Machine> Shard<M> {
         };
         let (partition, leader_epoch) = (self.partition, Some(self.leader_epoch));
         let request = ProduceRequest { partition, leader_epoch, acks: Acks::All, batch };
-        context.host.replicas.produce_observed(request, writer, None, Box::new(done));
+        produce(request, Box::new(done));
     }
 
     fn resign(&self) {

@@ -2,6 +2,7 @@
 
 use super::{
     Effects, Partition, Role,
+    proof::ProofWaiter,
     waiters::{Completion, Parked},
 };
 use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
@@ -16,6 +17,8 @@ pub(crate) struct Accepted {
     /// The leader epoch that the client knows.
     pub(crate) sent: Option<LeaderEpoch>,
     pub(crate) acks: Acks,
+    /// Whether the batch holds a coordinator's decision, which may use the reserve on a full disk.
+    pub(crate) is_decision: bool,
     pub(crate) observer: Option<Arc<dyn ProduceObserver>>,
     pub(crate) done: OnProduced,
 }
@@ -38,6 +41,11 @@ impl Partition {
             Ok((appended, epoch, log)) => {
                 self.ack_or_park(&appended, (epoch, log), accepted.observer, (accepted.acks, accepted.done));
             }
+            // A successor may have the missing batches, and this error makes a producer stop or restart its sequence.
+            Err(error @ ProduceError::OutOfOrderSequence { .. }) if accepted.acks == Acks::All => {
+                let rejection = Completion { done: accepted.done, result: Err(error) };
+                self.prove(accepted.sent, ProofWaiter::Rejection(rejection));
+            }
             Err(error) => self.reject_batch(accepted, error),
         }
     }
@@ -57,12 +65,14 @@ impl Partition {
 
     fn try_append(
         &self,
-        Accepted { batch, sent, acks, .. }: &Accepted,
+        Accepted { batch, sent, acks, is_decision, .. }: &Accepted,
         may_resume: bool,
     ) -> Result<(Appended, LeaderEpoch, &Log), ProduceError> {
         let epoch = self.admit(*sent, *acks)?;
         let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
-        let appended = match log.append(batch, epoch) {
+        let appended =
+            if *is_decision { log.append_decision(batch, epoch) } else { log.append(batch, epoch) };
+        let appended = match appended {
             Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => {
                 self.resume(log, batch, (epoch, may_resume))?
             }
@@ -81,6 +91,7 @@ impl Partition {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
         match &self.state.lock().role {
+            Role::Leader(leading) if leading.proofs.is_cut_off() => Err(ProduceError::NotLeader),
             Role::Leader(leading) => leading.state.admit(sent, acks),
             Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),
             Role::Offline(reason) => Err(ProduceError::Offline(reason.clone())),

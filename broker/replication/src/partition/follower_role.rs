@@ -28,6 +28,8 @@ pub(super) struct FollowerRole {
     log_start: Offset,
     /// All pushes are dropped until the stream restarts.
     is_paused: bool,
+    /// The leader's newest probe, which every position echoes.
+    probe: u64,
 }
 
 impl FollowerRole {
@@ -78,8 +80,14 @@ impl Partition {
             let queue = self.shared.receiver(follower.leader);
             let log_start = Offset::ZERO;
             let [is_queued, is_paused] = [false; 2];
-            state.role =
-                Role::Follower(FollowerRole { state: follower, queue, is_queued, log_start, is_paused });
+            state.role = Role::Follower(FollowerRole {
+                state: follower,
+                queue,
+                is_queued,
+                log_start,
+                is_paused,
+                probe: 0,
+            });
         }
         drop(state);
         if is_planted!(self.shared, TruncateToHighWatermark) {
@@ -160,6 +168,7 @@ impl Partition {
             log_start: followed.log_start,
             is_paused: followed.is_paused,
             compacted_to: log.checkpointed_compacted_to(),
+            probe: Some(followed.probe),
         })
     }
 
@@ -210,7 +219,7 @@ impl Partition {
     ) -> bool {
         let mut last_epoch = follower.last_epoch;
         let appended = if pushed.from == follower.next_offset {
-            append_all(log, &pushed, &mut last_epoch)
+            append_all(log, &pushed, self.urgency(follower, &pushed), &mut last_epoch)
         } else {
             Err(AppendFailure::Retry(format!(
                 "received records from offset {}, expected {}",
@@ -220,7 +229,8 @@ impl Partition {
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
         let replicated = replicated_offset(log, followed.state.durability);
-        let needs_report = followed.state.on_appended(log.end(), replicated);
+        let needs_report = followed.state.on_appended(log.end(), replicated) || pushed.probe > followed.probe;
+        followed.probe = followed.probe.max(pushed.probe);
         followed.state.last_epoch = last_epoch;
         match appended {
             Ok(()) if needs_report => self.queue_report(followed, effects),
@@ -262,6 +272,16 @@ impl Partition {
                     "cannot advance the log start yet");
                 is_unreported
             }
+        }
+    }
+
+    fn urgency(&self, follower: &FollowerState, pushed: &PushedRecords) -> Urgency {
+        if pushed.is_backlog() {
+            Urgency::Backlog
+        } else if follower.blocks_commits(pushed) && self.settings().holds_decisions {
+            Urgency::BlocksDecisions
+        } else {
+            Urgency::Awaited
         }
     }
 
@@ -417,12 +437,12 @@ fn replicated_offset(log: &Log, durability: Durability) -> Offset {
 fn append_all(
     log: &Log,
     pushed: &PushedRecords,
+    urgency: Urgency,
     last_epoch: &mut Option<LeaderEpoch>,
 ) -> Result<(), AppendFailure> {
     let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
     let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
         .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
-    let urgency = if pushed.is_backlog() { Urgency::Backlog } else { Urgency::Awaited };
     let end_before = log.end();
     let appended = log.append_all_as_follower(&batches, urgency);
     if log.end() > end_before {

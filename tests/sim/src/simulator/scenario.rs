@@ -33,14 +33,20 @@ pub enum FaultProfile {
 pub struct Scenario {
     /// Whether a failure shows the whole trace, instead of only its last lines.
     pub full_trace: bool,
+    /// If set, the run starts with an automatic rebuild and this sequel.
+    pub after_rebuild: Option<super::AfterRebuild>,
     /// Which faults to inject.
     pub faults: FaultProfile,
+    /// Whether the only fault is that disks fill up and stay full. Requires `transactions`.
+    pub full_disks: bool,
+    /// A single fault that replaces the random ones. The cluster must make progress while it lasts.
+    pub lasting_fault: Option<super::LastingFault>,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.
     pub transactions: bool,
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
-    /// is then the long isolation of a broker.
+    /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,
     /// The planted bugs.
     pub plants: Plants,

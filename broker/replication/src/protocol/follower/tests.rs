@@ -9,6 +9,7 @@ fn follower(losses: &[i32]) -> FollowerState {
         leader_epoch: LeaderEpoch(6),
         isr: BrokerSet::one(BrokerId(1)),
         durability: Durability::Fsync,
+        is_below_min_isr: false,
         losses: losses.iter().copied().map(LeaderEpoch).collect(),
         number: 1,
         high_watermark: Offset(5),
@@ -85,6 +86,7 @@ fn high_watermark_follows_the_leader_up_to_the_log_end() {
 #[test]
 fn log_start_is_adopted_only_with_a_cause_and_up_to_the_high_watermark() {
     let pushed = |log_start, start_cause| PushedRecords {
+        probe: 0,
         stream_id: StreamId {
             partition: cairn_base::ids::TopicPartition {
                 topic: cairn_base::ids::TopicId(uuid::Uuid::nil()),

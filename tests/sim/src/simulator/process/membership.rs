@@ -4,6 +4,7 @@
 use super::Process;
 use crate::simulator::{
     controller::Controller,
+    elections::call_backs,
     env::Env,
     event::{Endpoint, Message},
     proposals::{ProposalResult, Purpose},
@@ -13,10 +14,26 @@ use cairn_base::{
     clock::Clock,
     ids::{BrokerEpoch, BrokerId},
 };
-use cairn_disk::CleanShutdown;
-use cairn_metadata::{Command, Committed, DiskCondition, Heartbeat, Outcome, ProposeError, Rejection};
+use cairn_disk::{CleanShutdown, DirectoryError};
+use cairn_metadata::{
+    Command, Committed, DiskCondition, FenceDecision, Heartbeat, Outcome, ProposeError, Rejection,
+};
+use std::time::Duration;
+
+/// A broker has lost contact with the quorum after this long without a message from its leader.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Process {
+    /// Runs the time-driven work of leadership proofs.
+    pub(super) fn tick_proofs(&mut self, env: &mut Env) {
+        // Safety must not depend on a broker noticing that it is cut off, so in one scenario none does.
+        let has_contact =
+            env.settings.stale_resolvers || env.now() < self.quorum_contact_at + CONTACT_TIMEOUT;
+        for proof in self.replicas.tick_proofs(has_contact) {
+            self.propose(proof.command.clone(), Purpose::Proof(Box::new(proof)), env);
+        }
+    }
+
     /// Shuts down cleanly: syncs everything, then writes the broker epoch to the clean-shutdown file.
     pub(in crate::simulator) fn close(&self) -> Result<()> {
         self.replicas.close()?;
@@ -66,10 +83,11 @@ impl Process {
             applied: self.image.index,
             disk,
             level_max,
-            load: Default::default(),
+            load: cairn_metadata::DiskLoad { free_bytes: 1 << 40, ..Default::default() },
         };
         if let Some((_, connection)) = self.heartbeats {
-            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat));
+            let links = self.replicas.inbound_links().borrow().clone();
+            env.send(connection, self.endpoint(), Message::Heartbeat(heartbeat, links));
         }
     }
 
@@ -81,11 +99,25 @@ impl Process {
         }
         let (term, now) = (env.quorum.term, self.clock.now());
         self.controller.take_if(|controller| controller.term() != term);
-        let controller = self.controller.get_or_insert_with(|| Controller::new(term, now));
+        let controller = self
+            .controller
+            .get_or_insert_with(|| Controller::new(term, now).with_rebuilds(env.settings.rebuild_after));
         let local = Endpoint::Broker(self.id);
         let is_closed = |broker| env.network.refuses(local, Endpoint::Broker(broker));
         let voters: Vec<_> = (1..=env.settings.brokers).map(BrokerId).collect();
-        for command in controller.plan(&self.image, &voters, now, is_closed) {
+        let commands = controller.plan(&self.image, &voters, now, is_closed);
+        if commands.iter().any(|command| matches!(command, Command::FenceBroker { .. })) {
+            match controller.check_fence(&self.image, (self.id, &voters), call_backs(self.id, env), now) {
+                FenceDecision::Fence => {}
+                FenceDecision::Wait => return,
+                FenceDecision::StepDown => {
+                    env.log(format_args!("b{} steps down as the controller", self.id));
+                    env.quorum.leader = None;
+                    return;
+                }
+            }
+        }
+        for command in commands {
             self.propose(command, Purpose::Control(term), env);
         }
     }
@@ -97,7 +129,12 @@ impl Process {
         }
         let Ok(Committed { outcome: Outcome::Registered { epoch }, .. }) = response else { return };
         let Some(cluster) = self.image.cluster else { return };
-        match self.directory.write_registration(cluster, *epoch) {
+        let written =
+            self.replicas.with_reserve(|| match self.directory.write_registration(cluster, *epoch) {
+                Err(DirectoryError::Disk(error)) => Err(error),
+                other => Ok(other),
+            });
+        match written.map_err(DirectoryError::Disk).flatten() {
             Ok(()) => {
                 env.log(format_args!("b{} is registered: epoch {epoch}", self.id));
                 self.epoch = Some(*epoch);
