@@ -2,9 +2,13 @@
 //! are rejected. The meta file is durable before anything else is written to the directory.
 
 mod error;
+mod extra;
+mod record;
 mod small_files;
 
 pub use error::DirectoryError;
+pub use extra::{DirectoriesError, ExtraDirectory, PARTITIONS_DIRECTORY, advice_if_lost, open_directories};
+pub use record::{DirectoryRecord, Located};
 pub(crate) use small_files::small_files_round_trip;
 pub use small_files::{CleanShutdown, DirectoryMeta};
 
@@ -18,7 +22,7 @@ use cairn_base::{
 };
 use small_files::{
     encode_broker_epoch, encode_clean_shutdown, encode_meta, parse_broker_epoch, parse_clean_shutdown,
-    parse_meta, read_small_file,
+    parse_meta, read_broker_epoch, read_meta, read_small_file,
 };
 use std::{
     fmt,
@@ -31,12 +35,14 @@ pub const META_FILE: &str = "cairn.meta";
 pub const CLEAN_SHUTDOWN_FILE: &str = "clean-shutdown";
 /// Holds the epoch of the broker's last registration.
 const BROKER_EPOCH_FILE: &str = "broker-epoch";
+/// Holds the [`DirectoryRecord`].
+const DIRECTORIES_FILE: &str = "directories";
 
 /// The newest data-directory format that this build reads. The format of `cairn.meta` is the directory's feature level.
 pub const FORMAT: u32 = FeatureLevel::LATEST.get();
-/// Entries that an unformatted directory may contain: that of a mount point, and leftovers of a first startup that was
-/// interrupted before it wrote the meta file.
-const IGNORED_ENTRIES: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp"];
+/// Entries that an unformatted directory may contain: that of a mount point, leftovers of a first startup that was
+/// interrupted before it wrote the meta file, and the record that declares its predecessor lost.
+const IGNORED_ENTRIES: &[&str] = &["lost+found", LOCK_FILE, "cairn.meta.tmp", DIRECTORIES_FILE];
 
 /// How the previous broker process ended.
 #[derive(Clone, Debug)]
@@ -83,10 +89,7 @@ impl DataDirectory {
         }
         reject_foreign(&disk, path)?;
         let lock = disk.lock_dir(path)?;
-        let found = read_small_file(&*disk, path, META_FILE)?
-            .map(|text| parse_meta(&path.join(META_FILE), text))
-            .transpose()?;
-        let meta = match found {
+        let meta = match read_meta(&*disk, path)? {
             Some(meta) if meta.broker != broker => {
                 let directory = path.to_path_buf();
                 return Err(DirectoryError::OtherBroker { directory, found: meta.broker, wanted: broker });
@@ -188,9 +191,7 @@ impl DataDirectory {
     /// # Errors
     /// Fails on a disk error, or if the file is damaged or has a newer format.
     pub fn broker_epoch(&self) -> Result<Option<BrokerEpoch>, DirectoryError> {
-        let file = self.path.join(BROKER_EPOCH_FILE);
-        let text = read_small_file(&*self.disk, &self.path, BROKER_EPOCH_FILE)?;
-        text.map(|text| parse_broker_epoch(&file, text)).transpose()
+        read_broker_epoch(&*self.disk, &self.path)
     }
 }
 
@@ -223,6 +224,7 @@ pub fn check_small_files(disk: &dyn Disk, path: &Path) -> Vec<DirectoryError> {
         check(META_FILE, |file, text| parse_meta(file, text).map(drop)),
         check(CLEAN_SHUTDOWN_FILE, |file, text| parse_clean_shutdown(file, text).map(drop)),
         check(BROKER_EPOCH_FILE, |file, text| parse_broker_epoch(file, text).map(drop)),
+        check(DIRECTORIES_FILE, |file, text| DirectoryRecord::parse(file, text).map(drop)),
     ];
     checks.into_iter().filter_map(Result::err).collect()
 }

@@ -19,16 +19,20 @@ use crate::{
 };
 use cairn_base::{
     clock::SharedClock,
-    ids::{BrokerId, DirectoryId},
+    ids::{BrokerId, DirectoryId, LogId, Offset},
 };
-use cairn_disk::{DataDirectory, DirectoryError, SharedDisk, dir::META_FILE};
+use cairn_disk::{
+    DataDirectory, DirectoryError, SharedDisk,
+    dir::{DirectoryRecord, META_FILE, PARTITIONS_DIRECTORY, advice_if_lost},
+};
 use cairn_metadata::ClusterState;
 use cairn_storage::{CommitDriver, OpenError, Store};
 use plan::Survivor;
-use std::path::Path;
-
-/// Where a data directory has the partitions' store.
-const PARTITIONS_DIRECTORY: &str = "data";
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    path::{Path, PathBuf},
+};
 
 /// Why a recovery failed.
 #[derive(Debug, thiserror::Error)]
@@ -89,14 +93,7 @@ impl Recovery {
         }
         let stored = raft::read_stored(&setup)?;
         let voters = stored.voters.iter().map(|voter| voter.broker).collect();
-        let mut logs = Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?;
-        for path in &options.extra_directories {
-            let extra = lock_directory(&disk, path)?.meta();
-            if (extra.broker, extra.cluster) != (meta.broker, meta.cluster) {
-                return Err(RecoveryError::Invalid(format!("{} belongs to another broker", path.display())));
-            }
-            logs.extend(Store::inventory(&*disk, &path.join(PARTITIONS_DIRECTORY))?);
-        }
+        let logs = inventory(&disk, &directory, &options.extra_directories)?;
         let survivor = Survivor {
             broker: meta.broker,
             directory: meta.directory,
@@ -126,6 +123,44 @@ impl Recovery {
         raft::reset(&self.setup, &self.stored, &self.state)?;
         Ok(self.plan)
     }
+}
+
+/// Returns the offsets of the logs in all of the broker's directories. Fails if one is missing, because the plan would
+/// count its records as lost.
+fn inventory(
+    disk: &SharedDisk,
+    first: &DataDirectory,
+    given: &[PathBuf],
+) -> Result<BTreeMap<LogId, Range<Offset>>, RecoveryError> {
+    let located = DirectoryRecord::locate(&**disk, first.path(), given)?;
+    if let Some(missing) = located.missing.first() {
+        return Err(RecoveryError::Invalid(format!(
+            "the data directory {} is missing or outdated: mount it, or give its path in --extra-data-dirs. {}",
+            missing.display(),
+            advice_if_lost(first.path(), missing)
+        )));
+    }
+    let read = |directory: &DataDirectory| -> Result<_, RecoveryError> {
+        let logs = Store::inventory(&**disk, &directory.path().join(PARTITIONS_DIRECTORY))?;
+        Ok((directory.broker_epoch()?, logs))
+    };
+    let mut stores = vec![read(first)?];
+    for path in &located.present {
+        let extra = lock_directory(disk, path)?;
+        if (extra.meta().broker, extra.meta().cluster) != (first.meta().broker, first.meta().cluster) {
+            return Err(RecoveryError::Invalid(format!("{} belongs to another broker", path.display())));
+        }
+        stores.push(read(&extra)?);
+    }
+    // Of two copies of a log, the broker will use the newer one, unless that one was never written.
+    stores.sort_by_key(|(epoch, _)| *epoch);
+    let mut logs = BTreeMap::new();
+    for (log, offsets) in stores.into_iter().flat_map(|(_, logs)| logs) {
+        if offsets.end > Offset::ZERO || !logs.contains_key(&log) {
+            logs.insert(log, offsets);
+        }
+    }
+    Ok(logs)
 }
 
 /// Locks an existing data directory, whichever broker it belongs to.

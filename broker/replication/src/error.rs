@@ -380,6 +380,6 @@ pub enum ReplicationError {
 /// Returns the operator message for a partition whose log is missing.
 pub(crate) fn missing_log(partition: TopicPartition) -> String {
     format!(
-        "the log of {partition} was created on this broker and is missing. Restore its data directory, or add it to extra-data-dirs again. Without one its records are lost: delete the topic and create it again, or move the broker's other partitions away (cairn topic reassign) and start it with an empty directory, which restarts this partition with no records"
+        "the log of {partition} was created on this broker and is missing. Restore its data directory and restart the broker. If the directory is lost, `cairn cluster declare-lost` lets the broker copy the log from another replica. Without one, `cairn topic elect-leaders --unclean` restarts the partition with no records"
     )
 }

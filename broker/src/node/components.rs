@@ -1,8 +1,6 @@
 //! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
-use super::{
-    StartError, broker_settings, descriptors::FileBudget, extra_directories::ExtraDirectory, stores::Stores,
-};
+use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
 use crate::{
     config::Config,
     listener::{ConnectionLimits, grpc::GrpcOptions, kafka::KafkaOptions},
@@ -21,7 +19,7 @@ use cairn_coordinator::{
     Coordinator, CoordinatorParts, GroupOptions, Worker,
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
 };
-use cairn_disk::{DataDirectory, SharedDisk};
+use cairn_disk::{DataDirectory, SharedDisk, dir::ExtraDirectory};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
 use std::{sync::Arc, time::Duration};

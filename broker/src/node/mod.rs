@@ -13,7 +13,6 @@ mod data_directory;
 mod descriptors;
 mod error;
 mod events;
-mod extra_directories;
 mod http_options;
 mod linger;
 mod registration;
@@ -35,7 +34,7 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 use cairn_base::{clock::SystemClock, ids::BrokerEpoch};
-use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk};
+use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk, dir::ExtraDirectory};
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
 use cluster_tasks::{ClusterTasks, Member};
@@ -59,7 +58,7 @@ pub struct Node {
     replicas: Replicas,
     directory: DataDirectory,
     /// Held for their locks.
-    extra_directories: Vec<extra_directories::ExtraDirectory>,
+    extra_directories: Vec<ExtraDirectory>,
     disk: SharedDisk,
     epoch: BrokerEpoch,
     addresses: Addresses,

@@ -2,10 +2,10 @@
 //! epoch at every startup. The epoch is durable before the broker uses it. With several voters, startup waits for the
 //! quorum and logs why.
 
-use super::{StartError, extra_directories::ExtraDirectory, stores::Stores};
+use super::{StartError, stores::Stores};
 use crate::service::{Phase, Readiness};
 use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
-use cairn_disk::{DataDirectory, DirectoryError, LastShutdown};
+use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{ClusterState, Endpoints, Registration, Rejection};
 use cairn_quorum::{Handle, JoinError, Joined};
@@ -65,21 +65,7 @@ pub(super) async fn register(
         join(&opened.metadata, &registration, &directory, readiness, session_timeout).await?;
     let replicas = opened.replicas.clone();
     let durable = tokio::task::spawn_blocking(move || {
-        let write = |directory: &mut DataDirectory| {
-            let written = replicas.with_reserve(|| match directory.write_registration(cluster, epoch) {
-                Err(DirectoryError::Disk(error)) => Err(error),
-                other => Ok(other),
-            });
-            written.map_err(DirectoryError::Disk)?
-        };
-        // The first directory comes last, so that a directory with an older epoch than its own has missed a startup.
-        for (extra, status) in extra.iter_mut().zip(replicas.directories().iter().skip(1)) {
-            if let (Ok((directory, _)), None) = (&mut extra.opened, &status.failure) {
-                write(directory)?;
-            }
-        }
-        write(&mut directory)?;
-        Ok((directory, extra))
+        replicas.write_registration(&mut directory, &mut extra, cluster, epoch).map(|()| (directory, extra))
     });
     let (directory, extra) = durable
         .await

@@ -1,24 +1,23 @@
 //! Opens the data directory, the metadata store and the partitions at startup.
 
-use super::{
-    StartError, data_directory,
-    descriptors::FileBudget,
-    extra_directories::{self, ExtraDirectory, PARTITIONS_DIRECTORY},
-};
+use super::{StartError, data_directory, descriptors::FileBudget};
 use crate::config::{CacheBypass, Config};
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerEpoch, BrokerId, DirectoryId, LogId},
     levels::FeatureLevel,
 };
-use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
+use cairn_disk::{
+    DataDirectory, LastShutdown, SharedDisk,
+    dir::{DirectoriesError, ExtraDirectory, PARTITIONS_DIRECTORY, open_directories},
+};
 use cairn_quorum::{Handle, METADATA_DIRECTORY, MetadataOptions, MetadataSetup, PeerTransport, Voter};
 use cairn_replication::{
     AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasOptions, ReplicasSetup,
     StoreOptions, WriteBufferOptions,
 };
 use cairn_storage::{CompactorOptions, JournalOptions, ScrubOptions};
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The result of recovery.
@@ -42,16 +41,28 @@ pub(super) async fn open_directory(
     config: Arc<Config>,
 ) -> Result<(DataDirectory, Vec<ExtraDirectory>, LastShutdown), StartError> {
     blocking(move || {
-        let path = &config.data_dir;
-        let identity = DirectoryId(Uuid::new_v4());
-        let start_error = |error| StartError::directory(path.clone(), error);
-        let directory = data_directory::open(Arc::clone(&disk), path, BrokerId(config.broker_id), identity)
-            .map_err(start_error)?;
-        let last = directory.last_shutdown().map_err(start_error)?;
+        let (first, paths) = (&config.data_dir, config.extra_directories());
+        if let Some(path) =
+            paths.iter().find(|path| disk.exists(&path.join(METADATA_DIRECTORY)).unwrap_or(false))
+        {
+            let advice = "it belongs in --data-dir, not in --extra-data-dirs";
+            return Err(StartError::Cluster(format!(
+                "{} holds a broker's metadata: {advice}",
+                path.display()
+            )));
+        }
+        let broker = BrokerId(config.broker_id);
+        let open =
+            |path: &Path| data_directory::open(Arc::clone(&disk), path, broker, DirectoryId(Uuid::new_v4()));
+        let (directory, extra) =
+            open_directories(&*disk, first, &paths, open).map_err(|error| match error {
+                DirectoriesError::Directory(path, error) => StartError::directory(path, error),
+                DirectoriesError::Mismatch(problem) => StartError::Cluster(problem),
+            })?;
+        let last = directory.last_shutdown().map_err(|error| StartError::directory(first.clone(), error))?;
         if let LastShutdown::Damaged(error) = &last {
             tracing::warn!("treated as an unclean shutdown: {error}");
         }
-        let extra = extra_directories::open(&disk, &directory, config.extra_directories())?;
         Ok((directory, extra, last))
     })
     .await
@@ -81,7 +92,7 @@ pub(super) async fn open_stores(
     let metadata = metadata_setup(&setup);
     let StoresSetup { disk, config, budget, clock, directory, extra, .. } = setup;
     let last_epoch = directory.broker_epoch().map_err(StartError::Directory)?;
-    let extra = extra.iter().map(ExtraDirectory::store).collect();
+    let extra = extra.iter().map(ExtraStore::from).collect();
     let replicas = ReplicasSetup {
         disk,
         path: directory.path().join(PARTITIONS_DIRECTORY),

@@ -1,7 +1,11 @@
 //! The stores of a broker, one in each data directory. Each has its own journal and fails on its own.
 //!
-//! Invariant: a log is in at most one store. See `docs/decisions/038-data-directories-are-local.md`.
+//! Invariants:
+//! * A log is in at most one open store.
+//! * If a log in a remembered directory has a newer copy, that copy is in the first directory, which is never missing. So
+//!   while a directory is missing, new logs go to the first one, and outdated directories stay offline.
 
+mod duplicates;
 mod open;
 
 pub use open::ExtraStore;
@@ -20,6 +24,7 @@ pub struct StoreSet {
     first: Store,
     /// The stores of the other directories, or why they could not be opened.
     extra: Arc<[Result<Store, String>]>,
+    awaits_directory: bool,
 }
 
 impl StoreSet {
@@ -43,6 +48,16 @@ impl StoreSet {
         self.first.failure().filter(|_| self.working().next().is_none())
     }
 
+    /// Whether a remembered directory is offline. Any log that is not found may be intact there.
+    pub fn awaits_directory(&self) -> bool {
+        self.awaits_directory
+    }
+
+    /// Marks a log as suspect until [`Store::clear_suspect`]. The next checkpoint stores the mark.
+    pub fn mark_suspect(&self, id: LogId) {
+        self.all().for_each(|store| store.set_suspect(id, true));
+    }
+
     /// Returns the log, if it exists.
     pub fn log(&self, id: LogId) -> Option<Log> {
         self.all().find_map(|store| store.log(id))
@@ -61,7 +76,8 @@ impl StoreSet {
         // Until a deletion is complete, a crash may bring the old log back. The new one must then be in the same store.
         let holder = self.all().find(|store| store.log(id).is_some() || store.engine().is_being_deleted(id));
         let roomiest = || self.working().min_by_key(|store| Reverse(free_bytes_per_log(store)));
-        let store = if self.extra.is_empty() { None } else { holder.or_else(roomiest) };
+        let store =
+            if self.extra.is_empty() || self.awaits_directory { holder } else { holder.or_else(roomiest) };
         store.unwrap_or(&self.first).create_log(id, start, options.clone())
     }
 

@@ -2,6 +2,7 @@
 
 mod balancer;
 mod config;
+pub(crate) mod declare_lost;
 mod decommission;
 mod drain;
 pub(crate) mod events;
@@ -73,6 +74,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Rebuild the metadata quorum from one stopped voter, after most voters lost their data; a dry run by default
     Recover(recover::RecoverArgs),
+    /// Give up a data directory of a stopped broker, so that the broker copies its replicas again
+    DeclareLost(declare_lost::DeclareLostArgs),
     /// Start a cluster on this machine, for development, until Ctrl-C
     Up(up::UpArgs),
 }
@@ -92,7 +95,10 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,
         ClusterCommand::RemoveVoter { number } => voters::change(*number, false, session).await,
         // These run without a session, because no broker may be reachable yet.
-        ClusterCommand::Up(_) | ClusterCommand::Health(_) | ClusterCommand::Recover(_) => Ok(()),
+        ClusterCommand::Up(_)
+        | ClusterCommand::Health(_)
+        | ClusterCommand::Recover(_)
+        | ClusterCommand::DeclareLost(_) => Ok(()),
     }
 }
 

@@ -101,6 +101,7 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
     match &line.command {
         Command::Verify(args) if args.running.is_none() => verify::run(args, output),
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(args, output),
+        Command::Cluster(ClusterCommand::DeclareLost(args)) => cluster::declare_lost::run(args, output),
         Command::Completions { shell } => completions(*shell),
         Command::Security(command) => security::run(command, output),
         Command::Profile(command) => profile::run(command, line),

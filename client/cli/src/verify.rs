@@ -20,6 +20,9 @@ pub(crate) struct VerifyArgs {
     /// Data directory of a stopped broker, or a copy of one (Linux only)
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: Option<PathBuf>,
+    /// That broker's other data directories [default: where it last used them]
+    #[arg(long, value_name = "DIRS", value_delimiter = ',')]
+    extra_data_dirs: Vec<PathBuf>,
     /// Verify a running cluster instead
     #[command(subcommand)]
     pub(crate) running: Option<Running>,

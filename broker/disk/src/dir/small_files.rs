@@ -1,7 +1,10 @@
 //! Encodes and decodes the small files of a data directory. A missing, unknown or misplaced line is corruption,
 //! reported with its file and byte position.
 
-use super::{BROKER_EPOCH_FILE, CLEAN_SHUTDOWN_FILE, DirectoryError, FORMAT, META_FILE};
+use super::{
+    BROKER_EPOCH_FILE, CLEAN_SHUTDOWN_FILE, DIRECTORIES_FILE, DirectoryError, DirectoryRecord, FORMAT,
+    META_FILE,
+};
 use crate::{
     Disk, DiskErrorKind,
     checksummed_text::{self, ChecksummedText, Damage},
@@ -16,6 +19,8 @@ use uuid::Uuid;
 
 /// Maximum size of a small file.
 const SMALL_FILE_BYTES_MAX: usize = 4096;
+/// Maximum size of the directory record, which holds a path for each disk.
+const RECORD_BYTES_MAX: usize = 1 << 20;
 /// The format of `clean-shutdown` and `broker-epoch`, at every feature level.
 const EPOCH_FILES_FORMAT: u32 = 1;
 
@@ -48,11 +53,12 @@ pub(super) fn read_small_file(
     name: &str,
 ) -> Result<Option<ChecksummedText>, DirectoryError> {
     let file = directory.join(name);
-    let bytes = match read_file(disk, &file, SMALL_FILE_BYTES_MAX) {
+    let bytes_max = if name == DIRECTORIES_FILE { RECORD_BYTES_MAX } else { SMALL_FILE_BYTES_MAX };
+    let bytes = match read_file(disk, &file, bytes_max) {
         Ok(bytes) => bytes,
         Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(None),
         Err(error) if error.kind == DiskErrorKind::TooLarge => {
-            return Err(DirectoryError::Corrupt { file, byte: SMALL_FILE_BYTES_MAX, detail: error.detail });
+            return Err(DirectoryError::Corrupt { file, byte: bytes_max, detail: error.detail });
         }
         Err(error) => return Err(error.into()),
     };
@@ -61,6 +67,21 @@ pub(super) fn read_small_file(
         Ok(text) => Ok(Some(text)),
         Err(Damage { byte, detail }) => Err(DirectoryError::Corrupt { file, byte, detail }),
     }
+}
+
+/// Reads `cairn.meta`, if it exists.
+pub(super) fn read_meta(disk: &dyn Disk, directory: &Path) -> Result<Option<DirectoryMeta>, DirectoryError> {
+    let text = read_small_file(disk, directory, META_FILE)?;
+    text.map(|text| parse_meta(&directory.join(META_FILE), text)).transpose()
+}
+
+/// Reads `broker-epoch`, if it exists.
+pub(super) fn read_broker_epoch(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<Option<BrokerEpoch>, DirectoryError> {
+    let text = read_small_file(disk, directory, BROKER_EPOCH_FILE)?;
+    text.map(|text| parse_broker_epoch(&directory.join(BROKER_EPOCH_FILE), text)).transpose()
 }
 
 /// The bytes of `cairn.meta`.
@@ -118,7 +139,7 @@ pub(super) fn parse_broker_epoch(file: &Path, text: ChecksummedText) -> Result<B
     Ok(BrokerEpoch(epoch))
 }
 
-/// For fuzzing: if the bytes parse as one of the three files, asserts that they survive a round trip. Returns whether
+/// For fuzzing: if the bytes parse as one of the small files, asserts that they survive a round trip. Returns whether
 /// they parsed.
 pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
     fn round_trips<T: PartialEq + Debug>(
@@ -144,16 +165,17 @@ pub(crate) fn small_files_round_trip(bytes: &[u8]) -> bool {
     round_trips(META_FILE, bytes, parse_meta, |meta| encode_meta(*meta))
         || round_trips(CLEAN_SHUTDOWN_FILE, bytes, parse_clean_shutdown, encode_clean_shutdown)
         || round_trips(BROKER_EPOCH_FILE, bytes, parse_broker_epoch, |epoch| encode_broker_epoch(*epoch))
+        || round_trips(DIRECTORIES_FILE, bytes, DirectoryRecord::parse, DirectoryRecord::encode)
 }
 
 /// Consumes the lines of a file in order.
-struct Lines<'a> {
+pub(super) struct Lines<'a> {
     file: &'a Path,
     rest: std::iter::Peekable<std::vec::IntoIter<checksummed_text::Line>>,
 }
 
 impl<'a> Lines<'a> {
-    fn new(file: &'a Path, text: ChecksummedText) -> Self {
+    pub(super) fn new(file: &'a Path, text: ChecksummedText) -> Self {
         Self { file, rest: text.lines.into_iter().peekable() }
     }
 
@@ -161,7 +183,7 @@ impl<'a> Lines<'a> {
         DirectoryError::Corrupt { file: self.file.to_path_buf(), byte, detail }
     }
 
-    fn optional<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, DirectoryError> {
+    pub(super) fn optional<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, DirectoryError> {
         let Some(line) = self.rest.next_if(|line| line.name == name) else { return Ok(None) };
         match line.value.parse() {
             Ok(value) => Ok(Some(value)),
@@ -169,7 +191,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    fn required<T: FromStr>(&mut self, name: &str) -> Result<T, DirectoryError> {
+    pub(super) fn required<T: FromStr>(&mut self, name: &str) -> Result<T, DirectoryError> {
         let byte = self.rest.peek().map_or(0, |line| line.byte);
         match self.optional(name)? {
             Some(value) => Ok(value),
@@ -177,7 +199,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    fn expect_end(&mut self) -> Result<(), DirectoryError> {
+    pub(super) fn expect_end(&mut self) -> Result<(), DirectoryError> {
         match self.rest.next() {
             None => Ok(()),
             Some(line) => Err(self.corrupt(line.byte, format!("unexpected line {:?}", line.name))),

@@ -6,7 +6,10 @@ use crate::{
     ClusterState, LogEnd, Outcome, PartitionRecord, RecoveryState, Rejection, ReportedLogEnd,
     model::eligibility::Eligibility,
 };
-use cairn_base::ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition};
+use cairn_base::{
+    ids::{BrokerEpoch, BrokerId, PartitionEpoch, TopicPartition},
+    levels::Feature,
+};
 
 impl ClusterState {
     /// Returns this broker's partitions that need an election by log end and still lack its report. The broker sends
@@ -68,7 +71,10 @@ impl ClusterState {
         if !accept_data_loss {
             return Err(Rejection::LossNotAccepted { partition: id });
         }
-        if let Some(leader) = before.leader {
+        // An unfit replica leads only as a last resort, and may have no log at all.
+        let may_replace =
+            |leader| before.unfit.contains(leader) && self.feature_level.allows(Feature::MetadataFormat4);
+        if let Some(leader) = before.leader.filter(|leader| !may_replace(*leader)) {
             return Err(Rejection::Invalid(format!("{id} has a leader, broker {leader}")));
         }
         if !before.replicas.contains(replica) || self.eligibility(replica) == Eligibility::Ineligible {
@@ -76,7 +82,7 @@ impl ClusterState {
                 "broker {replica} has no replica of {id}, or is not running"
             )));
         }
-        let change = Change { forced_leader: Some(replica), ..Change::default() };
+        let change = Change { forced_leader: Some(replica), new_leadership: true, ..Change::default() };
         self.update_partition(id, &change, |_| {})
     }
 }

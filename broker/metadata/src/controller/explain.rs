@@ -131,7 +131,7 @@ impl Reason {
             Self::BrokerShuttingDown { broker } => format!("Start broker {broker} again after its maintenance."),
             Self::CatchingUp { .. } | Self::Reassigning { .. } => "Wait: this completes automatically.".into(),
             Self::Damaged { intact: IntactReplica::Running, .. } => {
-                "Wait: it is repaired from another replica. If it happens again, check the disk.".into()
+                "Wait: it is repaired from another replica, unless its data directory is offline. Check the disk.".into()
             }
             Self::Damaged { intact: IntactReplica::Offline(others), .. } if !others.is_empty() => {
                 format!("Start {}: the missing records are repaired from there.", format_one_of(others))

@@ -1,8 +1,12 @@
 //! What the broker does with its data directories as a whole: the feature level, maintenance, and their condition.
 
 use super::Replicas;
-use cairn_base::{clock::Monotonic, ids::TopicPartition, levels::FeatureLevel};
-use cairn_disk::DiskResult;
+use cairn_base::{
+    clock::Monotonic,
+    ids::{BrokerEpoch, ClusterId, TopicPartition},
+    levels::FeatureLevel,
+};
+use cairn_disk::{DataDirectory, DirectoryError, DiskResult, dir::ExtraDirectory};
 use cairn_storage::{ClockErrors, Store};
 use std::time::Duration;
 
@@ -25,6 +29,31 @@ impl Replicas {
     /// Those of `run`.
     pub fn with_reserve<T>(&self, run: impl FnMut() -> DiskResult<T>) -> DiskResult<T> {
         self.inner.stores.with_reserve(run)
+    }
+
+    /// Durably records a registration in the directories that the stores were opened in. The extra directories come first,
+    /// so that a crash leaves none of them with an older epoch than the first directory expects. Blocks.
+    ///
+    /// # Errors
+    /// As [`DataDirectory::write_registration`].
+    pub fn write_registration(
+        &self,
+        first: &mut DataDirectory,
+        extra: &mut [ExtraDirectory],
+        cluster: ClusterId,
+        epoch: BrokerEpoch,
+    ) -> Result<(), DirectoryError> {
+        let split = |written: Result<(), DirectoryError>| match written {
+            Err(DirectoryError::Disk(error)) => Err(error),
+            other => Ok(other),
+        };
+        for (directory, status) in extra.iter_mut().zip(self.directories().iter().skip(1)) {
+            if status.failure.is_none() {
+                self.with_reserve(|| split(directory.write_registration(cluster, epoch)))??;
+            }
+        }
+        self.with_reserve(|| first.remember(extra, epoch))?;
+        self.with_reserve(|| split(first.write_registration(cluster, epoch)))?
     }
 
     /// Runs one round of background work: retention and store maintenance. Blocking. Returns the longest delay before

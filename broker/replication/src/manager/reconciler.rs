@@ -10,6 +10,7 @@
 //! (`diverged.rs`). A log that is not in the image is kept and reported.
 
 mod diverged;
+mod missing;
 mod reports;
 
 use super::table::ReplicaTable;
@@ -251,11 +252,13 @@ impl Reconciler {
         if self.may_have_diverged(partition) {
             self.remove_diverged(id, partition.log);
         }
-        if partition.isr.contains(self.broker) && self.suspect.remove(&partition.log) {
+        let has_unrecorded_loss = self.has_unrecorded_loss(partition);
+        if !has_unrecorded_loss && partition.isr.contains(self.broker) && self.suspect.remove(&partition.log)
+        {
             // The replica was compared with the leader's log or is the leader, and the loss is recorded.
             self.stores.all().for_each(|store| store.clear_suspect(partition.log));
         }
-        let usable = |replica: &Arc<Partition>| replica.log.is_some() || !self.may_start_empty(partition);
+        let usable = |replica: &Arc<Partition>| replica.log.is_some() || !self.may_create_missing(partition);
         let replica = self.table.by_log(partition.log).filter(usable);
         let Some(replica) = replica.or_else(|| self.open_log(id, partition, settings, record)) else {
             return;
@@ -265,7 +268,9 @@ impl Reconciler {
             self.unconfirmed.insert(id);
         } else {
             self.unconfirmed.remove(&id);
-            self.take_role(&replica, partition);
+            if !has_unrecorded_loss {
+                self.take_role(&replica, partition);
+            }
         }
         let is_unreported = partition.unfit.contains(self.broker)
             != reports::is_unfit(&self.table, (&replica, partition), self.broker);
@@ -322,7 +327,7 @@ impl Reconciler {
         let is_lost = partition.log < record.logs_created_below && !self.may_start_empty(partition);
         let opened = match self.stores.log(partition.log) {
             Some(log) => Partition::new(id, log, Arc::clone(settings), shared),
-            None if is_lost && !self.is_recorded_lost(partition) => {
+            None if partition.log < record.logs_created_below && !self.may_create_missing(partition) => {
                 tracing::error!(event = "replica_offline", topic_id = %id.topic,
                     partition = id.partition.get(), "{}", missing_log(id));
                 Partition::offline(id, partition.log, missing_log(id), shared)
@@ -330,7 +335,12 @@ impl Reconciler {
             None => {
                 self.has_unsynced_logs |= is_lost;
                 match self.create(partition.log, &settings.log) {
-                    Ok(log) => Partition::new(id, log, Arc::clone(settings), shared),
+                    Ok(log) => {
+                        if partition.log < record.logs_created_below {
+                            self.distrust_replacement(partition);
+                        }
+                        Partition::new(id, log, Arc::clone(settings), shared)
+                    }
                     Err(problem) if self.table.has_several_stores && self.stores.failure().is_none() => {
                         Partition::offline(id, partition.log, problem, shared)
                     }

@@ -22,6 +22,12 @@ pub enum StoreBug {
     InPlaceDirNotSynced,
     /// A batch is kept in place at a position where recovery may rewrite an older batch.
     InPlaceReused,
+    /// The logs of an outdated data directory are not marked as suspect.
+    OutdatedDirectoryTrusted,
+    /// A missing data directory counts as lost, so the broker rebuilds its logs in any other.
+    MissingDirectoryForgotten,
+    /// A data directory that missed a startup counts as outdated, although the broker left its replicas alone.
+    ReturnedDirectoryDistrusted,
     /// A follower's backlog is treated as durable in its segment without a sync.
     BacklogNotSynced,
     /// Syncing a segment does not flush its direct I/O write buffer.

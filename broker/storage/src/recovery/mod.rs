@@ -8,6 +8,8 @@ pub(crate) mod salvage;
 pub(crate) mod sweep;
 pub(crate) mod truncations;
 
+pub(crate) use sweep::quarantine;
+
 use crate::{
     CommitDriver, OpenError, RecoveryReport, StoreFailure, StoreSetup,
     engine::{Engine, EngineParts, LogCore, copy_on_write, reserve::Reserve},

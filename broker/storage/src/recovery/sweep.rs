@@ -127,25 +127,34 @@ impl Sweep<'_> {
         state.roll_due |= state.segments.last().is_some_and(|active| !found.contains(&active.base));
     }
 
-    /// Moves a file or directory to quarantine, under a name that includes its original path.
     fn quarantine(&mut self, directory: &Path, name: &str, reason: &str) -> DiskResult<()> {
-        let files = self.files;
-        let quarantine = files.path.join(QUARANTINE_DIRECTORY);
-        self.reserve.with_space(|| files.disk.create_dir(&quarantine))?;
-        let within = directory.strip_prefix(&files.path).unwrap_or(directory);
-        let flat: Vec<_> = within.iter().map(|part| part.to_string_lossy().into_owned()).collect();
-        let flat = format!("{}-{name}", flat.join("-"));
-        let mut target = quarantine.join(&flat);
-        let mut copy = 1_u32;
-        while files.disk.exists(&target)? {
-            target = quarantine.join(format!("{flat}.{copy}"));
-            copy += 1;
-        }
-        let from = directory.join(name);
-        files.disk.rename(&from, &target)?;
-        files.disk.sync_dir(&quarantine)?;
-        files.disk.sync_dir(directory)?;
-        self.problems.push(format!("{} was moved to {}: {reason}", from.display(), target.display()));
+        self.problems.push(quarantine(self.files, self.reserve, directory, name, reason)?);
         Ok(())
     }
+}
+
+/// Moves a file or directory to quarantine, under a name that includes its original path. Returns a message for operators.
+pub(crate) fn quarantine(
+    files: &SegmentFiles,
+    reserve: &Reserve,
+    directory: &Path,
+    name: &str,
+    reason: &str,
+) -> DiskResult<String> {
+    let quarantine = files.path.join(QUARANTINE_DIRECTORY);
+    reserve.with_space(|| files.disk.create_dir(&quarantine))?;
+    let within = directory.strip_prefix(&files.path).unwrap_or(directory);
+    let flat: Vec<_> = within.iter().map(|part| part.to_string_lossy().into_owned()).collect();
+    let flat = format!("{}-{name}", flat.join("-"));
+    let mut target = quarantine.join(&flat);
+    let mut copy = 1_u32;
+    while files.disk.exists(&target)? {
+        target = quarantine.join(format!("{flat}.{copy}"));
+        copy += 1;
+    }
+    let from = directory.join(name);
+    files.disk.rename(&from, &target)?;
+    files.disk.sync_dir(&quarantine)?;
+    files.disk.sync_dir(directory)?;
+    Ok(format!("{} was moved to {}: {reason}", from.display(), target.display()))
 }

@@ -1,10 +1,13 @@
-//! Recovers the stores of all data directories in parallel, and deals with directories that missed an earlier startup.
+//! Recovers the stores of all data directories in parallel.
 
-use super::StoreSet;
-use crate::{DeletionCause, OpenError, RecoveryReport, Store, StoreSetup};
-use cairn_base::ids::{BrokerEpoch, LogId};
-use cairn_disk::{DiskError, DiskErrorKind};
-use std::{cmp::Reverse, collections::BTreeMap, path::PathBuf, thread};
+use super::{
+    StoreSet,
+    duplicates::{self, Recency},
+};
+use crate::{OpenError, RecoveryReport, Store, StoreSetup, options::planted::StoreBug};
+use cairn_base::ids::BrokerEpoch;
+use cairn_disk::dir::{ExtraDirectory, PARTITIONS_DIRECTORY};
+use std::{path::PathBuf, thread};
 
 /// A store in a data directory other than the first.
 #[derive(Clone, Debug)]
@@ -13,6 +16,21 @@ pub struct ExtraStore {
     pub path: PathBuf,
     /// The last broker epoch in which the directory was in use, or why the directory cannot be used now.
     pub last_epoch: Result<Option<BrokerEpoch>, String>,
+    /// See [`ExtraDirectory::is_remembered`].
+    pub is_remembered: bool,
+    /// See [`ExtraDirectory::is_outdated`].
+    pub is_outdated: bool,
+}
+
+impl From<&ExtraDirectory> for ExtraStore {
+    fn from(directory: &ExtraDirectory) -> Self {
+        Self {
+            path: directory.path.join(PARTITIONS_DIRECTORY),
+            last_epoch: directory.opened.as_ref().map(|(_, epoch)| *epoch).map_err(Clone::clone),
+            is_remembered: directory.is_remembered(),
+            is_outdated: directory.is_outdated,
+        }
+    }
 }
 
 type Opened = Result<(Store, RecoveryReport), OpenError>;
@@ -31,7 +49,7 @@ impl StoreSet {
         let open = |path: &PathBuf| Store::open(StoreSetup { path: path.clone(), ..setup.clone() });
         let (first, opened): (Opened, Vec<Result<Opened, String>>) = thread::scope(|scope| {
             let start = |store| {
-                let ExtraStore { path, last_epoch } = store;
+                let ExtraStore { path, last_epoch, .. } = store;
                 last_epoch.map(|_| scope.spawn(move || open(&path)))
             };
             let threads: Vec<_> = extra.iter().cloned().map(start).collect();
@@ -42,68 +60,44 @@ impl StoreSet {
             (first, threads.into_iter().map(|thread| thread.map(join)).collect())
         });
         let (first, mut report) = first?;
-        let (mut stores, mut by_epoch) = (Vec::new(), vec![(first_epoch, first.clone())]);
-        for (opened, ExtraStore { path, last_epoch }) in opened.into_iter().zip(extra) {
+        let planted = setup.options.planted();
+        let awaits_directory = !planted.is(StoreBug::MissingDirectoryForgotten)
+            && opened
+                .iter()
+                .zip(extra)
+                .any(|(opened, extra)| extra.is_remembered && !matches!(opened, Ok(Ok(_))));
+        let mut stores = Vec::new();
+        for (opened, ExtraStore { path, is_outdated, .. }) in opened.into_iter().zip(extra) {
             stores.push(match opened {
+                Ok(Ok((store, found))) if awaits_directory && *is_outdated && found.logs > 0 => {
+                    // The store stays offline whether or not it closes cleanly.
+                    let _ = store.close();
+                    Err(format!(
+                        "{} is outdated, and stays offline while another data directory is missing",
+                        path.display()
+                    ))
+                }
                 Ok(Ok((store, found))) => {
                     report.add(found);
-                    by_epoch.push((last_epoch.clone().unwrap_or_default(), store.clone()));
                     Ok(store)
                 }
                 Ok(Err(error @ OpenError::NewerFormat { .. })) => return Err(error),
-                Ok(Err(error)) => Err(format!("cannot open {}: {error}", path.display())),
+                Ok(Err(error)) => Err(format!(
+                    "cannot open {}: {error}. If the directory is lost, see `cairn cluster declare-lost`",
+                    path.display()
+                )),
                 Err(problem) => Err(problem),
             });
         }
-        if !extra.is_empty() {
-            distrust_outdated(by_epoch, first_epoch, &mut report)?;
+        let mut online = vec![(Recency { is_current: true, last_epoch: first_epoch }, &first)];
+        for (store, extra) in stores.iter().zip(extra) {
+            let (Ok(store), &Ok(last_epoch)) = (store, &extra.last_epoch) else { continue };
+            let is_distrusted = planted.is(StoreBug::ReturnedDirectoryDistrusted) && last_epoch < first_epoch;
+            online.push((Recency { is_current: !extra.is_outdated && !is_distrusted, last_epoch }, store));
         }
-        Ok((Self { first, extra: stores.into() }, report))
+        if online.len() > 1 {
+            duplicates::resolve(online, &mut report)?;
+        }
+        Ok((Self { first, extra: stores.into(), awaits_directory }, report))
     }
-}
-
-/// While a directory was absent, the broker may have replicated its logs again into other directories. Of two such logs,
-/// this deletes the older. The directory's other logs become suspect, because their newer replicas may be absent now.
-fn distrust_outdated(
-    mut stores: Vec<(Option<BrokerEpoch>, Store)>,
-    current: Option<BrokerEpoch>,
-    report: &mut RecoveryReport,
-) -> Result<(), OpenError> {
-    stores.sort_by_key(|(epoch, _)| Reverse(*epoch));
-    let mut newest: BTreeMap<LogId, (Option<BrokerEpoch>, &Store)> = BTreeMap::new();
-    for (epoch, store) in &stores {
-        let (path, mut outdated) = (&store.engine().files.path, 0);
-        let error =
-            |detail| DiskError { kind: DiskErrorKind::Failed, operation: "use", path: path.clone(), detail };
-        for log in store.log_ids() {
-            match newest.get(&log) {
-                Some((known, other)) if known == epoch => {
-                    let other = other.engine().files.path.display();
-                    let advice = "one directory is a copy of the other: remove it from the configuration";
-                    return Err(error(format!("log {log} is also in {other}; {advice}")).into());
-                }
-                Some(_) => {
-                    store.delete_log(log, DeletionCause::Moved).map_err(|cause| error(cause.to_string()))?
-                }
-                None => {
-                    newest.insert(log, (*epoch, store));
-                    if *epoch >= current {
-                        continue;
-                    }
-                    store.set_suspect(log, true);
-                    report.suspect_logs.push(log);
-                }
-            }
-            outdated += 1;
-        }
-        if outdated > 0 {
-            // Both changes must be durable before the directory records the new epoch.
-            store.sync().and_then(|()| store.checkpoint()).map_err(|failure| (*failure.cause).clone())?;
-            report.problems.push(format!(
-                "{} missed a startup of this broker, so its {outdated} logs may be outdated",
-                path.display()
-            ));
-        }
-    }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! A set of stores: placement, the failure of one, and directories that missed a startup.
+//! A set of stores: placement, the failure of one, and missing and outdated directories.
 
 use super::*;
 use cairn_base::ids::BrokerEpoch;
@@ -9,6 +9,8 @@ fn open_set(root: &Path, epochs: &[Option<u64>]) -> Result<(StoreSet, RecoveryRe
     let extra = |(number, epoch): (usize, &Option<u64>)| ExtraStore {
         path: root.join(number.to_string()),
         last_epoch: epoch.map(|epoch| Some(BrokerEpoch(epoch))).ok_or("absent".to_owned()),
+        is_remembered: false,
+        is_outdated: *epoch < epochs[0],
     };
     let extra: Vec<_> = epochs.iter().enumerate().skip(1).map(extra).collect();
     let setup = setup_on(OsDisk::shared(), &root.join("0"), small_options());
@@ -77,11 +79,45 @@ fn newer_directory_keeps_a_log_that_two_hold() {
         let (stores, report) = open_set(root.path(), &epochs).expect("opens");
         assert_eq!((stores.directory_of(LOG), report.suspect_logs), (Some(2), vec![]));
         assert_eq!(check_all(&stores.log(LOG).expect("the log")), 3);
+        stores.maintain();
+    }
+    let (disk, quarantine) = (OsDisk::shared(), root.path().join("1/quarantine"));
+    let kept = quarantine.join(&disk.read_dir(&quarantine).expect("a quarantine")[0].name);
+    assert!(disk.read_dir(&kept).expect("a log").iter().any(|file| file.name.ends_with(".log")));
+}
+
+#[test]
+fn empty_log_does_not_replace_an_older_one_with_records() {
+    let root = tempfile::tempdir().expect("a directory");
+    write_log(&root.path().join("0"), 0);
+    write_log(&root.path().join("1"), 9);
+    for epochs in [[Some(5), Some(4)], [Some(6); 2]] {
+        let (stores, report) = open_set(root.path(), &epochs).expect("opens");
+        assert_eq!((stores.directory_of(LOG), report.suspect_logs), (Some(1), vec![LOG]));
+        assert_eq!(check_all(&stores.log(LOG).expect("the log")), 9);
     }
 }
 
 #[test]
-fn logs_of_a_directory_that_missed_a_startup_stay_suspect() {
+fn missing_directory_keeps_new_logs_in_the_first_and_outdated_ones_offline() {
+    let root = tempfile::tempdir().expect("a directory");
+    write_log(&root.path().join("outdated"), 9);
+    let extra = [("missing", Err("absent".to_owned())), ("outdated", Ok(None)), ("current", Ok(None))].map(
+        |(name, last_epoch)| ExtraStore {
+            path: root.path().join(name),
+            last_epoch,
+            is_remembered: true,
+            is_outdated: name == "outdated",
+        },
+    );
+    let setup = setup_on(OsDisk::shared(), &root.path().join("first"), small_options());
+    let (stores, _) = StoreSet::open(&setup, None, &extra).expect("opens");
+    assert!(stores.awaits_directory() && stores.log(LOG).is_none());
+    assert!((100..110).all(|id| stores.directory_of(create(&stores, id).id()) == Some(0)));
+}
+
+#[test]
+fn logs_of_an_outdated_directory_stay_suspect() {
     let root = tempfile::tempdir().expect("a directory");
     write_log(&root.path().join("1"), 9);
     let suspects =

@@ -17,7 +17,7 @@ pub(crate) struct RecoverArgs {
     /// The data directory of a stopped voter that kept its data, or a restored backup of one
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// That voter's other data directories, if it has any
+    /// That voter's other data directories [default: where it last used them]
     #[arg(long, value_name = "DIRS", value_delimiter = ',')]
     extra_data_dirs: Vec<PathBuf>,
     /// Other voters that still have their data [default: none]

@@ -65,7 +65,8 @@ async fn unclean(
     for partition in &args.partition {
         let known = description.partitions.iter().find(|known| known.partition == *partition);
         let partition_epoch = known.map_or(0, |known| known.partition_epoch);
-        if let Some(leader) = known.and_then(|known| known.leader) {
+        // A degraded partition's leader may have lost its log, so the broker decides.
+        if let Some(leader) = known.filter(|known| known.problems.is_empty()).and_then(|known| known.leader) {
             return Err(Failure::failed(format!(
                 "partition {partition} of '{name}' is led by broker {leader}"
             ))

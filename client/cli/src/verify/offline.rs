@@ -1,4 +1,4 @@
-//! `cairn verify --data-dir`: reads an entire data directory and lists corruption by file and position. It modifies nothing.
+//! `cairn verify --data-dir`: reads all data directories of a broker and lists corruption by file and position. It modifies nothing.
 
 use super::VerifyArgs;
 use crate::{
@@ -8,31 +8,34 @@ use crate::{
     table::{self, Align, Table},
 };
 use cairn_broker::{
-    disk::{Disk, DiskErrorKind, OsDisk, dir::META_FILE},
+    disk::{
+        Disk, DiskErrorKind, OsDisk,
+        dir::{DirectoryRecord, Located, META_FILE},
+    },
     metadata::{self, DamagedFile, METADATA_DIRECTORY},
     storage::{self, OpenError, VerifyDamage, VerifyReport},
 };
 use serde_json::{Value, json};
 use std::{fmt::Write, path::Path};
 
-/// Verifies the directory and prints the findings. Fails if it finds corruption.
+/// The finding for a remembered directory that is not at its path.
+const MISSING: &str = "the data directory is missing, unreadable or outdated";
+
+/// Verifies the directories and prints the findings. Fails if it finds corruption.
 pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     let disk = OsDisk::shared();
     let Some(directory) = args.data_dir.as_deref() else {
         return Err(Failure::usage("specify the data directory with --data-dir DIR"));
     };
-    require_data_directory(&*disk, directory)?;
-    let lock = match disk.lock_dir(directory) {
-        Ok(lock) => Some(lock),
-        Err(error) if error.kind == DiskErrorKind::Locked => {
-            return Err(Failure::failed(format!("a broker is using '{}'", directory.display()))
-                .advise("stop the broker first, or verify a copy of the directory"));
-        }
-        // A broker needs write access, so it cannot be using a directory that is not writable.
-        Err(_) => None,
-    };
-    let report = verify_directory(&*disk, directory)?;
-    drop(lock);
+    let mut report = lock_and_verify(&*disk, directory)?;
+    // The report already lists a record that cannot be read.
+    let Located { present, missing } = DirectoryRecord::locate(&*disk, directory, &args.extra_data_dirs)
+        .unwrap_or_else(|_| Located { present: args.extra_data_dirs.clone(), missing: Vec::new() });
+    for extra in present {
+        add_extra(&mut report, &extra, lock_and_verify(&*disk, &extra)?);
+    }
+    let damage = |file| VerifyDamage { file, position: 0, offsets: None, detail: MISSING.into() };
+    report.damage.extend(missing.into_iter().map(damage));
     output.print(&report_json(&report), || report_text(&report))?;
     match report.damage.len() {
         0 => Ok(()),
@@ -45,9 +48,39 @@ pub(crate) fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
+fn lock_and_verify(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, Failure> {
+    require_data_directory(disk, directory)?;
+    let _lock = match disk.lock_dir(directory) {
+        Ok(lock) => Some(lock),
+        Err(error) if error.kind == DiskErrorKind::Locked => {
+            return Err(Failure::failed(format!("a broker is using '{}'", directory.display()))
+                .advise("stop the broker first, or verify a copy of the directory"));
+        }
+        // A broker needs write access, so it cannot be using a directory that is not writable.
+        Err(_) => None,
+    };
+    verify_directory(disk, directory)
+}
+
+/// Adds the findings of an extra directory. A broker starts without one that it cannot open.
+fn add_extra(report: &mut VerifyReport, path: &Path, extra: VerifyReport) {
+    report.logs += extra.logs;
+    report.files += extra.files;
+    report.batches += extra.batches;
+    report.journal_frames += extra.journal_frames;
+    report.bytes += extra.bytes;
+    report.damage.extend(extra.damage);
+    let state = if extra.refuses_start { ", which a broker cannot open" } else { "" };
+    report.notes.push(format!("includes the data directory {}{state}", path.display()));
+    report.notes.extend(extra.notes);
+}
+
 fn advice_for(report: &VerifyReport) -> &'static str {
     match report.refuses_start {
         true => "a broker refuses to start on this directory until it is repaired; no files were modified",
+        false if report.damage.iter().any(|damage| damage.detail == MISSING) => {
+            "mount the missing directory, or give its path in --extra-data-dirs; no files were modified"
+        }
         false if report.damage.iter().any(|damage| damage.offsets.is_some()) => {
             "the broker returns an error for the corrupt offsets and serves all others; no files were modified"
         }
@@ -191,7 +224,11 @@ mod tests {
     #[test]
     fn non_cairn_directory_is_rejected_and_left_unchanged() {
         let directory = tempfile::tempdir().unwrap();
-        let args = VerifyArgs { data_dir: Some(directory.path().to_owned()), running: None };
+        let args = VerifyArgs {
+            data_dir: Some(directory.path().to_owned()),
+            extra_data_dirs: Vec::new(),
+            running: None,
+        };
         let failure = run(&args, Output::new(OutputFormat::Json)).unwrap_err();
         assert!(failure.message.contains(META_FILE), "{}", failure.message);
         assert_eq!(OsDisk::shared().read_dir(directory.path()).unwrap(), []);

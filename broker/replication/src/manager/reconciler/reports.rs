@@ -82,10 +82,15 @@ impl Reconciler {
         }
         let (broker, broker_epoch) = (self.broker, record.epoch);
         let mut commands = Vec::new();
-        self.fitness_unreported.retain(|id| {
+        let mut unreported = std::mem::take(&mut self.fitness_unreported);
+        unreported.retain(|id| {
             let Some((replica, partition)) = self.table.get(*id).zip(image.partition(*id)) else {
                 return false;
             };
+            if self.has_unrecorded_loss(partition) {
+                commands.extend(self.record_loss(*id, partition));
+                return true;
+            }
             let is_damaged = is_unfit(&self.table, (&replica, partition), broker);
             if is_damaged == partition.unfit.contains(broker) {
                 return false;
@@ -99,6 +104,7 @@ impl Reconciler {
             });
             true
         });
+        self.fitness_unreported = unreported;
         commands
     }
 
