@@ -2,7 +2,7 @@
 //! directories hold the same log. The other copy's files move to quarantine, so no record is deleted here.
 
 use crate::{
-    DeletionCause, OpenError, RecoveryReport, Store, options::planted::StoreBug, recovery::quarantine,
+    DeletionCause, OpenError, RecoveryReport, Store, options::StoreBug, recovery::quarantine,
     segment::layout::LOGS_DIRECTORY,
 };
 use cairn_base::ids::{BrokerEpoch, LogId, Offset};

@@ -4,10 +4,13 @@ use super::{
     StoreSet,
     duplicates::{self, Recency},
 };
-use crate::{OpenError, RecoveryReport, Store, StoreSetup, options::planted::StoreBug};
+use crate::{CommitDriver, OpenError, RecoveryReport, Store, StoreSetup, options::StoreBug};
 use cairn_base::ids::BrokerEpoch;
 use cairn_disk::dir::{ExtraDirectory, PARTITIONS_DIRECTORY};
-use std::{path::PathBuf, thread};
+use std::{
+    path::{Path, PathBuf},
+    thread,
+};
 
 /// A store in a data directory other than the first.
 #[derive(Clone, Debug)]
@@ -46,19 +49,16 @@ impl StoreSet {
         first_epoch: Option<BrokerEpoch>,
         extra: &[ExtraStore],
     ) -> Result<(Self, RecoveryReport), OpenError> {
-        let open = |path: &PathBuf| Store::open(StoreSetup { path: path.clone(), ..setup.clone() });
-        let (first, opened): (Opened, Vec<Result<Opened, String>>) = thread::scope(|scope| {
-            let start = |store| {
-                let ExtraStore { path, last_epoch, .. } = store;
-                last_epoch.map(|_| scope.spawn(move || open(&path)))
-            };
-            let threads: Vec<_> = extra.iter().cloned().map(start).collect();
-            let first = open(&setup.path);
-            let join = |thread: thread::ScopedJoinHandle<'_, Opened>| {
-                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            };
-            (first, threads.into_iter().map(|thread| thread.map(join)).collect())
-        });
+        let open = |path: &Path| Store::open(StoreSetup { path: path.to_owned(), ..setup.clone() });
+        let (first, opened) = if setup.driver == CommitDriver::Stepped {
+            // A simulation needs its disk calls in a fixed order.
+            (
+                open(&setup.path),
+                extra.iter().map(|store| store.last_epoch.clone().map(|_| open(&store.path))).collect(),
+            )
+        } else {
+            in_parallel(&setup.path, extra, &open)
+        };
         let (first, mut report) = first?;
         let planted = setup.options.planted();
         let awaits_directory = !planted.is(StoreBug::MissingDirectoryForgotten)
@@ -100,4 +100,22 @@ impl StoreSet {
         }
         Ok((Self { first, extra: stores.into(), awaits_directory }, report))
     }
+}
+
+/// Opens the first store, and each usable extra store in a thread of its own.
+fn in_parallel(
+    first: &Path,
+    extra: &[ExtraStore],
+    open: &(impl Fn(&Path) -> Opened + Sync),
+) -> (Opened, Vec<Result<Opened, String>>) {
+    thread::scope(|scope| {
+        let start =
+            |ExtraStore { path, last_epoch, .. }| last_epoch.map(|_| scope.spawn(move || open(&path)));
+        let threads: Vec<_> = extra.iter().cloned().map(start).collect();
+        let first = open(first);
+        let join = |thread: thread::ScopedJoinHandle<'_, Opened>| {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        (first, threads.into_iter().map(|thread| thread.map(join)).collect())
+    })
 }
