@@ -88,6 +88,7 @@ impl World {
                 .topics
                 .get(&partition.topic)
                 .is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
+            oracle.is_lossless = self.env.settings.several_directories;
             oracle.has_transactions = self.env.settings.transactions;
         }
     }

@@ -19,6 +19,7 @@ mod clock;
 mod compaction;
 mod consumer;
 mod controller;
+mod directories;
 mod elections;
 mod env;
 mod event;

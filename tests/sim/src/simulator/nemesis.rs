@@ -4,6 +4,7 @@
 use super::{
     FaultProfile,
     bit_rot::BitRot,
+    directories::DirectoryFaults,
     env::Env,
     event::{Datagram, Endpoint, Event},
     machine::Crash,
@@ -25,6 +26,7 @@ pub(super) struct Nemesis {
     /// Brokers that may have lost replicated data, with their broker epoch at the time. They count as unreliable until
     /// they register again.
     lost_data: BTreeMap<BrokerId, BrokerEpoch>,
+    pub(super) directories: DirectoryFaults,
     /// The last fault's target, if the next fault hits it again.
     repeat_target: Option<BrokerId>,
     /// The machine that suffers bit rot, if any.
@@ -105,12 +107,16 @@ impl World {
     /// Injects the next fault, or ends the fault phase.
     pub(super) fn inject_fault(&mut self) -> Result<()> {
         if self.env.now() > self.env.settings.fault_phase {
+            self.mount_all()?;
             self.clear_faults();
             return Ok(());
         }
         if self.env.settings.stale_resolvers {
             self.isolate_for_long();
             return Ok(());
+        }
+        if self.env.settings.several_directories {
+            return self.inject_directory_fault();
         }
         self.clear_finished_bit_rot();
         if let Some(broker) = self.nemesis.repeat_target.take() {
@@ -182,7 +188,7 @@ impl World {
     }
 
     /// Whether some partition counts unsynced writes as replicated.
-    fn has_async_partition(&self) -> bool {
+    pub(super) fn has_async_partition(&self) -> bool {
         let latest = self.env.quorum.latest();
         let mut records = latest.topics.values().flat_map(|topic| topic.partitions.iter());
         records.any(|record| record.election_durability() == Durability::Async)

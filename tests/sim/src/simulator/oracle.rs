@@ -29,6 +29,8 @@ pub(super) struct PartitionOracle {
     pub(super) sent: BTreeMap<BatchId, u32>,
     /// Whether only the last record of each key must remain.
     pub(super) is_compacted: bool,
+    /// Whether even an election with a recorded loss must keep every committed record.
+    pub(super) is_lossless: bool,
     /// In a compacted topic, the key that all records of a batch share.
     pub(super) keys: BTreeMap<BatchId, u8>,
     /// The batches whose records have no value.

@@ -6,6 +6,7 @@ mod membership;
 use super::{
     clock::MachineClock,
     controller::Controller,
+    directories,
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation, Message, Request, Response, Work},
     machine::Machine,
@@ -21,17 +22,20 @@ use cairn_base::{
     clock::Clock,
     ids::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LogId, MetadataIndex, Offset, TopicPartition},
 };
-use cairn_disk::{DataDirectory, LastShutdown, SharedDisk};
+use cairn_disk::{
+    DataDirectory, LastShutdown, SharedDisk,
+    dir::{ExtraDirectory, open_directories},
+};
 use cairn_metadata::{ClusterState, Command, Endpoints, Registration};
 use cairn_replication::{
-    Acks, AppendWorkers, CommitDriver, Produced, RecoveryReport, Replicas, ReplicasSetup, Residency,
-    record_level,
+    Acks, AppendWorkers, CommitDriver, ExtraStore, Produced, RecoveryReport, Replicas, ReplicasSetup,
+    Residency, record_level,
 };
 use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -60,6 +64,7 @@ pub(super) struct Process {
     /// Set in a run with transactions.
     pub(super) coordinators: Option<Coordinators>,
     directory: DataDirectory,
+    extra: Vec<ExtraDirectory>,
     registration: Registration,
     /// The broker epoch, set once it is durable. The broker may act only after that.
     pub(super) epoch: Option<BrokerEpoch>,
@@ -93,11 +98,11 @@ impl Process {
     pub(super) fn start(machine: &Machine, env: &mut Env) -> Result<Self> {
         let (id, disk) = (machine.id, machine.disk.shared());
         let disk = env.settings.disk_plant.map_or(disk.clone(), |plant| plant.wrap(disk));
-        let (directory, last) = open_directory(disk.clone(), id, &mut env.random)?;
+        let (directory, extra) = open_data_directories(&disk, id, env)?;
         let disk_epoch = directory.broker_epoch()?;
         let mut options = env.settings.replicas.clone();
         options.store.feature_level = directory.meta().level;
-        let (replicas, report) = Replicas::open(ReplicasSetup {
+        let setup = ReplicasSetup {
             disk,
             path: directory.path().join("data"),
             broker: id,
@@ -105,7 +110,9 @@ impl Process {
             clock: Arc::new(machine.clock.clone()),
             driver: CommitDriver::Stepped,
             workers: AppendWorkers::Inline,
-        })?;
+        };
+        let stores: Vec<_> = extra.iter().map(ExtraStore::from).collect();
+        let (replicas, report) = Replicas::open_with(setup, disk_epoch, &stores)?;
         let registration = Registration {
             broker: id,
             follows: None,
@@ -113,7 +120,7 @@ impl Process {
             endpoints: Endpoints::default(),
             rack: None,
             directories: vec![directory.meta().directory],
-            clean_epoch: match last {
+            clean_epoch: match directory.last_shutdown()? {
                 LastShutdown::Clean(clean) => Some(clean.broker_epoch),
                 LastShutdown::Unclean | LastShutdown::Damaged(_) => None,
             },
@@ -139,6 +146,7 @@ impl Process {
             damage_updates: replicas.damage_events(),
             replicas,
             directory,
+            extra,
             registration,
             epoch: None,
             image,
@@ -430,14 +438,17 @@ fn suspect_logs(replicas: &Replicas, report: &RecoveryReport) -> Vec<LogId> {
     logs.into_iter().collect()
 }
 
-fn open_directory(
-    disk: SharedDisk,
+fn open_data_directories(
+    disk: &SharedDisk,
     id: BrokerId,
-    random: &mut rand_chacha::ChaCha8Rng,
-) -> Result<(DataDirectory, LastShutdown)> {
-    let identity = DirectoryId(Uuid::from_u128(random.random()));
-    let directory = DataDirectory::open_or_create(disk, Path::new("/machine/broker"), id, identity)
-        .context("the data directory does not open")?;
-    let last = directory.last_shutdown()?;
-    Ok((directory, last))
+    env: &mut Env,
+) -> Result<(DataDirectory, Vec<ExtraDirectory>)> {
+    let extra = directories::EXTRA.map(PathBuf::from);
+    let extra = if env.settings.several_directories { extra.as_slice() } else { &[] };
+    let open = |path: &Path| {
+        let identity = DirectoryId(Uuid::from_u128(env.random.random()));
+        DataDirectory::open_or_create(disk.clone(), path, id, identity)
+    };
+    open_directories(&**disk, Path::new(directories::FIRST), extra, open)
+        .context("the data directories do not open")
 }

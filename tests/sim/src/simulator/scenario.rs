@@ -33,6 +33,9 @@ pub enum FaultProfile {
 pub struct Scenario {
     /// Whether a failure shows the whole trace, instead of only its last lines.
     pub full_trace: bool,
+    /// Whether each broker has three data directories. The only faults are then crashes, after which directories are
+    /// missing, outdated or replaced.
+    pub several_directories: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
     /// Whether every topic is compacted, instead of one in five.

@@ -13,6 +13,8 @@ use std::time::Duration;
 pub(super) struct Settings {
     /// The number of brokers. Ids start at 1, and all are voters.
     pub(super) brokers: u32,
+    /// See [`Scenario::several_directories`].
+    pub(super) several_directories: bool,
     pub(super) topics: u32,
     /// The maximum replication factor of a new partition.
     pub(super) replicas_max: u32,
@@ -62,7 +64,9 @@ impl Settings {
         Self {
             brokers: if random.random_bool(0.8) { 3 } else { random.random_range(1..=5) },
             replicas_max: 3,
-            topics: random.random_range(1..=3),
+            several_directories: scenario.several_directories,
+            // Enough partitions for every directory.
+            topics: if scenario.several_directories { 3 } else { random.random_range(1..=3) },
             producers: random.random_range(2..=4),
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),

@@ -1,5 +1,6 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
+mod directories;
 mod planted;
 mod planted_transactions;
 

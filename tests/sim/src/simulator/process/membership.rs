@@ -97,7 +97,7 @@ impl Process {
         }
         let Ok(Committed { outcome: Outcome::Registered { epoch }, .. }) = response else { return };
         let Some(cluster) = self.image.cluster else { return };
-        match self.directory.write_registration(cluster, *epoch) {
+        match self.replicas.write_registration(&mut self.directory, &mut self.extra, cluster, *epoch) {
             Ok(()) => {
                 env.log(format_args!("b{} is registered: epoch {epoch}", self.id));
                 self.epoch = Some(*epoch);
