@@ -1,5 +1,7 @@
 //! A broker with several data directories spreads its replicas over them, and a failed directory affects only its own.
 
+mod missing;
+
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
@@ -58,7 +60,7 @@ fn break_directory(directory: &Path) -> Result<std::path::PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failed_directory_takes_only_its_own_replicas_offline_and_a_restart_rebuilds_them() -> Result<()> {
+async fn failed_directory_takes_only_its_own_replicas_offline_until_it_is_declared_lost() -> Result<()> {
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
     options.expected_warnings.push(String::new());
@@ -85,8 +87,20 @@ async fn failed_directory_takes_only_its_own_replicas_offline_and_a_restart_rebu
     let status = client.admin().cluster_status().await?;
     ensure!(status.problems.iter().any(|problem| problem.contains("second-disk")), "{status:?}");
 
-    // The broker starts without the directory, and replicates its partitions into the other one.
+    // A restart leaves the directory's replicas offline.
     cluster.kill(1)?;
+    cluster.start_one(1)?;
+    wait_in_sync(&client, on_first).await?;
+    assert_eq!(placed(&cluster).await?, [(true, on_first.clone()), (false, BTreeSet::new())]);
+
+    // Once it is declared lost, the broker replicates its partitions into the other one.
+    let (cairn, first) = (fixture.cairn(cluster.broker(1)?), cluster.data(1)?);
+    let declare_lost = |path: &Path| {
+        let words = ["cluster", "declare-lost", "--data-dir"].map(Path::new);
+        cairn.run(words.into_iter().chain([first.as_path(), path]))?.expect_code(0).map(drop)
+    };
+    cluster.kill(1)?;
+    declare_lost(&extra)?;
     cluster.start_one(1)?;
     wait_in_sync(&client, &all).await?;
     assert_eq!(placed(&cluster).await?, [(true, all.clone()), (false, BTreeSet::new())]);
@@ -98,6 +112,13 @@ async fn failed_directory_takes_only_its_own_replicas_offline_and_a_restart_rebu
     fs::rename(hidden, extra.join("data/logs"))?;
     cluster.start_one(1)?;
     assert_eq!(placed(&cluster).await?, [(true, all.clone()), (true, BTreeSet::new())]);
+    wait_in_sync(&client, &all).await?;
+
+    // The first directory is replaced.
+    cluster.kill(1)?;
+    cluster.wipe(1)?;
+    declare_lost(&first)?;
+    cluster.start_one(1)?;
     wait_in_sync(&client, &all).await?;
     client.admin().elect_preferred_leaders(&[]).await?;
     assert_eq!(read_all(&client, "t").await?.len(), 3 * all.len());
