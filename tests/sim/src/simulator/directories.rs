@@ -9,7 +9,12 @@ use super::{event::Event, machine::Crash, world::World};
 use crate::faulty_disk::{CrashPolicy, FaultyDisk};
 use anyhow::{Context as _, Result, ensure};
 use cairn_base::ids::{BrokerId, MetadataIndex};
-use cairn_disk::{Disk as _, dir::DirectoryRecord, replace_file};
+use cairn_disk::{
+    Disk as _,
+    dir::{DirectoryRecord, PARTITIONS_DIRECTORY},
+    replace_file,
+};
+use cairn_storage::Store;
 use rand::Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -112,7 +117,11 @@ impl World {
         }
         self.env.log(format_args!("fault: {path} of b{broker} is mounted: {is_mounted}"));
         let (disk, away) = (self.disk_to_change(broker)?, format!("{path}.unmounted"));
-        if is_mounted { rename(&disk, &away, path) } else { rename(&disk, path, &away) }
+        if !is_mounted {
+            return rename(&disk, path, &away);
+        }
+        rename(&disk, &away, path)?;
+        check_no_shared_log(&disk).with_context(|| format!("b{broker}"))
     }
 
     /// Restores the extra directories from a backup of an earlier broker epoch, or replaces one with an empty directory.
@@ -125,6 +134,9 @@ impl World {
         if let Some((_, backup)) = backup.filter(|(index, _)| index.get() < epoch.get()) {
             self.env
                 .log(format_args!("fault: the extra directories of b{broker} are restored from a backup"));
+            for partition in self.env.oracle.partitions.values_mut() {
+                partition.restored.insert(broker);
+            }
             return EXTRA
                 .into_iter()
                 .try_for_each(|path| discard(path).and_then(|()| restore(&backup, &disk, path)));
@@ -143,6 +155,19 @@ impl World {
         self.env.oracle.snapshots.retain(|(owner, _), _| *owner != broker);
         Ok(self.machines.get(&broker).context("no such machine")?.disk.clone())
     }
+}
+
+/// If two extra directories held the same log, the older copy would pass for complete while the newer one is missing.
+fn check_no_shared_log(disk: &FaultyDisk) -> Result<()> {
+    let mut logs = BTreeSet::new();
+    for path in EXTRA.map(Path::new) {
+        if disk.exists(path)? {
+            for log in Store::inventory(disk, &path.join(PARTITIONS_DIRECTORY))?.into_keys() {
+                ensure!(logs.insert(log), "log {log} is in two extra directories");
+            }
+        }
+    }
+    Ok(())
 }
 
 fn rename(disk: &FaultyDisk, from: &str, to: &str) -> Result<()> {

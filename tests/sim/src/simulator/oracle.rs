@@ -31,6 +31,8 @@ pub(super) struct PartitionOracle {
     pub(super) is_compacted: bool,
     /// Whether even an election with a recorded loss must keep every committed record.
     pub(super) is_lossless: bool,
+    /// Brokers whose replica may have been restored from a backup.
+    pub(super) restored: BTreeSet<BrokerId>,
     /// In a compacted topic, the key that all records of a batch share.
     pub(super) keys: BTreeMap<BatchId, u8>,
     /// The batches whose records have no value.

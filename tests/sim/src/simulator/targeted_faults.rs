@@ -19,6 +19,10 @@ const PROBABILITY: f64 = 0.2;
 impl World {
     /// Returns how long to delay a datagram, if at all. During the delay, crashes a broker that the datagram names.
     pub(super) fn delay_isr_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
+        // A wiped disk would take the unmounted directories with it.
+        if self.env.settings.several_directories {
+            return None;
+        }
         let Datagram::Propose { command, .. } = datagram else { return None };
         let Command::ChangePartition { broker: leader, isr, .. } = &**command else { return None };
         if self.nemesis.is_over() || !self.env.random.random_bool(PROBABILITY) {

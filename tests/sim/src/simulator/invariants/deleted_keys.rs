@@ -47,8 +47,11 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
             let record = &view.record;
             let is_awaited =
                 record.replicas.contains(broker) && !record.adding.contains(broker) && oracle.losses == 0;
+            // Nor can it have waited for a backup. Such a replica must discard its records before it rejoins the ISR.
+            let is_restored =
+                oracle.restored.contains(&broker) && !record.isr.union(&record.elr).contains(broker);
             ensure!(
-                !is_awaited || without_tombstone.is_empty(),
+                !is_awaited || is_restored || without_tombstone.is_empty(),
                 "b{broker} has key {key} at {value}, and {without_tombstone:?} dropped its tombstone at {tombstone}"
             );
         }
