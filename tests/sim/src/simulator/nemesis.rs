@@ -4,6 +4,7 @@
 use super::{
     FaultProfile,
     bit_rot::BitRot,
+    directories::DirectoryFaults,
     env::Env,
     event::{Datagram, Endpoint, Event},
     machine::Crash,
@@ -25,6 +26,7 @@ pub(super) struct Nemesis {
     /// Brokers that may have lost replicated data, with their broker epoch at the time. They count as unreliable until
     /// they register again.
     lost_data: BTreeMap<BrokerId, BrokerEpoch>,
+    pub(super) directories: DirectoryFaults,
     /// The last fault's target, if the next fault hits it again.
     repeat_target: Option<BrokerId>,
     /// The lasting fault, once it has begun.
@@ -109,6 +111,7 @@ impl World {
     /// Injects the next fault, or ends the fault phase.
     pub(super) fn inject_fault(&mut self) -> Result<()> {
         if self.env.now() > self.env.settings.fault_phase {
+            self.mount_all()?;
             self.clear_faults();
             return Ok(());
         }
@@ -118,6 +121,9 @@ impl World {
         }
         if let Some(fault) = self.env.settings.lasting_fault {
             return self.continue_lasting_fault(fault);
+        }
+        if self.env.settings.several_directories {
+            return self.inject_directory_fault();
         }
         self.clear_finished_bit_rot();
         if let Some(broker) = self.nemesis.repeat_target.take() {
@@ -190,7 +196,7 @@ impl World {
     }
 
     /// Whether some partition counts unsynced writes as replicated.
-    fn has_async_partition(&self) -> bool {
+    pub(super) fn has_async_partition(&self) -> bool {
         let latest = self.env.quorum.latest();
         let mut records = latest.topics.values().flat_map(|topic| topic.partitions.iter());
         records.any(|record| record.election_durability() == Durability::Async)

@@ -35,6 +35,9 @@ pub struct Scenario {
     pub full_trace: bool,
     /// If set, the run starts with an automatic rebuild and this sequel.
     pub after_rebuild: Option<super::AfterRebuild>,
+    /// Whether each broker has three data directories. The only faults are then crashes, after which directories are
+    /// missing, outdated or replaced.
+    pub several_directories: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
     /// Whether the only fault is that disks fill up and stay full. Requires `transactions`.

@@ -129,12 +129,7 @@ impl Process {
         }
         let Ok(Committed { outcome: Outcome::Registered { epoch }, .. }) = response else { return };
         let Some(cluster) = self.image.cluster else { return };
-        let written =
-            self.replicas.with_reserve(|| match self.directory.write_registration(cluster, *epoch) {
-                Err(DirectoryError::Disk(error)) => Err(error),
-                other => Ok(other),
-            });
-        match written.map_err(DirectoryError::Disk).flatten() {
+        match self.replicas.write_registration(&mut self.directory, &mut self.extra, cluster, *epoch) {
             Ok(()) => {
                 env.log(format_args!("b{} is registered: epoch {epoch}", self.id));
                 self.epoch = Some(*epoch);
