@@ -40,6 +40,12 @@ pub enum Feature {
     Balancer,
     /// Metadata commands and snapshots of format 4.
     MetadataFormat4,
+    /// An election that accepts a loss can replace a leader whose replica is unfit or missing.
+    UnfitLeaderElection,
+    /// After a quorum recovery, the logs of all intact brokers take part in the election, whether assigned or not.
+    RecoveryComparesLogs,
+    /// Followers send keepalives on idle replication streams, so silence means that the link is down.
+    StreamKeepalives,
 }
 
 impl Feature {
@@ -56,7 +62,10 @@ impl Feature {
             | Self::Transactions
             | Self::ConsumerGroups
             | Self::Balancer => 2,
-            Self::MetadataFormat4 => 3,
+            Self::MetadataFormat4
+            | Self::UnfitLeaderElection
+            | Self::RecoveryComparesLogs
+            | Self::StreamKeepalives => 3,
         })
     }
 }

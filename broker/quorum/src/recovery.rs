@@ -21,7 +21,10 @@ use cairn_disk::{
     DataDirectory, DirectoryError, SharedDisk,
     dir::{DirectoryRecord, META_FILE, PARTITIONS_DIRECTORY, advice_if_lost},
 };
-use cairn_metadata::{ClusterState, recovery::{PlanError, Survivor, recover}};
+use cairn_metadata::{
+    ClusterState,
+    recovery::{PlanError, Survivor, recover},
+};
 use cairn_storage::{CommitDriver, OpenError, Store};
 use std::{
     collections::BTreeMap,

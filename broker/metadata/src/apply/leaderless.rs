@@ -73,7 +73,7 @@ impl ClusterState {
         }
         // An unfit replica leads only as a last resort, and may have no log at all.
         let may_replace =
-            |leader| before.unfit.contains(leader) && self.feature_level.allows(Feature::MetadataFormat4);
+            |leader| before.unfit.contains(leader) && self.feature_level.allows(Feature::UnfitLeaderElection);
         if let Some(leader) = before.leader.filter(|leader| !may_replace(*leader)) {
             return Err(Rejection::Invalid(format!("{id} has a leader, broker {leader}")));
         }

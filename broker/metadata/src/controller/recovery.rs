@@ -129,7 +129,7 @@ pub fn recover(
     let lost = lost_brokers(stored, survivor, options)?;
     let known = stored.brokers.keys().copied().filter(|broker| !lost.contains(*broker));
     let intact: BrokerSet = known.chain(options.joined.iter().copied()).collect();
-    let compares_all_logs = stored.feature_level.allows(Feature::MetadataFormat4);
+    let compares_all_logs = stored.feature_level.allows(Feature::RecoveryComparesLogs);
     let mut state = stored.clone();
     adopt_unknown_logs(&mut state, survivor)?;
     state.index = MetadataIndex(generation.first());

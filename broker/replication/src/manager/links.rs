@@ -22,7 +22,7 @@ impl Replicas {
     pub(super) fn check_links(&self, now: Monotonic) {
         let shared = &self.inner.shared;
         // Builds of lower levels send no keepalives, so their silence proves nothing.
-        let expects_keepalives = self.level().allows(Feature::MetadataFormat4);
+        let expects_keepalives = self.level().allows(Feature::StreamKeepalives);
         let activity = |peer: BrokerId| match shared.sender(peer) {
             Some(sender) if sender.take_activity() || !expects_keepalives => Activity::Active,
             Some(_) => Activity::Silent,

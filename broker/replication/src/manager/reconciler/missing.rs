@@ -37,7 +37,7 @@ impl Reconciler {
             && partition.unfit.contains(self.broker)
             && self.own_loss(partition).is_none()
             && self.stores.log(partition.log).is_some_and(|log| log.first_damaged().is_none())
-            && self.stores.first().level().allows(Feature::MetadataFormat4)
+            && self.stores.first().level().allows(Feature::UnfitLeaderElection)
     }
 
     /// Returns the command that records the loss of [`Self::has_unrecorded_loss`], once this broker is the leader.

@@ -14,7 +14,7 @@ use cairn_base::{
     clock::Clock,
     ids::{BrokerEpoch, BrokerId},
 };
-use cairn_disk::{CleanShutdown, DirectoryError};
+use cairn_disk::CleanShutdown;
 use cairn_metadata::{
     Command, Committed, DiskCondition, FenceDecision, Heartbeat, Outcome, ProposeError, Rejection,
 };
