@@ -1,23 +1,27 @@
-//! A gRPC channel that adds the client's credentials and the expected broker to each call.
+//! A gRPC channel that adds the client's credentials to each call.
 
 use crate::security::Credentials;
-use cairn_proto::{access::NOT_AUTHENTICATED, identity::CheckedChannel};
+use cairn_proto::access::NOT_AUTHENTICATED;
+use futures_util::future::Either;
 use std::{
     fmt,
-    future::ready,
+    future::{Ready, ready},
     task::{Context, Poll},
 };
 use tonic::{
     Status,
     body::Body,
-    codegen::{BoxFuture, Service, http},
-    transport,
+    codegen::{Service, http},
+    transport::{self, channel::ResponseFuture},
 };
+
+/// A [`Channel`] whose calls name the cluster and the broker that they are meant for.
+pub(crate) type BrokerChannel = cairn_proto::identity::CheckedChannel<Channel>;
 
 /// A channel to one broker, from [`Security::channel`](crate::Security::channel). Cheap to clone.
 #[derive(Clone)]
 pub struct Channel {
-    pub(crate) transport: CheckedChannel<transport::Channel>,
+    pub(crate) transport: transport::Channel,
     pub(crate) credentials: Option<Credentials>,
 }
 
@@ -30,7 +34,7 @@ impl fmt::Debug for Channel {
 impl Service<http::Request<Body>> for Channel {
     type Response = http::Response<Body>;
     type Error = transport::Error;
-    type Future = BoxFuture<Self::Response, Self::Error>;
+    type Future = Either<ResponseFuture, Ready<Result<Self::Response, Self::Error>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.transport.poll_ready(context)
@@ -42,10 +46,10 @@ impl Service<http::Request<Body>> for Channel {
             Some(Err(error)) => {
                 let status =
                     Status::unauthenticated(format!("{NOT_AUTHENTICATED}the client has no token: {error}"));
-                return Box::pin(ready(Ok(status.into_http())));
+                return Either::Right(ready(Ok(status.into_http())));
             }
             None => {}
         }
-        self.transport.call(request)
+        Either::Left(self.transport.call(request))
     }
 }

@@ -2,8 +2,8 @@
 //! handle is dropped.
 
 use crate::{
-    Addresses, Admin, Channel, ConnectError, ConsumerBuilder, ProducerBuilder, SecureClientBuilder, Security,
-    clock,
+    Addresses, Admin, BrokerChannel, ConnectError, ConsumerBuilder, ProducerBuilder, SecureClientBuilder,
+    Security, clock,
     config::{REQUEST_TIMEOUT_DEFAULT, SILENCE_TIMEOUT_MIN, Timeouts},
     connection::{CallError, Connections, call, check_address, cluster_client},
     hedge::{HEDGE_DELAY, first_success},
@@ -141,7 +141,7 @@ impl Core {
     pub(crate) async fn request_any<T, F>(
         &self,
         idempotent: bool,
-        mut request: impl FnMut(Channel) -> F,
+        mut request: impl FnMut(BrokerChannel) -> F,
     ) -> Result<T, CallError>
     where
         T: Answer,
@@ -163,7 +163,7 @@ impl Core {
     async fn try_addresses<T, F>(
         &self,
         idempotent: bool,
-        mut request: impl FnMut(Channel) -> F,
+        mut request: impl FnMut(BrokerChannel) -> F,
     ) -> Result<Result<T, CallError>, Vec<String>>
     where
         T: Answer,

@@ -5,12 +5,12 @@
 //! runtime, not in that of the first caller that needed it; a connection that reached the wrong broker gets no new callers.
 
 use crate::{
-    Channel, ConnectError, Security,
+    BrokerChannel, Channel, ConnectError, Security,
     clock::FOREVER,
     config::{DECODED_MESSAGE_BYTES_MAX, Timeouts},
     socket::Connector,
 };
-use cairn_proto::identity::{CheckedChannel, is_misrouted};
+use cairn_proto::identity::is_misrouted;
 use cairn_proto::v1::{
     admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
     log_client::LogClient, transactions_client::TransactionsClient,
@@ -49,16 +49,16 @@ pub(crate) enum Traffic {
 #[derive(Debug)]
 struct Channels {
     /// Carries unary calls, and streams up to the per-connection limit.
-    first: Arc<Channel>,
+    first: Arc<BrokerChannel>,
     /// Overflow connections. Each closes with its last stream.
-    overflow: Vec<Weak<Channel>>,
+    overflow: Vec<Weak<BrokerChannel>>,
 }
 
 /// A channel with a slot for one long-lived stream. Dropping it frees the slot.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamSlot {
-    pub(crate) channel: Channel,
-    _connection: Arc<Channel>,
+    pub(crate) channel: BrokerChannel,
+    _connection: Arc<BrokerChannel>,
 }
 
 /// All channels of one client.
@@ -95,18 +95,18 @@ impl Connections {
 
     /// Returns the channel for unary calls that any broker of the cluster may serve. It connects on first use and reconnects
     /// after a failure.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
+    pub(crate) fn channel(&self, address: &str) -> Result<BrokerChannel, ConnectError> {
         Ok(self.expecting(&self.unchecked_channel(address)?, None))
     }
 
     /// Returns the channel for unary calls to one broker.
-    pub(crate) fn channel_to(&self, broker: u32, address: &str) -> Result<Channel, ConnectError> {
+    pub(crate) fn channel_to(&self, broker: u32, address: &str) -> Result<BrokerChannel, ConnectError> {
         Ok(self.expecting(&self.unchecked_channel(address)?, Some(broker)))
     }
 
     /// Returns the channel for unary calls that a broker of any cluster may serve.
-    pub(crate) fn unchecked_channel(&self, address: &str) -> Result<Channel, ConnectError> {
-        self.with_channels(address, Traffic::Control, |channels| Ok(Channel::clone(&channels.first)))
+    pub(crate) fn unchecked_channel(&self, address: &str) -> Result<BrokerChannel, ConnectError> {
+        self.with_channels(address, Traffic::Control, |channels| Ok(BrokerChannel::clone(&channels.first)))
     }
 
     /// Returns a channel for a long-lived stream or for long-polling calls. Without `broker`, any broker of the cluster may
@@ -121,24 +121,28 @@ impl Connections {
         Ok(StreamSlot { channel: self.expecting(&connection, broker), _connection: connection })
     }
 
-    fn expecting(&self, channel: &Channel, broker: Option<u32>) -> Channel {
-        let transport = channel.transport.expecting(self.cluster.lock().as_deref(), broker);
-        Channel { transport, credentials: channel.credentials.clone() }
+    fn expecting(&self, channel: &BrokerChannel, broker: Option<u32>) -> BrokerChannel {
+        channel.expecting(self.cluster.lock().as_deref(), broker)
     }
 
     /// Returns a connection with room for a stream. Each holder of the `Arc` counts as one.
-    fn channel_for_stream(&self, address: &str, traffic: Traffic) -> Result<Arc<Channel>, ConnectError> {
+    fn channel_for_stream(
+        &self,
+        address: &str,
+        traffic: Traffic,
+    ) -> Result<Arc<BrokerChannel>, ConnectError> {
         // Other references count as streams too, which at worst leaves a slot or two unused.
-        let has_room = |channel: &Arc<Channel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
+        let has_room =
+            |channel: &Arc<BrokerChannel>| Arc::strong_count(channel) <= STREAMS_PER_CONNECTION_MAX;
         self.with_channels(address, traffic, |channels| {
             channels
                 .overflow
-                .retain(|channel| channel.upgrade().is_some_and(|open| open.transport.mismatch().is_none()));
+                .retain(|channel| channel.upgrade().is_some_and(|open| open.mismatch().is_none()));
             let overflow = channels.overflow.iter().filter_map(Weak::upgrade);
             if let Some(channel) = once(Arc::clone(&channels.first)).chain(overflow).find(has_room) {
                 return Ok(channel);
             }
-            let channel = Arc::new(self.connect(address)?);
+            let channel = Arc::new(BrokerChannel::new(self.connect(address)?));
             channels.overflow.push(Arc::downgrade(&channel));
             Ok(channel)
         })
@@ -153,16 +157,16 @@ impl Connections {
         let key = (address.to_owned(), traffic);
         let mut all = self.channels.lock();
         if let Some(channels) = all.get_mut(&key) {
-            if channels.first.transport.mismatch().is_some() {
-                channels.first = Arc::new(self.connect(address)?);
+            if channels.first.mismatch().is_some() {
+                channels.first = Arc::new(BrokerChannel::new(self.connect(address)?));
             }
             return choose(channels);
         }
-        let first = Arc::new(self.connect(address)?);
+        let first = Arc::new(BrokerChannel::new(self.connect(address)?));
         choose(all.entry(key).or_insert(Channels { first, overflow: Vec::new() }))
     }
 
-    fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
+    pub(crate) fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         // The socket detects a silent broker, so an unanswered ping needs no timeout.
         let endpoint = endpoint(address, &self.client_id)?
             .http2_keep_alive_interval(self.timeouts.keepalive_interval())
@@ -174,10 +178,7 @@ impl Connections {
             self.timeouts,
             self.security.clone(),
         ));
-        Ok(Channel {
-            transport: CheckedChannel::new(transport),
-            credentials: self.security.credentials.clone(),
-        })
+        Ok(Channel { transport, credentials: self.security.credentials.clone() })
     }
 
     /// Drops all cached channels. Each connection closes once it has no other users.
@@ -211,25 +212,25 @@ fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, ConnectError> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
-pub(crate) fn log_client(channel: Channel) -> LogClient<Channel> {
+pub(crate) fn log_client(channel: BrokerChannel) -> LogClient<BrokerChannel> {
     LogClient::new(channel)
         .max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(usize::MAX)
 }
 
-pub(crate) fn admin_client(channel: Channel) -> AdminClient<Channel> {
+pub(crate) fn admin_client(channel: BrokerChannel) -> AdminClient<BrokerChannel> {
     AdminClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
-pub(crate) fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
+pub(crate) fn cluster_client(channel: BrokerChannel) -> ClusterClient<BrokerChannel> {
     ClusterClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
-pub(crate) fn groups_client(channel: Channel) -> GroupsClient<Channel> {
+pub(crate) fn groups_client(channel: BrokerChannel) -> GroupsClient<BrokerChannel> {
     GroupsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
-pub(crate) fn transactions_client(channel: Channel) -> TransactionsClient<Channel> {
+pub(crate) fn transactions_client(channel: BrokerChannel) -> TransactionsClient<BrokerChannel> {
     TransactionsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
 }
 
@@ -327,9 +328,10 @@ mod tests {
         let connections =
             Connections::new("test".to_owned(), Timeouts::default(), Security::default(), Handle::current());
         let open = || connections.channel_for_stream("127.0.0.1:1", Traffic::Control).unwrap();
-        let mut streams: Vec<Arc<Channel>> = (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
+        let mut streams: Vec<Arc<BrokerChannel>> =
+            (0..3 * STREAMS_PER_CONNECTION_MAX).map(|_| open()).collect();
         let sharing =
-            |channel: &Arc<Channel>| streams.iter().filter(|other| Arc::ptr_eq(channel, other)).count();
+            |channel: &Arc<BrokerChannel>| streams.iter().filter(|other| Arc::ptr_eq(channel, other)).count();
         assert!(streams.iter().all(|stream| sharing(stream) <= STREAMS_PER_CONNECTION_MAX));
         assert!(sharing(&streams[0]) > STREAMS_PER_CONNECTION_MAX / 2);
         let first = Arc::downgrade(&streams[0]);

@@ -3,7 +3,7 @@
 //! idempotent.
 
 use crate::{
-    Channel, GroupError,
+    BrokerChannel, GroupError,
     client::Core,
     clock,
     connection::{CallError, StreamSlot, Traffic, call, groups_client, transactions_client},
@@ -81,7 +81,7 @@ impl Coordinator {
     pub(crate) async fn attempt<T: Answer, F>(
         &self,
         timeout: Duration,
-        request: impl FnOnce(GroupsClient<Channel>) -> F,
+        request: impl FnOnce(GroupsClient<BrokerChannel>) -> F,
     ) -> Result<T, AttemptError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -94,7 +94,7 @@ impl Coordinator {
         &self,
         timeout: Duration,
         follows_moves: bool,
-        request: impl FnOnce(Channel) -> F,
+        request: impl FnOnce(BrokerChannel) -> F,
     ) -> Result<T, AttemptError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -118,7 +118,7 @@ impl Coordinator {
     pub(crate) async fn request<T: Answer, F>(
         &self,
         deadline: Instant,
-        mut request: impl FnMut(GroupsClient<Channel>) -> F,
+        mut request: impl FnMut(GroupsClient<BrokerChannel>) -> F,
     ) -> Result<T, GroupError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -131,7 +131,7 @@ impl Coordinator {
     pub(crate) async fn call<T: Answer, F>(
         &self,
         deadline: Instant,
-        mut request: impl FnMut(Channel) -> F,
+        mut request: impl FnMut(BrokerChannel) -> F,
     ) -> Result<T, RequestError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -223,7 +223,7 @@ impl Coordinator {
     async fn look_up<F>(
         &self,
         noun: &str,
-        find: fn(Channel, String) -> F,
+        find: fn(BrokerChannel, String) -> F,
     ) -> Result<(u32, String), AttemptError>
     where
         F: Future<Output = Result<Response<FindCoordinatorResponse>, Status>>,
@@ -241,14 +241,14 @@ impl Coordinator {
 }
 
 async fn find_for_group(
-    channel: Channel,
+    channel: BrokerChannel,
     group: String,
 ) -> Result<Response<FindCoordinatorResponse>, Status> {
     groups_client(channel).find_coordinator(FindCoordinatorRequest { group }).await
 }
 
 async fn find_for_transactional_id(
-    channel: Channel,
+    channel: BrokerChannel,
     transactional_id: String,
 ) -> Result<Response<FindCoordinatorResponse>, Status> {
     match transactions_client(channel).find_coordinator(TransactionalIdRequest { transactional_id }).await {

@@ -79,6 +79,7 @@ pub use cairn_access::{
     ResourceType,
 };
 pub use cairn_proto::record::{Compression, Header, Headers};
+use channel::BrokerChannel;
 pub use channel::Channel;
 pub use client::{Client, ClientBuilder};
 pub use config::{Acks, Addresses, Isolation, OffsetReset, OutOfRange, StartAt};

@@ -87,7 +87,7 @@ impl Security {
     pub fn channel(&self, address: &str, client_id: &str) -> Result<Channel, ConnectError> {
         let timeouts = Timeouts { connect: FOREVER, silence: FOREVER };
         Connections::new(client_id.to_owned(), timeouts, self.clone(), tokio::runtime::Handle::current())
-            .channel(address)
+            .connect(address)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Configures the balancer, plans and starts rebalances, and removes decommissioned brokers.
 
 use super::{Admin, call_error, check_code};
-use crate::{AdminError, Channel, response::Answer};
+use crate::{AdminError, BrokerChannel, response::Answer};
 use cairn_proto::v1::{self, balancer_client::BalancerClient};
 use tonic::{Response, Status};
 
@@ -203,7 +203,7 @@ impl Admin {
     async fn call_balancer<T, F>(
         &self,
         idempotent: bool,
-        mut request: impl FnMut(BalancerClient<Channel>) -> F,
+        mut request: impl FnMut(BalancerClient<BrokerChannel>) -> F,
     ) -> Result<T, AdminError>
     where
         T: Answer,

@@ -6,7 +6,7 @@ use super::{
     feature_level,
 };
 use crate::{
-    AdminError, Channel, clock,
+    AdminError, BrokerChannel, clock,
     connection::{CallError, admin_client, call, cluster_client},
     retry::{Backoff, code_of},
 };
@@ -100,7 +100,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
-        let request = |mut client: AdminClient<Channel>| async move {
+        let request = |mut client: AdminClient<BrokerChannel>| async move {
             client.describe_quorum(DescribeQuorumRequest {}).await
         };
         let reply = self.request(true, request).await?;
@@ -131,7 +131,7 @@ impl Admin {
     /// retries if it has changed, which is safe because any other broker rejects the request without effect.
     async fn call_controller<F>(
         &self,
-        request: impl Fn(AdminClient<Channel>) -> F,
+        request: impl Fn(AdminClient<BrokerChannel>) -> F,
     ) -> Result<QuorumDescription, AdminError>
     where
         F: Future<Output = Result<Response<ChangeVotersResponse>, Status>>,

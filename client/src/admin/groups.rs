@@ -3,7 +3,7 @@
 
 use super::{Admin, cluster::no_grpc_message};
 use crate::{
-    Channel, GroupError, clock,
+    BrokerChannel, GroupError, clock,
     connection::groups_client,
     coordinator::{AttemptError, Coordinator, classify},
     response::Answer,
@@ -254,7 +254,7 @@ impl Admin {
     async fn call_coordinator<T: Answer, F>(
         &self,
         name: &str,
-        request: impl FnMut(GroupsClient<Channel>) -> F,
+        request: impl FnMut(GroupsClient<BrokerChannel>) -> F,
     ) -> Result<T, GroupError>
     where
         F: Future<Output = Result<Response<T>, Status>>,

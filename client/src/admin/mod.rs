@@ -36,7 +36,7 @@ pub use types::{
 };
 
 use crate::{
-    AdminError, Channel,
+    AdminError, BrokerChannel,
     client::Handle,
     connection::{CallError, admin_client},
     response::Answer,
@@ -66,7 +66,7 @@ impl Admin {
     async fn request<T, F>(
         &self,
         idempotent: bool,
-        mut request: impl FnMut(AdminClient<Channel>) -> F,
+        mut request: impl FnMut(AdminClient<BrokerChannel>) -> F,
     ) -> Result<T, AdminError>
     where
         T: Answer,

@@ -1,7 +1,7 @@
 //! Manages users, ACLs and quotas. A change returns once every running broker has applied it.
 
 use super::{Admin, call_error, check_code, invalid};
-use crate::{AdminError, Channel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
+use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
 use cairn_access::{Acl, AclFilter, AclMode, QuotaEntity, QuotaKey, UnknownName};
 use cairn_proto::{
     access,
@@ -50,7 +50,7 @@ impl Admin {
         &self,
         idempotent: bool,
         request: R,
-        send: impl Fn(SecurityClient<Channel>, R) -> F,
+        send: impl Fn(SecurityClient<BrokerChannel>, R) -> F,
     ) -> Result<T, AdminError> {
         let core = &self.handle.core;
         let client =

@@ -3,7 +3,7 @@
 
 use super::{Admin, call_error, check_code};
 use crate::{
-    AdminError, Channel, clock,
+    AdminError, BrokerChannel, clock,
     config::DECODED_MESSAGE_BYTES_MAX,
     connection::{CallError, call, cluster_client},
 };
@@ -136,7 +136,7 @@ impl Admin {
     /// # Errors
     /// No broker is reachable.
     pub async fn log_levels(&self, broker_id: Option<u32>) -> Result<LogLevels, AdminError> {
-        let request = |mut client: TelemetryClient<Channel>| async move {
+        let request = |mut client: TelemetryClient<BrokerChannel>| async move {
             client.get_log_level(v1::GetLogLevelRequest {}).await
         };
         self.call_log_level(broker_id, request).await
@@ -152,7 +152,7 @@ impl Admin {
         broker_id: Option<u32>,
         level: Option<&str>,
     ) -> Result<LogLevels, AdminError> {
-        let request = |mut client: TelemetryClient<Channel>| async move {
+        let request = |mut client: TelemetryClient<BrokerChannel>| async move {
             client.set_log_level(v1::SetLogLevelRequest { level: level.unwrap_or_default().to_owned() }).await
         };
         self.call_log_level(broker_id, request).await
@@ -161,7 +161,7 @@ impl Admin {
     async fn call_log_level<F>(
         &self,
         broker_id: Option<u32>,
-        request: impl Fn(TelemetryClient<Channel>) -> F,
+        request: impl Fn(TelemetryClient<BrokerChannel>) -> F,
     ) -> Result<LogLevels, AdminError>
     where
         F: Future<Output = Result<Response<v1::LogLevelResponse>, Status>>,
@@ -192,7 +192,7 @@ impl Admin {
     async fn call_telemetry<T, F>(
         &self,
         broker: &v1::BrokerStatus,
-        request: impl FnOnce(TelemetryClient<Channel>) -> F,
+        request: impl FnOnce(TelemetryClient<BrokerChannel>) -> F,
     ) -> (u32, Result<T, CallError>)
     where
         F: Future<Output = Result<Response<T>, Status>>,

@@ -3,7 +3,7 @@
 
 use super::{Admin, cluster::no_grpc_message, rejection};
 use crate::{
-    AdminError, Channel, clock,
+    AdminError, BrokerChannel, clock,
     connection::transactions_client,
     coordinator::{Coordinator, RequestError, Subject},
     response::Answer,
@@ -141,7 +141,7 @@ impl Admin {
         &self,
         subject: Subject,
         name: &str,
-        mut request: impl FnMut(TransactionsClient<Channel>) -> F,
+        mut request: impl FnMut(TransactionsClient<BrokerChannel>) -> F,
     ) -> Result<T, RequestError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -155,7 +155,7 @@ impl Admin {
     /// Sends a request to all running brokers concurrently. A broker without the service has no transactions to report.
     async fn call_brokers<T: Answer + Default, F>(
         &self,
-        request: fn(TransactionsClient<Channel>) -> F,
+        request: fn(TransactionsClient<BrokerChannel>) -> F,
     ) -> Result<Vec<T>, AdminError>
     where
         F: Future<Output = Result<Response<T>, Status>>,

@@ -1,7 +1,7 @@
 //! The receiving side of a fetch stream. The generated client would copy every batch twice; here batches are slices of
 //! the HTTP/2 frames.
 
-use crate::Channel;
+use crate::BrokerChannel;
 use crate::config::DECODED_MESSAGE_BYTES_MAX;
 use cairn_proto::{
     framing::Chunks,
@@ -33,7 +33,7 @@ pub(super) struct FetchResponses {
 impl FetchResponses {
     /// Opens the stream and sends `requests` on it.
     pub(super) async fn open(
-        mut channel: Channel,
+        mut channel: BrokerChannel,
         requests: UnboundedReceiver<FetchRequest>,
     ) -> Result<Self, Status> {
         poll_fn(|context| channel.poll_ready(context)).await.map_err(to_status)?;

@@ -3,7 +3,7 @@
 
 use super::WatchSpec;
 use crate::{
-    Channel,
+    BrokerChannel,
     client::Core,
     clock,
     connection::{StreamSlot, Traffic, cluster_client, describe},
@@ -185,7 +185,7 @@ fn is_topic_limit_error(status: &Status) -> bool {
 
 async fn start_watch(
     core: &Core,
-    channel: &Channel,
+    channel: &BrokerChannel,
     topics: Vec<String>,
     seen_index: u64,
 ) -> Result<(Streaming<WatchResponse>, Option<WatchResponse>), Status> {

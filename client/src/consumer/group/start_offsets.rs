@@ -6,7 +6,7 @@ use super::{
     membership::{AssignmentId, PartitionKey},
 };
 use crate::{
-    Channel, ConsumeError, GroupError, OffsetAt, OffsetReset,
+    BrokerChannel, ConsumeError, GroupError, OffsetAt, OffsetReset,
     admin::{Lookup, query_offsets},
     clock,
     connection::{groups_client, transactions_client},
@@ -129,7 +129,7 @@ pub(super) async fn fetch_committed(
 
 /// A broker without the `Transactions` service has no pending offsets, so its committed offsets are stable.
 async fn fetch_stable(
-    channel: Channel,
+    channel: BrokerChannel,
     request: FetchOffsetsRequest,
 ) -> Result<Response<FetchOffsetsResponse>, Status> {
     match transactions_client(channel.clone()).fetch_stable_offsets(request.clone()).await {
