@@ -115,8 +115,7 @@ impl Reconciler {
         }
         let wanted = image.unreported_log_ends(self.broker);
         // An offline directory may hold a log that seems to be absent.
-        let sees_all_logs =
-            !wanted.is_empty() && self.stores.all().count() == self.stores.directories().1.len();
+        let sees_all_logs = !self.stores.awaits_directory();
         let log_end = |id| self.log_end(id, image.partition(id)?, sees_all_logs);
         let ends: Vec<LogEnd> = wanted.into_iter().filter_map(log_end).collect();
         let report = |ends: &[LogEnd]| Command::ReportLogEnds {
