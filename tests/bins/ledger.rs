@@ -1,10 +1,10 @@
 //! Runs many seeds or fault cycles and records the result in `tests/ledger.csv`.
 //!
-//! `cargo run -p cairn-tests --bin ledger -- simulate --seeds N [--from SEED] [--transactions]`
+//! `cargo run -p cairn-tests --bin ledger -- simulate --seeds N [--from SEED] [--scenario NAME]`
 //! `cargo run -p cairn-tests --bin ledger -- nemesis --scene kill-all --cycles N [--brokers 3] [--from SEED]`
 
 use anyhow::{Context, Result, bail};
-use cairn_sim::simulator::{Scenario, simulate_all};
+use cairn_sim::simulator::{AfterRebuild, LastingFault, Scenario, simulate_all};
 use cairn_tests::{
     fixture::Fixture,
     ledger::{self, Entry},
@@ -14,7 +14,7 @@ use cairn_tests::{
 use rand::SeedableRng as _;
 use std::{path::Path, process::ExitCode, time::Instant};
 
-const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED] [--transactions]
+const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED] [--scenario NAME]
        ledger nemesis --scene NAME --cycles N [--brokers N] [--from SEED]";
 
 /// When invoked under this name, the program runs as a broker. The nemesis needs a broker from the same build.
@@ -52,7 +52,11 @@ fn run(arguments: &[String]) -> Result<()> {
         Some("simulate") => {
             let count = flag_value(arguments, "--seeds")?.context(USAGE)?;
             let first = flag_value(arguments, "--from")?.unwrap_or(1);
-            simulate(first, count, arguments.iter().any(|argument| argument == "--transactions"))
+            let name = match arguments.iter().position(|argument| argument == "--scenario") {
+                Some(at) => Some(arguments.get(at + 1).context(USAGE)?.as_str()),
+                None => None,
+            };
+            simulate(first, count, name)
         }
         Some("nemesis") => {
             let at = arguments.iter().position(|argument| argument == "--scene").context(USAGE)?;
@@ -100,12 +104,36 @@ fn run_nemesis(fault: Fault, cycles: u32, brokers: u8, seed: u64) -> Result<()> 
     outcome
 }
 
-fn simulate(first: u64, count: u64, transactions: bool) -> Result<()> {
+fn scenario_named(name: &str) -> Result<Scenario> {
+    let plain = Scenario::default();
+    let transactions = Scenario { transactions: true, ..plain };
+    let lasting = |fault| Scenario { lasting_fault: Some(fault), ..plain };
+    let scenarios = [
+        ("transactions", transactions),
+        ("cut-off", Scenario { stale_resolvers: true, ..transactions }),
+        ("full-disks", Scenario { full_disks: true, ..transactions }),
+        ("directories", Scenario { several_directories: true, ..plain }),
+        ("rebalance", Scenario { after_rebuild: Some(AfterRebuild::Rebalance), ..plain }),
+        ("recovery", Scenario { after_rebuild: Some(AfterRebuild::QuorumRecovery), ..plain }),
+        ("no-inbound", lasting(LastingFault::NoInbound)),
+        ("no-outbound", lasting(LastingFault::NoOutbound)),
+        ("wrong-broker", lasting(LastingFault::WrongBroker)),
+        ("cut-link", lasting(LastingFault::CutLink)),
+        ("lone-controller", lasting(LastingFault::ControllerWithoutMajority)),
+    ];
+    let found = scenarios.iter().find(|(known, _)| *known == name).map(|(_, scenario)| *scenario);
+    found.with_context(|| format!("--scenario must be one of {}", scenarios.map(|(name, _)| name).join(", ")))
+}
+
+fn simulate(first: u64, count: u64, name: Option<&str>) -> Result<()> {
+    let scenario = name.map_or(Ok(Scenario::default()), scenario_named)?;
     let started = Instant::now();
-    let outcome = simulate_all(first..first + count, &Scenario { transactions, ..Scenario::default() }, 1);
+    let outcome = simulate_all(first..first + count, &scenario, 1);
     let failure = outcome.as_ref().err().and_then(|failures| failures.first());
     let result = match (&outcome, failure) {
-        (Ok(report), _) if transactions => format!("ok; {} transactions committed", report.transactions),
+        (Ok(report), _) if scenario.transactions => {
+            format!("ok; {} transactions committed", report.transactions)
+        }
         (Ok(report), _) => format!("ok; {} batches acknowledged; {} read", report.acknowledged, report.read),
         (Err(_), failure) => {
             failure.map_or(String::new(), |failure| format!("seed {}: {}", failure.seed, failure.finding))
@@ -113,7 +141,7 @@ fn simulate(first: u64, count: u64, transactions: bool) -> Result<()> {
     };
     print_status(&result);
     ledger::append(&Entry {
-        kind: if transactions { "simulation-transactions" } else { "simulation" }.into(),
+        kind: name.map_or("simulation".into(), |name| format!("simulation-{name}")),
         first_seed: Some(first),
         count,
         seconds: started.elapsed().as_secs(),
