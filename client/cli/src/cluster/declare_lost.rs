@@ -1,5 +1,5 @@
 //! `cairn cluster declare-lost`: makes a stopped broker give up one of its data directories. Contacts no broker, and
-//! deletes no file.
+//! deletes no log.
 
 use crate::{failure::Failure, output::Output};
 use clap::Args;
@@ -21,7 +21,7 @@ pub(crate) struct DeclareLostArgs {
 pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure> {
     use cairn_broker::disk::{
         DiskError, DiskErrorKind, OsDisk,
-        dir::{DirectoryRecord, META_FILE},
+        dir::{DirectoryRecord, META_FILE, PARTITIONS_DIRECTORY},
     };
     let (disk, first, lost) = (OsDisk::shared(), &args.data_dir, args.directory.display());
     let failure = |error: DiskError| match error.kind {
@@ -49,7 +49,14 @@ pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure>
             return Err(Failure::failed(format!("the broker remembers no data directory at '{lost}'"))
                 .advise(format!("name one of its extra directories: {known}")));
         }
-        record.write(&*disk, first).map_err(failure)?;
+        let mut written = record.write(&*disk, first);
+        // The broker allocates its reserve again at its next start.
+        if written.as_ref().is_err_and(|error| error.kind == DiskErrorKind::NoSpace)
+            && disk.remove_file(&first.join(PARTITIONS_DIRECTORY).join("reserve")).is_ok()
+        {
+            written = record.write(&*disk, first);
+        }
+        written.map_err(failure)?;
     }
     output.print(&serde_json::json!({ "lost": lost.to_string() }), || {
         format!(
