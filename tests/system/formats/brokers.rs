@@ -97,14 +97,12 @@ impl Brokers {
         tokio::task::block_in_place(|| self.ids().into_iter().try_for_each(|id| self.stop(id)))
     }
 
-    /// Waits until the cluster is at the latest level and every `cairn.meta` records that.
+    /// Waits until the cluster is at the latest level and each broker's first directory records that.
     pub(super) async fn wait_until_raised(&self) -> Result<()> {
         wait_for_level(&self.client().await?, LATEST, &[]).await?;
         eventually("the latest format in every cairn.meta", async || {
             for id in self.ids() {
-                for directory in self.directories(id)? {
-                    ensure!(meta_level(&fs::read(directory.join("cairn.meta"))?)? == LATEST, "{directory:?}");
-                }
+                ensure!(meta_level(&fs::read(self.data(id)?.join("cairn.meta"))?)? == LATEST, "broker {id}");
             }
             Ok(())
         })

@@ -38,14 +38,19 @@ async fn wait_until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<()> {
     let fixture = fixture()?;
-    let options =
-        ClusterOptions::of(3).expecting_warnings().argument("--catch-up-bytes-per-second", "1000000");
+    // Catching up takes several round trips, which leaves time to check the probes meanwhile.
+    let round_trip = Some(Duration::from_millis(200));
+    let options = ClusterOptions { round_trip, ..ClusterOptions::of(3).expecting_warnings() };
     let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
     create_replicated(&client, "orders", 1).await?;
     let producer = client.producer().build().await?;
-    for _ in 0..40 {
-        producer.send(Record::to("orders").value(vec![7; 200_000])).await?.await?;
+    let mut deliveries = Vec::new();
+    for _ in 0..100 {
+        deliveries.push(producer.send(Record::to("orders").value(vec![7; 200_000])).await?);
+    }
+    for delivery in deliveries {
+        delivery.await?;
     }
     cluster.stop(3)?;
     cluster.wipe(3)?;

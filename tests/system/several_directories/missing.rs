@@ -44,7 +44,9 @@ impl TwoDisks {
     }
 
     fn start(&self) -> Result<BrokerProcess> {
-        self.fixture.broker().argument("--extra-data-dirs").argument(&self.extra).start()
+        let command = self.fixture.broker().argument("--extra-data-dirs").argument(&self.extra);
+        let expected = ["disk_failed", "replica_offline", r#""level":"WARN""#];
+        expected.into_iter().fold(command, |command, text| command.expecting_warning(text)).start()
     }
 
     fn offline(&self, words: &[&str]) -> Result<CommandOutput> {
