@@ -149,7 +149,8 @@ impl Copier<'_> {
                 self.size_limit = SizeLimit::new(context.options.buffer_bytes);
             }
             let admin = context.target.admin();
-            let described = context.unless_stopped(admin.describe_transaction(&names.state_topic)).await;
+            let described =
+                context.unless_stopped(Box::pin(admin.describe_transaction(&names.state_topic))).await;
             match (described, interruption) {
                 (Some(Ok(None)), _) => return Ok(Ending::IdExpired),
                 (_, Interruption::Fatal(error)) => return Err(error),

@@ -131,7 +131,14 @@ pub(crate) async fn watch(context: &Context, publish: watch::Sender<Vec<SourceTo
         sleep(context.options.refresh_interval).await;
         match sample(context, &publish).await {
             Ok(()) => failures.on_success(context),
-            Err(error) => failures.on_failure(context, error.to_string()),
+            Err(error) => {
+                // The stored lag is outdated now, and `cairn mirror status` must not show it as healthy.
+                let copied = context.status.state().unwrap_or_default().checkpoints;
+                for (topic, _) in copied.keys().filter(|(_, partition)| *partition == 0) {
+                    context.on_problem(CheckTopic, topic, "the source cannot be queried".to_owned());
+                }
+                failures.on_failure(context, error.to_string());
+            }
         }
     }
 }

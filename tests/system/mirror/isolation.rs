@@ -75,3 +75,16 @@ async fn offline_target_partition_does_not_block_the_other_topics() -> Result<()
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_shows_topics_as_failing_while_the_source_is_down() -> Result<()> {
+    let (mut source, target) = Site::pair(1).await?;
+    write(&source.client, "t", 0..10, 10).await?;
+    let mirror = source.mirror_to(&target, "t --request-timeout 5s")?;
+    mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?;
+    let is_failing = || anyhow::Ok(target.status("")?["topics"][0]["errors"] != serde_json::json!([]));
+    source.cluster.kill(1)?;
+    eventually("a stored error", async || Ok(is_failing()?.then_some(()))).await?;
+    source.cluster.start_one(1)?;
+    eventually("the end of the error", async || Ok((!is_failing()?).then_some(()))).await
+}
