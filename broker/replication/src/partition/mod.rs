@@ -44,6 +44,7 @@ pub(crate) type ReceiverQueue = receiver::ReceiverQueue<Arc<Partition>>;
 type QueueEntry = sender::QueueEntry<Arc<Partition>>;
 
 /// This broker's role for the partition.
+#[expect(clippy::large_enum_variant, reason = "a box would add an indirection to every append")]
 enum Role {
     /// This broker is the leader.
     Leader(LeaderRole),

@@ -26,7 +26,6 @@ pub(super) async fn handle(
 }
 
 /// From version 5, a client that reached the wrong broker is sent back to its bootstrap addresses (KIP-1242).
-#[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle_later(call: &Call, request: later_versions::ApiVersionsRequest) -> ApiVersionsResponse {
     let broker = &call.shared.broker;
     let is_this_broker = |cluster: &str, node: i32| {
