@@ -217,3 +217,27 @@ fn commands_larger_than_first_journal_file_do_not_deadlock() {
     handle.close().expect("closed");
     assert_eq!(open(directory.path()).image().index, MetadataIndex(11));
 }
+
+#[test]
+fn checking_the_quorum_contact_does_not_block_the_leader() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let handle = open(directory.path());
+    bootstrap(&handle);
+    let (proposer, (committed, commits)) = (handle.clone(), std::sync::mpsc::channel());
+    let proposing = thread::spawn(move || {
+        for _ in 0..300 {
+            let result = proposer.propose_blocking(Command::AllocateProducerIds { count: 1 });
+            committed.send(result).expect("the test waits");
+        }
+    });
+    let checking = thread::spawn(move || {
+        while !proposing.is_finished() {
+            assert!(handle.has_quorum_contact());
+        }
+        handle.close().expect("closed");
+    });
+    for _ in 0..300 {
+        commits.recv_timeout(std::time::Duration::from_secs(20)).expect("no deadlock").expect("committed");
+    }
+    checking.join().expect("the contact lasted");
+}

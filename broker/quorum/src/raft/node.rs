@@ -222,7 +222,9 @@ impl Node {
 
     /// When this node last heard from a leader or, on the leader, from a majority.
     pub(super) fn last_contact(&self, now: Monotonic) -> Monotonic {
-        let acked = self.raft.metrics().borrow().millis_since_quorum_ack.filter(|_| self.is_leader());
+        // `is_leader` borrows the metrics too. A nested borrow deadlocks if the Raft core publishes between the two.
+        let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
+        let acked = acked.filter(|_| self.is_leader());
         let since = |ago| Monotonic(now.0.saturating_sub(Duration::from_millis(ago)));
         acked.map_or_else(|| self.last_leader_contact.lock().unwrap_or(self.started), since)
     }
