@@ -18,8 +18,6 @@ pub enum MetadataPlant {
     UnreachableLeaderKept,
     /// A preferred leader is elected although its followers cannot connect to it.
     UnreachableLeaderPreferred,
-    /// The simulated controller fences brokers unless a majority reports that it cannot connect back.
-    FencedWithoutMajority,
     /// The feature level rises without a report from a fenced broker.
     FencedNotCounted,
     /// Commands get the newest format, whatever the cluster's level.

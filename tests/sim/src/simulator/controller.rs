@@ -4,7 +4,7 @@
 use cairn_base::{clock::Monotonic, ids::BrokerId};
 use cairn_metadata::{
     CallBacks, ClusterState, Command, FenceDecision, FenceGate, Heartbeat, InboundLinks, Liveness,
-    LivenessOptions, MetadataPlant,
+    LivenessOptions,
     plan::{plan_brokers, plan_level, plan_partitions},
 };
 use std::time::Duration;
@@ -56,12 +56,12 @@ impl Controller {
     /// Decides whether the controller on broker `local` may fence a broker now.
     pub(super) fn check_fence(
         &mut self,
-        image: &ClusterState,
+        has_planted_bug: bool,
         (local, voters): (BrokerId, &[BrokerId]),
         call_backs: CallBacks,
         now: Monotonic,
     ) -> FenceDecision {
-        if image.plant == Some(MetadataPlant::FencedWithoutMajority) && call_backs != CallBacks::Failed {
+        if has_planted_bug && call_backs != CallBacks::Failed {
             return FenceDecision::Fence;
         }
         self.gate.decide(call_backs, self.liveness.hears_majority(local, voters, now), now)

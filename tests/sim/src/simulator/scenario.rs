@@ -16,6 +16,8 @@ pub struct Plants {
     pub coordinators: Option<fn(&mut GroupOptions)>,
     /// In the application of commands.
     pub metadata: Option<fn(&mut ClusterState)>,
+    /// In the controller: it fences brokers unless a majority reports that it cannot connect back.
+    pub fences_without_majority: bool,
 }
 
 /// Which faults a simulation injects.

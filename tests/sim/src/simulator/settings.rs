@@ -44,6 +44,7 @@ pub(super) struct Settings {
     pub(super) replicas: ReplicasOptions,
     pub(super) disk_plant: Option<DiskPlant>,
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
+    pub(super) fences_without_majority: bool,
     /// See [`Scenario::transactions`].
     pub(super) transactions: bool,
     /// See [`Scenario::stale_resolvers`].
@@ -102,6 +103,7 @@ impl Settings {
             replicas,
             disk_plant: plants.disk,
             coordinator_plant: plants.coordinators,
+            fences_without_majority: plants.fences_without_majority,
             transactions: scenario.transactions,
             stale_resolvers: scenario.stale_resolvers,
         }

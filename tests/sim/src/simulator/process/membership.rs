@@ -107,7 +107,12 @@ impl Process {
         let voters: Vec<_> = (1..=env.settings.brokers).map(BrokerId).collect();
         let commands = controller.plan(&self.image, &voters, now, is_closed);
         if commands.iter().any(|command| matches!(command, Command::FenceBroker { .. })) {
-            match controller.check_fence(&self.image, (self.id, &voters), call_backs(self.id, env), now) {
+            match controller.check_fence(
+                env.settings.fences_without_majority,
+                (self.id, &voters),
+                call_backs(self.id, env),
+                now,
+            ) {
                 FenceDecision::Fence => {}
                 FenceDecision::Wait => return,
                 FenceDecision::StepDown => {

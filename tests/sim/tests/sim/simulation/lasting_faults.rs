@@ -59,9 +59,8 @@ fn finds_leadership_that_returns_to_an_unreachable_broker() {
 
 #[test]
 fn finds_a_controller_that_fences_without_a_majority() {
-    assert_controller_bug_found(LastingFault::ControllerWithoutMajority, |state| {
-        state.plant = Some(MetadataPlant::FencedWithoutMajority)
-    });
+    let plants = Plants { fences_without_majority: true, ..Plants::default() };
+    assert_found_with(Scenario { plants, ..scenario(LastingFault::ControllerWithoutMajority) });
 }
 
 #[test]
