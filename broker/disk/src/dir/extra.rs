@@ -196,7 +196,7 @@ fn check_identities(
     Ok(())
 }
 
-/// Stands in for the record of a broker that has none yet: any directory that was used or is unreadable may hold replicas.
+/// Infers the record of a broker that has none yet: any directory that was used or is unreadable may hold replicas.
 fn presumed_entries(found: &[(&Path, Found)], epoch: BrokerEpoch) -> Vec<Remembered> {
     let may_hold_replicas = |meta: &Found| match meta {
         Ok(meta) => meta.is_some_and(|meta| meta.cluster.is_some()),
