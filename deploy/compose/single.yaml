@@ -9,7 +9,7 @@ name: cairn
 
 services:
   broker:
-    image: ${CAIRN_IMAGE:-localhost/cairn:0.1.0}
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.1.1}
     environment:
       CAIRN_INSECURE: "true"
       CAIRN_LISTENERS: >-
