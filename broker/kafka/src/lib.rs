@@ -1,1 +1,116 @@
-//! Empty.
+//! The Kafka protocol listener: decodes request frames, calls [`Broker`] and encodes the responses. Kafka wire types do
+//! not leave this module.
+//!
+//! ```text
+//! accept ─► TLS, login ─► FrameReader: limits, memory ─► decode ─► Produce: queued at once, responses sent in order
+//!                                                               └► others: one at a time, through `handlers`
+//! ```
+//!
+//! Invariants: responses are sent in request order. No memory is allocated for a declared length until it passes the
+//! size limit and admission. Malformed input closes its own connection and affects no other.
+
+mod config_resource;
+mod connection;
+mod dispatch;
+mod error_code;
+mod fetch_sessions;
+mod frame_reader;
+mod handlers;
+mod leader_hint;
+mod login;
+mod metering;
+mod names;
+
+use super::{ConnectionLimits, accept::accept_clients};
+use crate::{service::Broker, socket::BoundListener};
+use cairn_base::clock::Monotonic;
+use connection::Connection;
+use fetch_sessions::FetchSessions;
+use metering::ApiMeters;
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt as _;
+use tokio_util::sync::CancellationToken;
+
+/// Limits and timeouts of this listener. Each has a configuration key, which defines its default and range.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each field is documented in the configuration key table")]
+pub struct KafkaOptions {
+    pub connections: ConnectionLimits,
+    pub request_bytes_max: usize,
+    pub request_timeout: Duration,
+    pub idle_timeout: Duration,
+    pub auto_create_topics: bool,
+}
+
+/// State shared by the Kafka connections.
+#[derive(Debug)]
+struct Shared {
+    broker: Broker,
+    options: KafkaOptions,
+    fetch_sessions: FetchSessions,
+    meters: ApiMeters,
+    /// Counts the connections so far.
+    connections: std::sync::atomic::AtomicU64,
+    /// When a request over a limit was last logged.
+    warned_at: Mutex<Option<Monotonic>>,
+}
+
+/// The minimum interval between warnings about requests over a limit.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Shared {
+    /// Rate-limits the warning about a request over a limit, because clients resend it several times per second.
+    fn should_warn(&self) -> bool {
+        let (now, mut warned_at) = (self.broker.clock().now(), self.warned_at.lock());
+        let is_due = warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL);
+        if is_due {
+            *warned_at = Some(now);
+        }
+        is_due
+    }
+}
+
+/// Serves until `stop` is cancelled and the last connection has ended. Dropping the future aborts all connections.
+///
+/// # Errors
+/// Never fails: the failure of a single connection is not an error.
+pub async fn serve(
+    listeners: Vec<BoundListener>,
+    broker: Broker,
+    options: KafkaOptions,
+    stop: CancellationToken,
+) -> Result<(), String> {
+    // The protocol has no unsolicited responses, so an excess connection is simply closed.
+    let mut accepted = accept_clients(listeners, &options.connections, &[], broker.metrics());
+    let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::new(None));
+    let shared = Arc::new(Shared {
+        meters: ApiMeters::new(&broker),
+        connections: Default::default(),
+        broker,
+        options,
+        fetch_sessions,
+        warned_at,
+    });
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            Some(_ended) = connections.join_next(), if !connections.is_empty() => continue,
+            accepted = accepted.next() => accepted,
+        };
+        if let Some((stream, slot, client)) = accepted {
+            let shared = Arc::clone(&shared);
+            connections.spawn(async move {
+                Connection::run(shared, stream, client).await;
+                drop(slot);
+            });
+        }
+    }
+    // Stop accepting. Admission control is draining, so each open connection ends after its last response.
+    drop(accepted);
+    while connections.join_next().await.is_some() {}
+    Ok(())
+}

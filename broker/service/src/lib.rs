@@ -1,1 +1,267 @@
-//! Empty.
+//! The protocol-independent service layer. Listeners call a single type, `Broker`. Every call takes a [`Context`] and
+//! passes [`Admission`] first. Nothing here depends on a wire format.
+
+pub(super) mod admin;
+mod admission;
+mod balancer;
+mod consumer_groups;
+pub(crate) mod diagnostics;
+mod fetch;
+#[cfg(test)]
+mod fixture;
+mod former_names;
+mod groups;
+mod image_cache;
+mod offsets_topic;
+mod produce;
+pub(crate) mod security;
+mod status;
+pub(super) mod tasks;
+mod topic_patterns;
+mod transactions;
+
+pub use admin::broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
+pub use admin::config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
+pub use admin::configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
+pub use admin::elections::{ElectionError, NamedPartition, UncleanElection};
+pub use admin::partitions::{DeleteError, Deletion, DirectorySize, NewPartitions};
+pub use admin::quorum::{QuorumDescription, VoterError};
+pub use admin::reassignments::{DrainProgress, Placement, Reassignment};
+pub use admin::topic_defaults::DescribedDefaults;
+pub use admin::topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
+pub use admission::{
+    Admission, AdmissionError, Context, Limits, ListenerKind, MemoryPermit, MemoryPool, Principal,
+};
+pub use balancer::{BalancerPeers, BalancerProgress, LoadReport};
+pub use fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
+pub use fetch::once::FetchOnce;
+pub use fetch::{FetchSession, Push, Subscription};
+pub use groups::GroupCallError;
+pub use produce::once::PendingBatches;
+pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
+pub use produce::{ProduceSession, ReplySlot};
+pub use security::{Access, AuthMethods, Certificates, Denial, ListenerPolicy, Security, Session};
+pub use status::directories::{Directories, DirectoryInfo, DirectoryUsage};
+pub use status::group_lag::{GroupStats, LagSource, PartitionLag, UnreadResults};
+pub use status::leadership::{CurrentLeader, NotLeader};
+pub use status::readiness::{Phase, Readiness};
+pub use status::scrape::Totals;
+pub use status::waiting::WaitingBroker;
+pub use status::watch::{MetadataUpdate, WatchSession};
+pub use status::{ClusterStatus, summary::PartitionSummary};
+pub use tasks::applier::{AppliedImages, Applier};
+pub use tasks::disk_reports::DiskReporter;
+pub use tasks::feature_level::LevelRecorder;
+pub use tasks::isr_changes::IsrProposer;
+pub use tasks::maintenance::{Maintenance, MaintenanceThread};
+pub use tasks::repair::Repair;
+pub use tasks::topic_defaults::DefaultsReporter;
+pub(crate) use transactions::serve_calls;
+pub use transactions::{Exchanged, TransactionCallError, TransactionPeers};
+
+use crate::telemetry::{
+    metrics::{Metrics, PartitionChanges, RequestMeters},
+    spans::Tracer,
+};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::{BrokerId, MetadataIndex},
+};
+use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
+use cairn_quorum::Handle;
+use cairn_replication::Replicas;
+use image_cache::ImageCache;
+use produce::producer_ids::ProducerIds;
+use status::group_lag::LagTracker;
+use std::{borrow::Borrow, fmt, future::Future, ops::Deref, sync::Arc, time::Duration};
+use tokio::sync::{RwLock, watch};
+
+/// The components of a broker.
+pub struct BrokerParts {
+    /// The broker id.
+    pub id: BrokerId,
+    /// The source of monotonic and wall-clock time.
+    pub clock: SharedClock,
+    /// The handle to the cluster metadata.
+    pub metadata: Handle,
+    /// The images that this broker has applied.
+    pub images: AppliedImages,
+    /// The metadata index that every running broker has applied.
+    pub applied_everywhere: watch::Receiver<MetadataIndex>,
+    /// The group coordinator.
+    pub coordinator: Coordinator,
+    /// The transaction coordinator.
+    pub transactions: TransactionCoordinator,
+    /// This broker's partition replicas.
+    pub replicas: Replicas,
+    /// Admission control and its limits.
+    pub admission: Admission,
+    /// Wakes the maintenance thread after a write.
+    pub maintenance: Maintenance,
+    /// The broker's lifecycle state.
+    pub readiness: Readiness,
+    /// The broker's metrics.
+    pub metrics: Metrics,
+    /// Records spans for produced batches, if tracing is on.
+    pub tracer: Option<Tracer>,
+    /// Queries other brokers for the lag of this broker's groups.
+    pub lag_source: Box<dyn LagSource>,
+    /// Queries other brokers for the balancer.
+    pub balancer_peers: Box<dyn BalancerPeers>,
+    /// The data directories, for status reports.
+    pub directories: Directories,
+    /// The effective configuration, for describing it to clients.
+    pub settings: Vec<BrokerSetting>,
+}
+
+/// The broker. Cheap to clone.
+#[derive(Clone)]
+pub struct Broker {
+    inner: SharedInner,
+}
+
+/// [`Inner`] behind a trait object, which shortens the build. With a plain `Arc<Inner>`, the compiler proves again for each
+/// gRPC method that every component of the broker is `Send` and `Sync`.
+#[derive(Clone)]
+struct SharedInner(Arc<dyn Borrow<Inner> + Send + Sync>);
+
+impl Deref for SharedInner {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        (*self.0).borrow()
+    }
+}
+
+struct Inner {
+    parts: BrokerParts,
+    started: Monotonic,
+    /// Time from the Unix epoch to the origin of the monotonic clock, which the node creates at startup.
+    start_time: Duration,
+    requests: RequestMeters,
+    partition_changes: parking_lot::Mutex<PartitionChanges>,
+    lag: LagTracker,
+    balancer: balancer::BalancerShared,
+    partition_summary: ImageCache<PartitionSummary>,
+    /// Why the balancer may not move anything, apart from missing measurements.
+    balancer_pause: ImageCache<Option<cairn_balancer::Pause>>,
+    producer_ids: ProducerIds,
+    topic_patterns: topic_patterns::TopicPatterns,
+    /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
+    config_changes: RwLock<()>,
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Broker").field("id", &self.inner.parts.id).finish_non_exhaustive()
+    }
+}
+
+impl Broker {
+    /// Creates a broker from its components.
+    pub fn new(parts: BrokerParts) -> Self {
+        let started = parts.clock.now();
+        let wall_time = Duration::from_millis(u64::try_from(parts.clock.wall_ms()).unwrap_or(0));
+        let (producer_ids, config_changes) = (ProducerIds::default(), RwLock::new(()));
+        Self {
+            inner: SharedInner(Arc::new(Inner {
+                start_time: wall_time.saturating_sub(started.0),
+                requests: RequestMeters::new(),
+                partition_changes: parking_lot::Mutex::default(),
+                lag: LagTracker::default(),
+                balancer: balancer::BalancerShared::new(started),
+                partition_summary: ImageCache::default(),
+                balancer_pause: ImageCache::default(),
+                topic_patterns: topic_patterns::TopicPatterns::default(),
+                parts,
+                started,
+                producer_ids,
+                config_changes,
+            })),
+        }
+    }
+
+    /// The broker id.
+    pub fn id(&self) -> BrokerId {
+        self.inner.parts.id
+    }
+
+    /// The source of monotonic and wall-clock time.
+    pub fn clock(&self) -> &SharedClock {
+        &self.inner.parts.clock
+    }
+
+    /// Admission control and its limits.
+    pub fn admission(&self) -> &Admission {
+        &self.inner.parts.admission
+    }
+
+    /// The configured limits.
+    pub fn limits(&self) -> &Limits {
+        self.admission().limits()
+    }
+
+    /// The broker's lifecycle state.
+    pub fn readiness(&self) -> &Readiness {
+        &self.inner.parts.readiness
+    }
+
+    /// The broker's metrics.
+    pub fn metrics(&self) -> &Metrics {
+        &self.inner.parts.metrics
+    }
+
+    pub(crate) fn security(&self) -> &Security {
+        self.admission().security()
+    }
+
+    pub(crate) fn tracer(&self) -> Option<&Tracer> {
+        self.inner.parts.tracer.as_ref()
+    }
+
+    /// The id of the cluster that this broker has joined.
+    pub(crate) fn cluster_id(&self) -> Option<cairn_base::ids::ClusterId> {
+        self.metadata().image().cluster
+    }
+
+    fn metadata(&self) -> &Handle {
+        &self.inner.parts.metadata
+    }
+
+    fn images(&self) -> AppliedImages {
+        self.inner.parts.images.clone()
+    }
+
+    fn replicas(&self) -> &Replicas {
+        &self.inner.parts.replicas
+    }
+
+    fn coordinator(&self) -> &Coordinator {
+        &self.inner.parts.coordinator
+    }
+
+    fn maintenance(&self) -> &Maintenance {
+        &self.inner.parts.maintenance
+    }
+
+    fn directories(&self) -> &Directories {
+        &self.inner.parts.directories
+    }
+
+    fn settings(&self) -> &[BrokerSetting] {
+        &self.inner.parts.settings
+    }
+
+    fn config_changes(&self) -> &RwLock<()> {
+        &self.inner.config_changes
+    }
+
+    fn producer_ids(&self) -> &ProducerIds {
+        &self.inner.producer_ids
+    }
+}
+
+/// Returns the future's output, or `None` on timeout.
+async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+    tokio::time::timeout(timeout, future).await.ok()
+}
