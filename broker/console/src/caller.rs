@@ -62,7 +62,7 @@ impl Caller {
         method: &Method<Q, R>,
         request: Q,
     ) -> Result<R> {
-        self.call_with((None, self.shared.site.request_timeout), method, request).await
+        self.call_with(None, self.shared.site.request_timeout, method, request).await
     }
 
     /// Calls one broker.
@@ -72,13 +72,14 @@ impl Caller {
         method: &Method<Q, R>,
         request: Q,
     ) -> Result<R> {
-        self.call_with((Some(broker), self.shared.site.request_timeout), method, request).await
+        self.call_with(Some(broker), self.shared.site.request_timeout, method, request).await
     }
 
     /// Calls a broker, or the hosting one, with a deadline.
     pub(crate) async fn call_with<Q: Message, R: Message + Default>(
         &self,
-        (broker, timeout): (Option<u32>, Duration),
+        broker: Option<u32>,
+        timeout: Duration,
         method: &Method<Q, R>,
         request: Q,
     ) -> Result<R> {
@@ -109,8 +110,7 @@ impl Caller {
         requests: Vec<(u32, Q)>,
     ) -> Result<Gathered<R>> {
         let calls = requests.into_iter().map(|(broker, request)| async move {
-            let call =
-                timeout(GATHER_TIMEOUT, self.call_with((Some(broker), GATHER_TIMEOUT), method, request));
+            let call = timeout(GATHER_TIMEOUT, self.call_with(Some(broker), GATHER_TIMEOUT, method, request));
             (broker, call.await.unwrap_or_else(|_| Err(Problem::new(ErrorCode::TimedOut, "no response"))))
         });
         let mut gathered = Gathered { responses: Vec::new(), missing: Vec::new() };

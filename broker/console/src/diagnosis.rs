@@ -110,7 +110,7 @@ impl Caller {
     async fn clock_offset(&self, broker: u32) -> Option<ClockOffset> {
         let (started, sent_ms) = (self.backend.elapsed(), self.backend.now_ms());
         let clock =
-            self.call_with((Some(broker), GATHER_TIMEOUT), READ_CLOCK, v1::ReadClockRequest {}).await.ok()?;
+            self.call_with(Some(broker), GATHER_TIMEOUT, READ_CLOCK, v1::ReadClockRequest {}).await.ok()?;
         let error_ms =
             i64::try_from(self.backend.elapsed().saturating_sub(started).as_millis()).ok()? / 2 + 1;
         Some(ClockOffset { offset_ms: clock.wall_ms.saturating_sub(sent_ms + error_ms), error_ms })

@@ -95,7 +95,7 @@ impl From<ConsumeError> for Failure {
             ConsumeError::Unreachable(_) => unreachable(error.to_string()),
             ConsumeError::Group(error) => error.clone().into(),
             ConsumeError::OffsetOutOfRange { topic, partition, offset, log_start, high_watermark } => {
-                out_of_range(topic, *partition, *offset, (*log_start, *high_watermark))
+                out_of_range(topic, *partition, *offset, *log_start, *high_watermark)
             }
             ConsumeError::Damaged { topic, partition, damaged_from, damaged_to, reason } => {
                 let range =
@@ -138,7 +138,7 @@ impl From<GroupError> for Failure {
     }
 }
 
-fn out_of_range(topic: &str, partition: u32, offset: i64, (start, end): (i64, i64)) -> Failure {
+fn out_of_range(topic: &str, partition: u32, offset: i64, start: i64, end: i64) -> Failure {
     let range = match (start, end) {
         (0.., 0..) => format!(": valid offsets are {start} to {end} (exclusive)"),
         (0.., _) => format!(": the log starts at offset {start}"),

@@ -42,7 +42,7 @@ pub(crate) fn float(number: u64) -> f64 {
 }
 
 /// Sums the brokers' samples that overlap the period between two ages.
-fn point(brokers: &[Vec<ActivitySample>], (newest_ms, oldest_ms): (u64, u64), now_ms: i64) -> Point {
+fn point(brokers: &[Vec<ActivitySample>], newest_ms: u64, oldest_ms: u64, now_ms: i64) -> Point {
     let overlaps = |sample: &&ActivitySample| {
         sample.age_ms < oldest_ms && sample.age_ms + sample.interval_ms > newest_ms
     };
@@ -75,7 +75,7 @@ fn combine(brokers: &[Vec<ActivitySample>], now_ms: i64) -> Vec<Point> {
     let span_ms = oldest.unwrap_or(0).saturating_sub(SAMPLE_MS).min(HOUR_MS);
     let step_ms = span_ms.div_ceil(POINTS_MAX).max(SAMPLE_MS);
     let ages = (0..span_ms.div_ceil(step_ms)).rev().map(|index| SAMPLE_MS + index * step_ms);
-    ages.map(|age_ms| point(brokers, (age_ms, age_ms + step_ms), now_ms)).collect()
+    ages.map(|age_ms| point(brokers, age_ms, age_ms + step_ms, now_ms)).collect()
 }
 
 /// Get the last hour's throughput, latency and lag

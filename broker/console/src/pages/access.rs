@@ -60,13 +60,15 @@ pub(super) async fn login(
 pub(super) async fn users(caller: Caller, listing: Listing) -> Result<View> {
     let page = list_users(caller, listing.query()).await?;
     let fields = html! { (field("Name", "name", Kind::Required, "")) (field("Password", "password", Kind::Password, "")) };
-    let create = Action::new("POST", "users")
-        .done("The user was created.")
-        .dialog(("Create user", "Create a user"), fields);
+    let create = Action::new("POST", "users").done("The user was created.").dialog(
+        "Create user",
+        "Create a user",
+        fields,
+    );
     let body = html! {
         (heading("Users", "Users with a password. Certificates and tokens need no entry here.", create))
         (listing.search("users", html! {}))
-        (listing.card(("users", "There are no users yet."), &page, &[Text("Name"), Text("Mechanisms"), Actions], user_row))
+        (listing.card("users", "There are no users yet.", &page, &[Text("Name"), Text("Mechanisms"), Actions], user_row))
     };
     Ok(View::new("Users", body))
 }
@@ -78,11 +80,11 @@ fn user_row(user: &User) -> Markup {
         td.muted.whole { (list(&user.mechanisms)) }
         td { div.actions {
             (Action::new("PATCH", &path).done("The password was changed.").dialog(
-                ("Change password", &format!("Change the password of {}", user.name)),
+                "Change password", &format!("Change the password of {}", user.name),
                 field("New password", "password", Kind::Password, ""),
             ))
             (Action::new("DELETE", &path).done("The user was deleted.").confirmed(
-                ("Delete", "Delete this user"), &user.name, "Its sessions end. Its ACLs and quotas stay.",
+                "Delete", "Delete this user", &user.name, "Its sessions end. Its ACLs and quotas stay.",
             ))
         } }
     }
@@ -101,11 +103,11 @@ pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
     };
     let modes = AclMode::ALL.iter().map(|mode| mode.name()).filter(|name| *name != mode.mode);
     let actions = html! {
-        (Action::new("PUT", "acls/mode").done("The mode was changed.").dialog(("Change mode", "Change the ACL mode"), html! {
+        (Action::new("PUT", "acls/mode").done("The mode was changed.").dialog("Change mode", "Change the ACL mode", html! {
             p { "With enforce, only superusers and what an ACL allows pass. With audit, denials are only recorded." }
             (choice("Mode", "mode", [mode.mode.as_str()].into_iter().chain(modes)))
         }))
-        (Action::new("POST", "acls").done("The ACL was created.").dialog(("Create ACL", "Create an ACL"), fields))
+        (Action::new("POST", "acls").done("The ACL was created.").dialog("Create ACL", "Create an ACL", fields))
     };
     let tone = if mode.mode == "enforce" { Tone::Good } else { Tone::Warning };
     let columns =
@@ -113,7 +115,7 @@ pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("ACLs", html! { "Who may do what. The mode is " (badge(tone, &mode.mode)) }, actions))
         (listing.search("ACLs", html! {}))
-        (listing.card(("ACLs", "There are no ACLs yet."), &page, &columns, acl_row))
+        (listing.card("ACLs", "There are no ACLs yet.", &page, &columns, acl_row))
     };
     Ok(View::new("ACLs", body))
 }
@@ -139,7 +141,7 @@ fn acl_row(acl: &Acl) -> Markup {
             @if acl.resource_type != "cluster" { " " code { (acl.name) } }
         }
         td.whole { (if acl.host == "*" { "any address" } else { &acl.host }) }
-        td { div.actions { (delete.confirmed(("Delete", "Delete this ACL"), &acl.principal, "The change applies to open connections too.")) } }
+        td { div.actions { (delete.confirmed("Delete", "Delete this ACL", &acl.principal, "The change applies to open connections too.")) } }
     }
 }
 
@@ -154,9 +156,9 @@ pub(super) async fn quotas(caller: Caller, listing: Listing) -> Result<View> {
     };
     let set = Action::new("PATCH", "quotas").builder("quota").done("The quota was set.");
     let body = html! {
-        (heading("Quotas", "Limits on users, client ids and addresses. Each broker enforces them separately.", set.dialog(("Set quota", "Set a quota"), fields)))
+        (heading("Quotas", "Limits on users, client ids and addresses. Each broker enforces them separately.", set.dialog("Set quota", "Set a quota", fields)))
         (listing.search("quotas", html! {}))
-        (listing.card(("quotas", "There are no quotas yet."), &page, &[Text("Applies to"), Text("Limits"), Actions], quota_row))
+        (listing.card("quotas", "There are no quotas yet.", &page, &[Text("Applies to"), Text("Limits"), Actions], quota_row))
     };
     Ok(View::new("Quotas", body))
 }
@@ -172,6 +174,6 @@ fn quota_row(quota: &Quota) -> Markup {
                 div { code { (key) } " " (if value.fract() == 0.0 { number(value) } else { value.to_string() }) }
             }
         }
-        td { div.actions { (remove.confirmed(("Remove", "Remove these quotas"), &name, "The next more general quota applies instead, if there is one.")) } }
+        td { div.actions { (remove.confirmed("Remove", "Remove these quotas", &name, "The next more general quota applies instead, if there is one.")) } }
     }
 }

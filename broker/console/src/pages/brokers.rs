@@ -35,7 +35,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Brokers", "The members of the cluster, and what they host.", elect.button("Elect preferred leaders")))
         (listing.search("brokers", html! {}))
-        (listing.card(("brokers", "No broker is registered."), &page, &columns, row))
+        (listing.card("brokers", "No broker is registered.", &page, &columns, row))
     };
     Ok(View::new("Brokers", body))
 }
@@ -75,7 +75,7 @@ fn row(broker: &Broker) -> Markup {
                 (Action::new("DELETE", drain).done("The drain has stopped.").button("Stop draining"))
             } @else {
                 (Action::new("PUT", drain).done("The broker is draining.").confirmed(
-                    ("Drain", &format!("Drain broker {id}")),
+                    "Drain", &format!("Drain broker {id}"),
                     &id,
                     "All of its replicas move to other brokers, and it gets no new ones.",
                 ))

@@ -40,7 +40,7 @@ fn path(values: &[Option<f64>], top: f64) -> String {
     path
 }
 
-pub(super) fn chart((title, unit): (&str, &str), lines: &[Line], points: &[Point]) -> Markup {
+pub(super) fn chart(title: &str, unit: &str, lines: &[Line], points: &[Point]) -> Markup {
     let series: Vec<Vec<_>> = lines.iter().map(|(_, value)| points.iter().map(value).collect()).collect();
     let peak = series.iter().flatten().flatten().copied().fold(0.0, f64::max);
     let top = axis_top(peak);

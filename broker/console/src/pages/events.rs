@@ -35,7 +35,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<E
     let body = html! {
         (heading("Events", "What happened in the cluster and why, newest first.", html! {}))
         (listing.search("events", filters))
-        (listing.card(("events", "No events in this period."), &page, &columns, row))
+        (listing.card("events", "No events in this period.", &page, &columns, row))
     };
     Ok(View::new("Events", body))
 }

@@ -56,20 +56,20 @@ impl Action {
     }
 
     /// A button that opens a dialog with these fields.
-    pub(super) fn dialog(&self, (label, title): (&str, &str), fields: Markup) -> Markup {
-        self.opener((label, title), "primary", fields)
+    pub(super) fn dialog(&self, label: &str, title: &str, fields: Markup) -> Markup {
+        self.opener(label, title, "primary", fields)
     }
 
     /// A button that opens a dialog in which the user must type `name`.
-    pub(super) fn confirmed(&self, (label, title): (&str, &str), name: &str, consequence: &str) -> Markup {
+    pub(super) fn confirmed(&self, label: &str, title: &str, name: &str, consequence: &str) -> Markup {
         let fields = html! {
             p { (consequence) }
             label { span { "Type " code { (name) } " to confirm" } input required autocomplete="off" data-confirm=(name); }
         };
-        self.opener((label, title), "danger", fields)
+        self.opener(label, title, "danger", fields)
     }
 
-    fn opener(&self, (label, title): (&str, &str), class: &str, fields: Markup) -> Markup {
+    fn opener(&self, label: &str, title: &str, class: &str, fields: Markup) -> Markup {
         let content = html! {
             h2 { (title) }
             (fields)

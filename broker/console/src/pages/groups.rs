@@ -64,7 +64,7 @@ pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Groups", "Consumer groups, and how far they are behind.", html! {}))
         (listing.search("groups", html! {}))
-        (listing.card(("groups", "There are no groups yet. One appears when a consumer joins it."), &page, &columns, row))
+        (listing.card("groups", "There are no groups yet. One appears when a consumer joins it.", &page, &columns, row))
     };
     Ok(View::new("Groups", body))
 }
@@ -89,7 +89,8 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
         .next("/console/groups")
         .done("The group was deleted.");
     let delete = delete.confirmed(
-        ("Delete group", "Delete this group"),
+        "Delete group",
+        "Delete this group",
         name,
         "Its committed offsets are deleted permanently.",
     );
@@ -116,7 +117,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
         div #totals data-live { (totals) }
         h2 { "Offsets" }
         (listing.search("topics", html! { input type="hidden" name="name" value=(name); }))
-        (listing.card(("offsets", "The group has not committed an offset."), &page, &columns, row))
+        (listing.card("offsets", "The group has not committed an offset.", &page, &columns, row))
         (reset)
         div #members data-live { h2 { "Members" } div.card { (members(&group)) } }
     };

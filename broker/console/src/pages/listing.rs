@@ -73,7 +73,8 @@ impl Listing {
     /// A card with one page of a list, which the script keeps up to date. `empty` is the text for a list without items.
     pub(super) fn card<T>(
         &self,
-        (noun, empty): (&str, &str),
+        noun: &str,
+        empty: &str,
         page: &Page<T>,
         columns: &[Column],
         row: impl Fn(&T) -> Markup,

@@ -122,13 +122,13 @@ fn charts(history: &History) -> Markup {
         h2 { "Activity " span.muted { "up to one hour, UTC" } }
         (missing(&history.missing_brokers))
         div.charts {
-            (chart(("Throughput", "records/s"), &[("", |point| Some(point.records_per_second))], points))
+            (chart("Throughput", "records/s", &[("", |point| Some(point.records_per_second))], points))
             (chart(
-                ("Mean latency", "ms"),
+                "Mean latency", "ms",
                 &[("produce", |point| point.produce_latency_ms), ("sync", |point| point.sync_latency_ms)],
                 points,
             ))
-            (chart(("Consumer lag", "records"), &[("", |point| Some(float(point.lag)))], points))
+            (chart("Consumer lag", "records", &[("", |point| Some(float(point.lag)))], points))
         }
     }
 }

@@ -38,10 +38,10 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
         Actions,
     ];
     let body = html! {
-        (heading("Reassignments", "Replicas that are moving between brokers.", start.dialog(("Move partition", "Move a partition"), fields)))
+        (heading("Reassignments", "Replicas that are moving between brokers.", start.dialog("Move partition", "Move a partition", fields)))
         div #balancer data-live { (balancer_card(&balancer)) }
         (listing.search("topics", html! {}))
-        (listing.card(("reassignments", "No replica is moving."), &page, &columns, row))
+        (listing.card("reassignments", "No replica is moving.", &page, &columns, row))
     };
     Ok(View::new("Reassignments", body))
 }
@@ -58,7 +58,7 @@ fn balancer_card(balancer: &Balancer) -> Markup {
                 (Action::new("DELETE", "cluster/rebalance").done("The rebalance was cancelled.").button("Stop rebalancing"))
             } @else {
                 (Action::new("PUT", "cluster/rebalance").done("The rebalance has started.").dialog(
-                    ("Rebalance", "Rebalance the cluster"),
+                    "Rebalance", "Rebalance the cluster",
                     html! { p { "The controller moves replicas and leadership until disk use and traffic are even." } },
                 ))
             }

@@ -184,5 +184,5 @@ fn produce_dialog(topic: &str) -> Markup {
         (field("Headers, one on each line", "headers", Kind::Pairs, "source=console"))
     };
     let produce = Action::new("POST", format!("topics/{}/records", escape(topic))).builder("record");
-    produce.done("The record was written.").dialog(("Produce", "Produce a record"), fields)
+    produce.done("The record was written.").dialog("Produce", "Produce a record", fields)
 }

@@ -64,12 +64,12 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     let page = listing.query.page(topic.partitions, text)?.missing(topic.missing_brokers);
     let path = format!("topics/{}", escape(&name));
     let actions = html! {
-        (Action::new("PATCH", &path).done("The partitions were added.").dialog(("Add partitions", "Add partitions"), html! {
+        (Action::new("PATCH", &path).done("The partitions were added.").dialog("Add partitions", "Add partitions", html! {
             p { "Keys hash to other partitions afterwards, and the number cannot shrink again." }
             (field("New total", "partitions", Kind::Number, ""))
         }))
         (Action::new("DELETE", &path).next("/console/topics").done("The topic was deleted.").confirmed(
-            ("Delete topic", "Delete this topic"), &name, "All of its records are deleted permanently.",
+            "Delete topic", "Delete this topic", &name, "All of its records are deleted permanently.",
         ))
     };
     let columns = [
@@ -86,7 +86,7 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
         div #placement data-live { (totals) h2 { "Replicas on brokers" } (replica_map(&brokers, &page.items)) }
         h2 { "Partitions" }
         (listing.search("partitions", html! {}))
-        (listing.card(("partitions", "The topic has no partitions."), &page, &columns, |partition| row(&name, partition)))
+        (listing.card("partitions", "The topic has no partitions.", &page, &columns, |partition| row(&name, partition)))
     };
     Ok(frame(
         &name,
@@ -178,7 +178,7 @@ fn setting_row(topic: &str, setting: &Setting) -> Markup {
         }
         td { div.actions {
             @if setting.source == Source::Topic { (change().body(json!({"reset": [setting.name]})).button("Reset")) }
-            (change().dialog(("Change", &setting.name), fields))
+            (change().dialog("Change", &setting.name, fields))
         } }
     }
 }

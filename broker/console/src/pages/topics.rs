@@ -30,9 +30,9 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let create = Action::new("POST", "topics").next("/console/topics/{name}").done("The topic was created.");
     let columns = [Text("Name"), Text("State"), Number("Partitions"), Number("Replication factor"), Actions];
     let body = html! {
-        (heading("Topics", "The topics that you may see.", create.dialog(("Create topic", "Create a topic"), fields)))
+        (heading("Topics", "The topics that you may see.", create.dialog("Create topic", "Create a topic", fields)))
         (listing.search("topics", html! {}))
-        (listing.card(("topics", "There are no topics yet. Create one to start producing."), &page, &columns, row))
+        (listing.card("topics", "There are no topics yet. Create one to start producing.", &page, &columns, row))
     };
     Ok(View::new("Topics", body))
 }

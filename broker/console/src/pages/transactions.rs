@@ -32,7 +32,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Transactions", "An open transaction holds back consumers that read only committed records.", html! {}))
         (listing.search("transactions", html! {}))
-        (listing.card(("transactions", "No producer has used a transactional id yet."), &page, &columns, row))
+        (listing.card("transactions", "No producer has used a transactional id yet.", &page, &columns, row))
     };
     Ok(View::new("Transactions", body))
 }
@@ -49,7 +49,7 @@ fn row(transaction: &Transaction) -> Markup {
         td { (partitions(&transaction.partitions)) }
         td.number { (transaction.coordinator) }
         td { div.actions { @if is_open {
-            (abort.confirmed(("Abort", "Abort this transaction"), id, "Its records are discarded, and its producer is fenced."))
+            (abort.confirmed("Abort", "Abort this transaction", id, "Its records are discarded, and its producer is fenced."))
         } } }
     }
 }

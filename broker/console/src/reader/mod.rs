@@ -172,7 +172,7 @@ impl Reader {
                 wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             };
             reads.push(async move {
-                (position, caller.call_with((None, wait + FAILOVER_TIMEOUT), READ, request).await)
+                (position, caller.call_with(None, wait + FAILOVER_TIMEOUT, READ, request).await)
             });
         }
         let mut pages: Vec<_> = reads.next().await.into_iter().collect();

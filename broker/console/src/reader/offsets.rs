@@ -78,7 +78,7 @@ impl Caller {
             ErrorCode::UnknownTopicOrPartition => Err(Problem::new(ErrorCode::NotLeader, answer.message)),
             _ => Problem::check(answer.error, &answer.message).map(|()| answer.offset),
         };
-        match self.call_with((Some(leader), GATHER_TIMEOUT), LIST_OFFSETS, request).await {
+        match self.call_with(Some(leader), GATHER_TIMEOUT, LIST_OFFSETS, request).await {
             Ok(response) => {
                 partitions.iter().copied().zip(response.answers.into_iter().map(offset)).collect()
             }

@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
         brokers.push(Broker::start(&program, &ports, number, data.path(), flag.as_deref().as_slice())?);
     }
     let outcome = tokio::select! {
-        outcome = supervise(&mut brokers, &ports, (&data, secured.as_ref()), output) => outcome,
+        outcome = supervise(&mut brokers, &ports, &data, secured.as_ref(), output) => outcome,
         () = stop.next() => Ok(()),
     };
     brokers.iter_mut().for_each(Broker::request_stop);
@@ -122,7 +122,8 @@ impl StopSignals {
 async fn supervise(
     brokers: &mut [Broker],
     ports: &Ports,
-    (data, secured): (&DataDirectory, Option<&Secured>),
+    data: &DataDirectory,
+    secured: Option<&Secured>,
     output: Output,
 ) -> Result<(), Failure> {
     wait_until_ready(brokers, ports, secured).await?;

@@ -34,7 +34,7 @@ pub(crate) struct ElectArgs {
 pub(super) async fn run(args: &ElectArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let outcomes = match (&args.name, args.replica) {
-        (Some(name), Some(replica)) if args.unclean => unclean(args, session, (name, replica)).await?,
+        (Some(name), Some(replica)) if args.unclean => unclean(args, session, name, replica).await?,
         (Some(name), _) => {
             let description = session.describe(name, args.partition.iter().copied().max()).await?;
             let partitions = chosen(&description, &args.partition);
@@ -58,7 +58,8 @@ fn chosen(description: &TopicDescription, partitions: &[u32]) -> Vec<u32> {
 async fn unclean(
     args: &ElectArgs,
     session: &Session,
-    (name, replica): (&str, u32),
+    name: &str,
+    replica: u32,
 ) -> Result<Vec<PartitionOutcome>, Failure> {
     let description = session.describe(name, args.partition.iter().copied().max()).await?;
     let mut outcomes = Vec::new();
