@@ -7,16 +7,11 @@ mod limit;
 mod render;
 
 use crate::{
-    closed_pipe,
-    exit::Exit,
-    failure::Failure,
-    output::print_bytes,
-    position::{self, Position},
-    session::Session,
-    values,
+    closed_pipe, exit::Exit, failure::Failure, output::print_bytes, position, session::Session, values,
 };
 pub(crate) use args::ConsumeArgs;
 use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
+use cairn_values::{Position, ProbableTime};
 use limit::ReadLimit;
 use render::Renderer;
 use std::{
@@ -121,10 +116,10 @@ async fn ends(
         }
     }
     if let Position::Offset(offset) = until
-        && ends.iter().all(|(_, end)| *end < offset)
-        && let Some(time) = position::as_time(offset, values::now_ms())
+        && let Some(probable) =
+            ProbableTime::detect(offset, ends.iter().map(|(_, end)| *end), values::now_ms())
     {
-        return Err(position::time_as_offset("--until", offset, &time));
+        return Err(position::time_as_offset("--until", &probable));
     }
     Ok(ends)
 }

@@ -1,113 +1,23 @@
-//! Parses a position in a partition, for `consume --from`, `consume --until` and `group reset-offsets --to`.
+//! Adapts positions to `consume --from`, `consume --until` and `group reset-offsets --to`.
 
 use crate::{failure::Failure, values};
-use std::str::FromStr;
+use cairn_values::{Position, ProbableTime, ValueError, reset::Target};
 
-/// A position. It is resolved separately for each partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Position {
-    /// The oldest retained record.
-    Beginning,
-    /// The end of the log, after the newest record.
-    End,
-    /// An absolute offset.
-    Offset(i64),
-    /// N records before the end.
-    Last(u64),
-    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
-    Time(i64),
+/// Parses a position. An age counts back from the current time.
+pub(crate) fn parse(text: &str) -> Result<Position, ValueError> {
+    Position::parse(text, values::now_ms())
 }
 
-impl Position {
-    /// Parses a position. An age such as `2h` counts back from `now_ms`.
-    fn parse(text: &str, now_ms: i64) -> Result<Self, String> {
-        let text = text.trim();
-        let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        let too_large = |_| format!("'{text}' is too large: at most {}", i64::MAX);
-        match (text.to_ascii_lowercase().as_str(), text.strip_prefix('-')) {
-            ("beginning" | "earliest" | "start" | "oldest", _) => Ok(Self::Beginning),
-            ("end" | "latest" | "newest", _) => Ok(Self::End),
-            _ if digits(text) => text.parse().map(Self::Offset).map_err(too_large),
-            (_, Some(count)) if digits(count) => {
-                count.parse::<i64>().map(|count| Self::Last(count.unsigned_abs())).map_err(too_large)
-            }
-            _ => values::timestamp_ms(text, now_ms).map(Self::Time).map_err(|reason| {
-                format!("{reason}\nA position is beginning, end, an offset like 42, -N, a time like 2026-01-31T09:30:00Z, or an age like 2h")
-            }),
-        }
-    }
+/// Parses the target of a reset. An age counts back from the current time.
+pub(crate) fn parse_target(text: &str) -> Result<Target, ValueError> {
+    Target::parse(text, values::now_ms())
 }
 
-impl FromStr for Position {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text, values::now_ms())
-    }
-}
-
-/// If an offset is also a recent date in the form YYYYMMDD, in Unix seconds or in Unix milliseconds, returns the position
-/// that selects that time.
-pub(crate) fn as_time(offset: i64, now_ms: i64) -> Option<String> {
-    const YEAR_MS: i64 = 365 * 86_400_000;
-    let date = format!("{}-{:02}-{:02}", offset / 10_000, offset / 100 % 100, offset % 100);
-    let is_recent = |time_ms| (now_ms - 10 * YEAR_MS..now_ms + YEAR_MS).contains(&time_ms);
-    [date, format!("@{offset}000"), format!("@{offset}")]
-        .into_iter()
-        .find(|text| values::timestamp_ms(text, now_ms).is_ok_and(is_recent))
-}
-
-/// The failure for an offset that is beyond the end of every partition, and that [`as_time`] recognizes as `time`.
-pub(crate) fn time_as_offset(flag: &str, offset: i64, time: &str) -> Failure {
-    Failure::failed(format!("offset {offset} is beyond the end of every partition and looks like a time"))
-        .advise(format!("for the time, use {flag} {time}; for the end of the log, use {flag} end"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// 2026-12-25T10:00:00Z.
-    const NOW_MS: i64 = 1_798_192_800_000;
-
-    #[test]
-    fn every_form_parses() {
-        for (text, expected) in [
-            ("beginning", Position::Beginning),
-            ("EARLIEST", Position::Beginning),
-            ("end", Position::End),
-            ("latest", Position::End),
-            ("0", Position::Offset(0)),
-            ("9223372036854775807", Position::Offset(i64::MAX)),
-            ("-3", Position::Last(3)),
-            ("-0", Position::Last(0)),
-            ("@1970-01-01T00:00:01Z", Position::Time(1000)),
-            ("2026-12-25T10:00:00Z", Position::Time(NOW_MS)),
-            ("@2026-12-25", Position::Time(NOW_MS - 36_000_000)),
-            ("@1798192800000", Position::Time(NOW_MS)),
-            ("90s", Position::Time(NOW_MS - 90_000)),
-            ("2h", Position::Time(NOW_MS - 7_200_000)),
-            ("1d", Position::Time(NOW_MS - 86_400_000)),
-        ] {
-            assert_eq!(Position::parse(text, NOW_MS), Ok(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn parse_errors_list_the_valid_forms() {
-        for text in ["", "-", "--1", "+1", "1.5", "soon", "- 1", "0x1", "@yesterday"] {
-            assert!(text.parse::<Position>().unwrap_err().contains("beginning"), "{text}");
-        }
-        assert!("9223372036854775808".parse::<Position>().unwrap_err().contains("at most"));
-    }
-
-    #[test]
-    fn only_recent_times_are_recognized_in_offsets() {
-        assert_eq!(as_time(20_261_225, NOW_MS).as_deref(), Some("2026-12-25"));
-        assert_eq!(as_time(1_798_192_800, NOW_MS).as_deref(), Some("@1798192800000"));
-        assert_eq!(as_time(NOW_MS, NOW_MS).as_deref(), Some("@1798192800000"));
-        for offset in [0, 42, 20_000_000, 99_999_999, 1_000_000_000, 2_147_483_647, i64::MAX] {
-            assert_eq!(as_time(offset, NOW_MS), None, "{offset}");
-        }
-    }
+/// The failure for an offset in `flag` that was probably meant as a time.
+pub(crate) fn time_as_offset(flag: &str, probable: &ProbableTime) -> Failure {
+    Failure::failed(probable.to_string()).advise(format!(
+        "for the time, use {flag} {}; for the end of the log, use {flag} end; for the offset, select a partition that \
+         has reached it",
+        probable.time
+    ))
 }

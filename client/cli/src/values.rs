@@ -1,6 +1,7 @@
-//! Adapts the parsers of `cairn-values` to the command line, and formats timestamps.
+//! Adapts the parsers of `cairn-values` to the command line.
 
-use jiff::{SignedDuration, Timestamp, civil::date};
+pub(crate) use cairn_values::format::timestamp as format_timestamp;
+use jiff::Timestamp;
 use std::{ops::RangeInclusive, str::FromStr, time::Duration};
 
 /// The default port of the gRPC listener.
@@ -49,32 +50,9 @@ pub(crate) fn address(text: &str) -> Result<String, String> {
     if address.ends_with(":0") { Err("the port must be from 1 to 65535".into()) } else { Ok(address) }
 }
 
-/// Parses a date, a time or an age into Unix milliseconds.
-pub(crate) fn timestamp_ms(text: &str, now_ms: i64) -> Result<i64, String> {
-    // As milliseconds, these numbers are in early 1970. The user more likely means Unix seconds or YYYYMMDD.
-    if let Some(number) = text.trim().strip_prefix('@').and_then(|digits| digits.parse::<i64>().ok())
-        && (10_000_000..10_000_000_000).contains(&number)
-    {
-        return Err(format!(
-            "@{number} is {}: for Unix seconds write @{number}000, and write a date as 2026-01-31",
-            format_timestamp(number)
-        ));
-    }
-    cairn_values::timestamp_ms(text, now_ms).map_err(|error| error.to_string())
-}
-
 /// The current time in Unix milliseconds.
 pub(crate) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
-}
-
-/// Formats a timestamp as RFC 3339 in UTC with milliseconds. A time outside the years 0 to 9999 is printed as a number.
-pub(crate) fn format_timestamp(timestamp_ms: i64) -> String {
-    // `Timestamp` does not reach the end of the year 9999, but `DateTime` does.
-    match date(1970, 1, 1).at(0, 0, 0, 0).checked_add(SignedDuration::from_millis(timestamp_ms)) {
-        Ok(time) if time.year() >= 0 => format!("{time:.3}Z"),
-        _ => format!("{timestamp_ms} ms"),
-    }
 }
 
 #[cfg(test)]
@@ -90,50 +68,6 @@ mod tests {
         }
         for text in ["", "s", "90", "0s", "-1s", "é", "999999999999999999s"] {
             assert!(text.parse::<DurationArg>().is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn known_timestamps_parse() {
-        // Checked against `date -d … +%s`.
-        for (text, expected) in [
-            ("1970-01-01T00:00:00Z", 0),
-            ("2026-11-24T18:37:43Z", 1_795_545_463_000),
-            ("2000-02-29T12:00:00.5+01:00", 951_822_000_500),
-            ("1969-12-31t23:59:59.999z", -1),
-            ("2024-05-01T00:00:00.1239Z", 1_714_521_600_123),
-        ] {
-            assert_eq!(timestamp_ms(text, 0), Ok(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn invalid_and_ambiguous_timestamps_are_rejected() {
-        for text in [
-            "",
-            "2024",
-            "2024-05-01T10:00:00Zx",
-            "2023-02-29T00:00:00Z",
-            "1900-02-29T00:00:00Z",
-            "2024-13-01T00:00:00Z",
-            "2024-01-01T24:00:00Z",
-            "2024-01-01T00:60:00Z",
-            "2024-01-01T00:00:61Z",
-            "@20261225",
-        ] {
-            assert!(timestamp_ms(text, 0).is_err(), "{text}");
-        }
-        assert!(timestamp_ms("@1798192800", 0).unwrap_err().contains("@1798192800000"));
-    }
-
-    #[test]
-    fn formatting_is_the_inverse_of_parsing() {
-        for text in ["2026-11-24T18:37:43.007Z", "0000-01-01T00:00:00.000Z", "1969-12-31T23:59:59.999Z"] {
-            assert_eq!(format_timestamp(timestamp_ms(text, 0).unwrap()), text);
-        }
-        assert_eq!(format_timestamp(253_402_300_799_999), "9999-12-31T23:59:59.999Z");
-        for extreme in [i64::MIN, -62_167_219_200_001, 253_402_300_800_000, i64::MAX] {
-            assert_eq!(format_timestamp(extreme), format!("{extreme} ms"));
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Formats counts, sizes and durations for people.
+//! Formats counts, sizes, durations and times for people.
+
+use jiff::{SignedDuration, civil::date};
 
 /// `1 line`, `2 lines`.
 pub fn counted(count: u64, noun: &str) -> String {
@@ -33,6 +35,15 @@ pub fn duration(duration_ms: u64) -> String {
         (0, 0, _) => format!("{minutes}m {}s", seconds % 60),
         (0, ..) => format!("{hours}h {minutes}m"),
         _ => format!("{days}d {hours}h"),
+    }
+}
+
+/// Formats a timestamp as RFC 3339 in UTC with milliseconds. A time outside the years 0 to 9999 is printed as a number.
+pub fn timestamp(timestamp_ms: i64) -> String {
+    // `Timestamp` does not reach the end of the year 9999, but `DateTime` does.
+    match date(1970, 1, 1).at(0, 0, 0, 0).checked_add(SignedDuration::from_millis(timestamp_ms)) {
+        Ok(time) if time.year() >= 0 => format!("{time:.3}Z"),
+        _ => format!("{timestamp_ms} ms"),
     }
 }
 

@@ -1,16 +1,20 @@
 //! One parser for each kind of value that people type into flags, environment variables and configuration files.
 //!
 //! Every parser ignores surrounding spaces and does no I/O. A parser rejects an ambiguous form and says why.
+//! [`reset`] turns a parsed position into a group's new offsets, for both the command line and the HTTP API.
 
 mod address;
 pub mod format;
+mod position;
+pub mod reset;
 mod size;
 mod time;
 mod words;
 
 pub use address::address;
+pub use position::{Position, ProbableTime};
 pub use size::size;
-pub use time::{duration, timestamp_ms};
+pub use time::{duration, strict_timestamp_ms, timestamp_ms};
 pub use words::{boolean, misspelled, nearest};
 
 /// Why a parser rejected a text, and what to write instead. The message does not repeat the text.

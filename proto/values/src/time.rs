@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo, civil, fmt::temporal::Pieces};
 
-use crate::{ValueError, is_digits};
+use crate::{ValueError, format, is_digits};
 
 /// A bare number with fewer digits could be a date (`20261225`) or Unix seconds instead of Unix milliseconds.
 const MIN_EPOCH_MS_DIGITS: usize = 12;
@@ -86,6 +86,23 @@ pub fn timestamp_ms(text: &str, now_ms: i64) -> Result<i64, ValueError> {
         return Err(ValueError::new("a time of day needs a date, such as 2026-12-25T10:00"));
     }
     age_ms(text).map(|age| now_ms.saturating_sub(age))
+}
+
+/// Parses a point in time like [`timestamp_ms`].
+///
+/// # Errors
+/// Also rejects `@` with 8 to 10 digits. As milliseconds, these numbers are in early 1970, so the user more likely means
+/// Unix seconds or YYYYMMDD.
+pub fn strict_timestamp_ms(text: &str, now_ms: i64) -> Result<i64, ValueError> {
+    if let Some(number) = text.trim().strip_prefix('@').and_then(|digits| digits.parse::<i64>().ok())
+        && (10_000_000..10_000_000_000).contains(&number)
+    {
+        return Err(ValueError::new(format!(
+            "@{number} is {}: for Unix seconds write @{number}000, and write a date as 2026-01-31",
+            format::timestamp(number)
+        )));
+    }
+    timestamp_ms(text, now_ms)
 }
 
 /// Parses `2h`, `-2h` or `2h ago` into milliseconds.
@@ -200,6 +217,50 @@ mod tests {
         ] {
             let message = timestamp_ms(text, NOW).unwrap_err().to_string();
             assert!(message.contains(reason), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn known_timestamps_parse() {
+        // Checked against `date -d … +%s`.
+        for (text, expected) in [
+            ("1970-01-01T00:00:00Z", 0),
+            ("2026-11-24T18:37:43Z", 1_795_545_463_000),
+            ("2000-02-29T12:00:00.5+01:00", 951_822_000_500),
+            ("1969-12-31t23:59:59.999z", -1),
+            ("2024-05-01T00:00:00.1239Z", 1_714_521_600_123),
+        ] {
+            assert_eq!(strict_timestamp_ms(text, 0), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn invalid_and_ambiguous_timestamps_are_rejected() {
+        for text in [
+            "",
+            "2024",
+            "2024-05-01T10:00:00Zx",
+            "2023-02-29T00:00:00Z",
+            "1900-02-29T00:00:00Z",
+            "2024-13-01T00:00:00Z",
+            "2024-01-01T24:00:00Z",
+            "2024-01-01T00:60:00Z",
+            "2024-01-01T00:00:61Z",
+            "@20261225",
+        ] {
+            assert!(strict_timestamp_ms(text, 0).is_err(), "{text}");
+        }
+        assert!(strict_timestamp_ms("@1798192800", 0).unwrap_err().to_string().contains("@1798192800000"));
+    }
+
+    #[test]
+    fn formatting_is_the_inverse_of_parsing() {
+        for text in ["2026-11-24T18:37:43.007Z", "0000-01-01T00:00:00.000Z", "1969-12-31T23:59:59.999Z"] {
+            assert_eq!(format::timestamp(strict_timestamp_ms(text, 0).unwrap()), text);
+        }
+        assert_eq!(format::timestamp(253_402_300_799_999), "9999-12-31T23:59:59.999Z");
+        for extreme in [i64::MIN, -62_167_219_200_001, 253_402_300_800_000, i64::MAX] {
+            assert_eq!(format::timestamp(extreme), format!("{extreme} ms"));
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     caller::Caller,
     methods::{COMMIT_OFFSETS, DELETE_OFFSETS, GET_LAG},
     problem::{Problem, Result},
-    reader::{Bounds, Start, leader},
+    reader::{invalid_position, leader},
 };
 use axum::{
     Json,
@@ -16,6 +16,7 @@ use cairn_proto::{
     internal_v1 as internal,
     v1::{self, ErrorCode},
 };
+use cairn_values::reset::{self, Rejection, Target};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::{IntoParams, ToSchema};
@@ -60,7 +61,8 @@ pub(crate) struct NewOffset {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Reset {
     /// `beginning`, `end`, an offset, `+N` or `-N` from the committed offset, a time, or an age such as `2h`. A position outside
-    /// the log becomes its start or end.
+    /// the log becomes its start or high watermark, and `end` stops before an open transaction. An offset that no partition has
+    /// reached is rejected if it looks like a recent time, such as `20260131`. Use `offsets` to commit such an offset.
     pub(crate) to: String,
     /// The default is every topic in which the group has an offset.
     #[serde(default)]
@@ -87,38 +89,42 @@ pub(super) struct TopicQuery {
 /// Committed offsets by topic and partition.
 type Committed = BTreeMap<String, BTreeMap<u32, i64>>;
 
-/// Returns the offset that a reset selects in one partition. `found` is the offset at the position, if it needs only the log.
-fn reset_offset(start: &Start, previous: Option<i64>, (bounds, found): (Bounds, i64)) -> Result<i64> {
-    let requested = match (start, previous) {
-        (Start::Relative(distance), Some(previous)) => previous.saturating_add(*distance),
-        (Start::Relative(_), None) => {
-            return Err(Problem::invalid("+N and -N need a committed offset in every partition"));
+fn rejection_problem(rejection: Rejection<'_>) -> Problem {
+    Problem::invalid(match rejection {
+        Rejection::NoCommittedOffset { topic, partition } => {
+            format!("+N and -N need a committed offset in every partition, and {topic}/{partition} has none")
         }
-        (Start::Group(_), _) => return Err(Problem::invalid("a group cannot be reset to another group")),
-        _ => found,
-    };
-    Ok(requested.clamp(bounds.start, bounds.end))
+        Rejection::ProbableTime(probable) => format!(
+            "{probable}: for the time, write {}; for the end of the log, write end; to commit exactly this offset, \
+             send \"offsets\" instead of \"reset\" to the HTTP API",
+            probable.time
+        ),
+    })
 }
 
 impl Caller {
     async fn plan_reset(&self, reset: Reset, committed: &Committed) -> Result<Vec<NewOffset>> {
-        let start = Start::parse(&reset.to, self.backend.now_ms())?;
+        if reset.to.starts_with("group:") {
+            return Err(Problem::invalid("a group cannot be reset to another group"));
+        }
+        let now_ms = self.backend.now_ms();
+        let target = Target::parse(&reset.to, now_ms).map_err(invalid_position)?;
         let topics: BTreeSet<String> = if reset.topics.is_empty() {
             committed.keys().cloned().collect()
         } else {
             reset.topics.into_iter().collect()
         };
-        let mut offsets = Vec::new();
-        for topic in topics {
-            let partitions: Vec<u32> =
-                self.routing(&topic).await?.partitions.iter().map(|found| found.partition).collect();
-            for (partition, located) in (0..).zip(self.locate(&topic, &partitions, &start).await?) {
-                let previous = committed.get(&topic).and_then(|offsets| offsets.get(&partition));
-                let offset = reset_offset(&start, previous.copied(), located)?;
-                offsets.push(NewOffset { topic: topic.clone(), partition, offset });
-            }
+        let mut partitions = Vec::new();
+        for topic in &topics {
+            partitions.extend(self.offsets_for_reset(topic, target, committed.get(topic)).await?);
         }
-        Ok(offsets)
+        let changes = reset::plan(target, &partitions, now_ms).map_err(rejection_problem)?;
+        let offsets = changes.iter().map(|change| NewOffset {
+            topic: change.topic.into(),
+            partition: change.partition,
+            offset: change.to,
+        });
+        Ok(offsets.collect())
     }
 
     /// Checks what a commit would, so that a dry run fails in the same way.
@@ -258,16 +264,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reset_stays_within_the_log() {
-        let reset = |start, previous, found| {
-            reset_offset(&start, previous, (Bounds { start: 10, end: 20 }, found)).ok()
-        };
-        assert_eq!(
-            [reset(Start::Offset(5), None, 5), reset(Start::Offset(25), None, 25)],
-            [Some(10), Some(20)]
-        );
-        assert_eq!(reset(Start::Relative(-3), Some(15), 20), Some(12));
-        assert_eq!(reset(Start::Relative(i64::MAX), Some(15), 20), Some(20));
-        assert_eq!(reset(Start::Relative(1), None, 20), None);
+    fn probable_time_problem_names_the_time_and_the_exact_commit() {
+        let probable = cairn_values::ProbableTime::detect(20_260_131, [4], 1_798_192_800_000).unwrap();
+        let Problem { status, detail, .. } = rejection_problem(Rejection::ProbableTime(probable));
+        assert_eq!(status, 400);
+        assert!(detail.contains("write 2026-01-31") && detail.contains("\"offsets\""), "{detail}");
     }
 }

@@ -7,8 +7,8 @@ mod offsets;
 mod start;
 
 pub(crate) use cursor::PARTITIONS_MAX;
-pub(crate) use offsets::{Bounds, leader};
-pub(crate) use start::Start;
+pub(crate) use offsets::leader;
+pub(crate) use start::invalid_position;
 
 use crate::{
     caller::{Caller, FAILOVER_TIMEOUT},
@@ -19,6 +19,7 @@ use axum::http::StatusCode;
 use cairn_proto::v1::{self, ErrorCode, offset_query::At, read_records_request};
 use cursor::{Cursor, Position, READS_MAX};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use start::Start;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::OwnedSemaphorePermit,
@@ -67,27 +68,22 @@ impl Reader {
         if partitions.len() > PARTITIONS_MAX {
             return Err(start::too_many_partitions());
         }
-        let committed = match &start {
-            Start::Group(group) => caller.describe_group(group).await?.offsets,
-            _ => Vec::new(),
+        let (at, committed) = match start {
+            Start::Group(group) => {
+                (cairn_values::Position::Beginning, caller.describe_group(&group).await?.offsets)
+            }
+            Start::At(at) => (at, Vec::new()),
         };
-        let position = |(partition, (bounds, found)): (u32, (Bounds, i64))| {
+        let position = |(partition, found): (u32, i64)| {
             let own =
                 committed.iter().find(|own| own.partition == partition && own.topic_id == routing.topic_id);
-            let offset = match start {
-                Start::Relative(distance) => {
-                    bounds.end.saturating_add(distance).clamp(bounds.start, bounds.end)
-                }
-                Start::Group(_) => own.map_or(bounds.start, |own| own.offset),
-                _ => found,
-            };
             Position {
                 partition,
-                offset,
+                offset: own.map_or(found, |own| own.offset),
                 last_epoch: own.map(|own| own.leader_epoch).filter(|epoch| *epoch >= 0),
             }
         };
-        let located = caller.locate(&topic, &partitions, &start).await?;
+        let located = caller.locate(&topic, &partitions, at).await?;
         let positions = partitions.into_iter().zip(located).map(position).collect();
         let cursor = Cursor { topic_id: routing.topic_id, positions, has_all_partitions };
         Ok(Self { caller, topic, cursor, _wait: None })
@@ -106,7 +102,10 @@ impl Reader {
             let routing = self.follow_topic().await?;
             let partitions: Vec<u32> =
                 self.cursor.positions.iter().map(|position| position.partition).collect();
-            let ends = self.caller.try_offsets(&routing, &partitions, At::Latest(true)).await;
+            let ends = self
+                .caller
+                .try_offsets(&routing, &partitions, At::Latest(true), v1::Isolation::ReadCommitted)
+                .await;
             if let Some(problem) =
                 ends.iter().filter_map(|end| end.as_ref().err()).find(|problem| !problem.retryable)
             {

@@ -1,24 +1,22 @@
 //! Looks up offsets at the partitions' leaders, with one call for each leader.
 
-use super::Start;
 use crate::{
     caller::{Caller, GATHER_TIMEOUT},
     methods::LIST_OFFSETS,
     problem::{Problem, Result},
 };
-use cairn_proto::v1::{self, ErrorCode, offset_query::At};
+use cairn_proto::v1::{self, ErrorCode, Isolation, offset_query::At};
+use cairn_values::{
+    Position,
+    reset::{PartitionOffsets, Target},
+};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
 /// Brokers reject more queries than `offset-queries-max`.
 const QUERIES_PER_CALL_MAX: usize = 1000;
-
-/// The readable offsets of a partition. The end is the last stable offset.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
-    pub(crate) start: i64,
-    pub(crate) end: i64,
-}
+/// The result of a lookup that no record matches.
+const NO_OFFSET: i64 = -1;
 
 /// Returns a partition's leader.
 pub(crate) fn leader(routing: &v1::TopicRouting, partition: u32) -> Result<u32> {
@@ -38,6 +36,7 @@ impl Caller {
         routing: &v1::TopicRouting,
         partitions: &[u32],
         at: At,
+        isolation: Isolation,
     ) -> Vec<Result<i64>> {
         let mut by_leader: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         let mut results = BTreeMap::new();
@@ -50,7 +49,7 @@ impl Caller {
         let mut calls = Vec::new();
         for (leader, partitions) in &by_leader {
             for chunk in partitions.chunks(QUERIES_PER_CALL_MAX) {
-                calls.push(self.query_leader(*leader, routing, chunk, at));
+                calls.push(self.query_leader(*leader, routing, chunk, at, isolation));
             }
         }
         results.extend(join_all(calls).await.into_iter().flatten());
@@ -64,12 +63,13 @@ impl Caller {
         routing: &v1::TopicRouting,
         partitions: &[u32],
         at: At,
+        isolation: Isolation,
     ) -> Vec<(u32, Result<i64>)> {
         let query = |partition: &u32| v1::OffsetQuery {
             topic_id: routing.topic_id.clone(),
             partition: *partition,
             leader_epoch: -1,
-            isolation: v1::Isolation::ReadCommitted.into(),
+            isolation: isolation.into(),
             at: Some(at),
         };
         let request = v1::ListOffsetsRequest { queries: partitions.iter().map(query).collect() };
@@ -86,34 +86,80 @@ impl Caller {
         }
     }
 
-    async fn offsets(&self, topic: &str, partitions: &[u32], at: At) -> Result<Vec<i64>> {
+    async fn offsets(
+        &self,
+        topic: &str,
+        partitions: &[u32],
+        at: At,
+        isolation: Isolation,
+    ) -> Result<Vec<i64>> {
         self.retry(|| async move {
-            self.try_offsets(&self.routing(topic).await?, partitions, at).await.into_iter().collect()
+            self.try_offsets(&self.routing(topic).await?, partitions, at, isolation)
+                .await
+                .into_iter()
+                .collect()
         })
         .await
     }
 
-    /// Returns the bounds of each of some distinct partitions, and the offset that `start` selects in it. That offset is the end
-    /// for a position that depends on more than the log.
-    pub(crate) async fn locate(
+    /// Returns the offset at which a reader starts in each of some distinct partitions. A reader's end is the last stable
+    /// offset.
+    pub(super) async fn locate(
         &self,
         topic: &str,
         partitions: &[u32],
-        start: &Start,
-    ) -> Result<Vec<(Bounds, i64)>> {
-        let starts = self.offsets(topic, partitions, At::Earliest(true)).await?;
+        position: Position,
+    ) -> Result<Vec<i64>> {
+        let look_up = |at| self.offsets(topic, partitions, at, Isolation::ReadCommitted);
+        let starts = look_up(At::Earliest(true)).await?;
         // Look up the end before the time. The other order would skip a record that arrives between the two lookups.
-        let ends = self.offsets(topic, partitions, At::Latest(true)).await?;
-        let found = match start {
-            Start::Beginning => starts.clone(),
-            Start::Offset(offset) => vec![*offset; partitions.len()],
-            Start::Time(time_ms) => self.offsets(topic, partitions, At::TimestampMs(*time_ms)).await?,
-            Start::End | Start::Relative(_) | Start::Group(_) => ends.clone(),
+        let ends = look_up(At::Latest(true)).await?;
+        let found = match position {
+            Position::Time(time_ms) => look_up(at_time(time_ms)).await?,
+            _ => vec![NO_OFFSET; partitions.len()],
         };
-        let bounds = starts.into_iter().zip(ends).map(|(start, end)| Bounds { start, end: end.max(start) });
-        Ok(bounds
-            .zip(found)
-            .map(|(bounds, found)| (bounds, if found < 0 { bounds.end } else { found }))
-            .collect())
+        let offsets = starts.into_iter().zip(ends).zip(found).map(|((start, end), found)| match position {
+            Position::Beginning => start,
+            Position::End => end,
+            Position::Offset(offset) => offset,
+            Position::Last(count) => end.saturating_sub_unsigned(count).max(start),
+            Position::Time(_) if found < 0 => end.max(start),
+            Position::Time(_) => found,
+        });
+        Ok(offsets.collect())
     }
+
+    /// Looks up the offsets that a reset to `target` needs, in every partition of a topic.
+    pub(crate) async fn offsets_for_reset<'a>(
+        &self,
+        topic: &'a str,
+        target: Target,
+        committed: Option<&BTreeMap<u32, i64>>,
+    ) -> Result<Vec<PartitionOffsets<'a>>> {
+        let partitions: Vec<u32> =
+            self.routing(topic).await?.partitions.iter().map(|found| found.partition).collect();
+        let look_up = |at, isolation| self.offsets(topic, &partitions, at, isolation);
+        let starts = look_up(At::Earliest(true), Isolation::ReadUncommitted).await?;
+        let ends = look_up(At::Latest(true), Isolation::ReadUncommitted).await?;
+        let found = match target {
+            Target::Time(time_ms) => look_up(at_time(time_ms), Isolation::ReadUncommitted).await?,
+            Target::End => look_up(At::Latest(true), Isolation::ReadCommitted).await?,
+            _ => vec![NO_OFFSET; partitions.len()],
+        };
+        let offsets = partitions.iter().zip(starts).zip(ends).zip(found);
+        let offsets = offsets.map(|(((partition, log_start), high_watermark), found)| PartitionOffsets {
+            topic,
+            partition: *partition,
+            committed: committed.and_then(|offsets| offsets.get(partition)).copied(),
+            log_start,
+            high_watermark,
+            found: (found >= 0).then_some(found),
+        });
+        Ok(offsets.collect())
+    }
+}
+
+/// Brokers reject a negative timestamp, so a time before 1970 becomes 0.
+fn at_time(time_ms: i64) -> At {
+    At::TimestampMs(time_ms.max(0))
 }

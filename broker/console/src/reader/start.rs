@@ -1,42 +1,29 @@
-//! Parses where a reader starts or a group is reset to, and which partitions it concerns. Does no I/O.
+//! Parses where a reader starts, and which partitions it reads. Does no I/O.
 
 use super::cursor::PARTITIONS_MAX;
 use crate::problem::{Problem, Result};
+use cairn_values::{Position, ValueError};
 use std::collections::BTreeSet;
 
-/// A position that is resolved separately for each partition.
+/// Where a reader starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
-    Beginning,
-    End,
-    Offset(i64),
-    /// A distance from the end for a reader, and from the committed offset for a reset.
-    Relative(i64),
-    /// The first record at or after this time, in Unix milliseconds.
-    Time(i64),
+pub(super) enum Start {
+    At(Position),
     /// The committed offsets of a group.
     Group(String),
 }
 
 impl Start {
-    pub(crate) fn parse(text: &str, now_ms: i64) -> Result<Self> {
-        if let Some(group) = text.strip_prefix("group:") {
-            return Ok(Self::Group(group.into()));
+    pub(super) fn parse(text: &str, now_ms: i64) -> Result<Self> {
+        match text.strip_prefix("group:") {
+            Some(group) => Ok(Self::Group(group.into())),
+            None => Position::parse(text, now_ms).map(Self::At).map_err(invalid_position),
         }
-        let text = text.trim();
-        Ok(match (text, text.parse()) {
-            ("beginning" | "earliest", _) => Self::Beginning,
-            ("end" | "latest", _) => Self::End,
-            (_, Ok(distance)) if text.starts_with(['-', '+']) => Self::Relative(distance),
-            (_, Ok(offset)) => Self::Offset(offset),
-            _ => Self::Time(cairn_values::timestamp_ms(text, now_ms).map_err(|error| {
-                Problem::invalid(format!(
-                    "invalid position: {error}. A position is beginning, end, an offset such as 42, -N, a time such as \
-                     2026-01-31T09:30:00Z, or an age such as 2h"
-                ))
-            })?.max(0)),
-        })
     }
+}
+
+pub(crate) fn invalid_position(error: ValueError) -> Problem {
+    Problem::invalid(format!("invalid position: {error}").replace('\n', ". "))
 }
 
 pub(super) fn too_many_partitions() -> Problem {
@@ -70,17 +57,20 @@ mod tests {
     #[test]
     fn every_form_of_position_parses() {
         let parse = |text| Start::parse(text, 10_000_000).ok();
-        assert_eq!(parse(" end "), Some(Start::End));
-        assert_eq!(
-            [parse("42"), parse("-5"), parse("+5")],
-            [Start::Offset(42), Start::Relative(-5), Start::Relative(5)].map(Some)
-        );
-        assert_eq!(
-            [parse("2h"), parse("1970-01-01T00:00:01Z")],
-            [Start::Time(2_800_000), Start::Time(1000)].map(Some)
-        );
+        for (text, position) in [
+            (" end ", Position::End),
+            ("OLDEST", Position::Beginning),
+            ("20260131", Position::Offset(20_260_131)),
+            ("-5", Position::Last(5)),
+            ("2h", Position::Time(2_800_000)),
+            ("1970-01-01T00:00:01Z", Position::Time(1000)),
+        ] {
+            assert_eq!(parse(text), Some(Start::At(position)), "{text}");
+        }
         assert_eq!(parse("group: a:b"), Some(Start::Group(" a:b".into())));
-        assert_eq!([parse(""), parse("--1"), parse("soon")], [None, None, None]);
+        for text in ["", "--1", "soon", "+5", "@20260131"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -32,8 +32,8 @@ pub(crate) struct EventsArgs {
     follow: bool,
 }
 
-fn parse_since(text: &str) -> Result<i64, String> {
-    values::timestamp_ms(text, values::now_ms())
+fn parse_since(text: &str) -> Result<i64, cairn_values::ValueError> {
+    cairn_values::strict_timestamp_ms(text, values::now_ms())
 }
 
 /// Runs the command.

@@ -5,10 +5,10 @@ use crate::{
     failure::Failure,
     format::{self, Template},
     output::Output,
-    position::Position,
-    values,
+    position, values,
 };
 use cairn_client::Isolation;
+use cairn_values::Position;
 use clap::{Args, ValueEnum};
 use regex_lite::Regex;
 use std::time::Duration;
@@ -55,11 +55,12 @@ pub(crate) struct ConsumeArgs {
         visible_alias = "offset",
         value_name = "POSITION",
         default_value = "beginning",
-        allow_hyphen_values = true
+        allow_hyphen_values = true,
+        value_parser = position::parse
     )]
     pub(super) from: Position,
     /// Stop before this position in each partition; takes the forms of --from, and implies --exit-at-end
-    #[arg(long, visible_alias = "to", value_name = "POSITION", allow_hyphen_values = true)]
+    #[arg(long, visible_alias = "to", value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse)]
     pub(super) until: Option<Position>,
     /// Exit after N records
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["num", "max-messages"], value_name = "N")]

@@ -2,8 +2,9 @@
 //! only after their records are flushed, so no record is lost. After a crash, the last records may be printed twice.
 
 use super::{BUFFER_BYTES, ConsumeArgs, Selection, flush, ready_now, render::Renderer};
-use crate::{closed_pipe, failure::Failure, position::Position, session::Session, stopwatch::Stopwatch};
+use crate::{closed_pipe, failure::Failure, session::Session, stopwatch::Stopwatch};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
+use cairn_values::Position;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How often flushed records are committed while records keep arriving.

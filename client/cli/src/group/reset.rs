@@ -4,15 +4,16 @@
 use crate::{
     exit::Exit,
     failure::Failure,
-    position::{self, Position},
+    position,
     session::Session,
     table::{self, Align, Table},
     values,
 };
 use cairn_client::{GroupError, OffsetAt};
+use cairn_values::reset::{self, OffsetChange, PartitionOffsets, Rejection, Target};
 use clap::Args;
 use serde_json::json;
-use std::{collections::BTreeMap, str::FromStr};
+use std::collections::BTreeMap;
 
 /// Arguments of `group reset-offsets`.
 #[derive(Debug, Args)]
@@ -31,54 +32,15 @@ pub(crate) struct ResetArgs {
     /// New position in each partition: beginning (earliest), end (latest), an offset, +N or -N from the committed offset,
     /// an age such as 2h, a date or time such as 2026-01-31T09:30 (UTC unless it has an offset), or @UNIX_MILLISECONDS.
     /// Positions outside the log are clamped to its start or end
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse_target)]
     to: Target,
     /// Print the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
 }
 
-/// The value of `--to`. It is resolved separately for each partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
-    Beginning,
-    End,
-    Offset(i64),
-    /// Relative to the committed offset.
-    Shift(i64),
-    /// Milliseconds since the Unix epoch.
-    Time(i64),
-}
-
-impl FromStr for Target {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(count) = text.strip_prefix('+').and_then(|count| count.parse::<u64>().ok()) {
-            return Ok(Self::Shift(0_i64.saturating_add_unsigned(count)));
-        }
-        Ok(match text.parse()? {
-            Position::Beginning => Self::Beginning,
-            Position::End => Self::End,
-            Position::Offset(offset) => Self::Offset(offset),
-            Position::Last(count) => Self::Shift(0_i64.saturating_sub_unsigned(count)),
-            Position::Time(timestamp_ms) => Self::Time(timestamp_ms),
-        })
-    }
-}
-
 /// Committed offsets by topic and partition.
 type Committed = BTreeMap<String, BTreeMap<u32, i64>>;
-
-/// The old and new committed offset of one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct OffsetChange {
-    partition: u32,
-    from: Option<i64>,
-    to: i64,
-    /// The requested offset, before it was clamped to the log.
-    requested: i64,
-}
 
 pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failure> {
     let committed = committed(args, session).await?;
@@ -88,26 +50,24 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
         return Err(Failure::new(Exit::NotFound, format!("group '{}' has no committed offsets", args.name))
             .advise("name the topics with --topic, or list groups with: cairn group list"));
     }
-    let mut plan = BTreeMap::new();
+    let mut by_topic = BTreeMap::new();
     for topic in topics {
-        plan.insert(topic.as_str(), changes(args, session, topic, committed.get(topic)).await?);
+        by_topic.insert(topic, look_up(args, session, topic, committed.get(topic)).await?);
     }
-    let entries = || plan.iter().flat_map(|(topic, changes)| changes.iter().map(|entry| (*topic, entry)));
-    if let Target::Offset(offset) = args.to
-        && entries().all(|(_, entry)| entry.to < offset)
-        && let Some(time) = position::as_time(offset, values::now_ms())
-    {
-        return Err(position::time_as_offset("--to", offset, &time));
-    }
+    let partitions: Vec<_> = by_topic.into_values().flatten().collect();
+    let plan = reset::plan(args.to, &partitions, values::now_ms()).map_err(|rejection| match rejection {
+        Rejection::NoCommittedOffset { topic, partition } => no_committed_offset(args, topic, partition),
+        Rejection::ProbableTime(probable) => position::time_as_offset("--to", &probable),
+    })?;
     if !args.dry_run {
-        let offsets = entries().map(|(topic, entry)| (topic.to_owned(), entry.partition, entry.to));
+        let offsets = plan.iter().map(|entry| (entry.topic.to_owned(), entry.partition, entry.to));
         session.client.admin().set_group_offsets(&args.name, offsets).await?;
     }
     if session.output.is_json() {
-        for (topic, entry) in entries() {
+        for entry in &plan {
             let value = json!({
                 "group": args.name,
-                "topic": topic,
+                "topic": entry.topic,
                 "partition": entry.partition,
                 "from": entry.from,
                 "to": entry.to,
@@ -118,10 +78,10 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
         }
         return Ok(());
     }
-    for (topic, changes) in &plan {
-        session.output.print(&(), || text(args, topic, changes))?;
+    for changes in plan.chunk_by(|left, right| left.topic == right.topic) {
+        session.output.print(&(), || text(args, changes))?;
     }
-    let beyond = entries().filter(|(_, entry)| entry.requested > entry.to).count();
+    let beyond = plan.iter().filter(|entry| entry.requested > entry.to).count();
     if beyond > 0 {
         let partitions = table::counted(beyond as u64, "partition");
         session.output.print_note(&format!(
@@ -149,12 +109,13 @@ async fn committed(args: &ResetArgs, session: &Session) -> Result<Committed, Fai
     Ok(committed)
 }
 
-async fn changes(
+/// Looks up the offsets of the selected partitions of one topic.
+async fn look_up<'a>(
     args: &ResetArgs,
     session: &Session,
-    topic: &str,
+    topic: &'a str,
     committed: Option<&BTreeMap<u32, i64>>,
-) -> Result<Vec<OffsetChange>, Failure> {
+) -> Result<Vec<PartitionOffsets<'a>>, Failure> {
     let count = session.describe(topic, args.partition).await?.summary.partitions;
     let partitions: Vec<u32> = args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]);
     let lookup = async |at| {
@@ -164,32 +125,22 @@ async fn changes(
     let (starts, ends) = (lookup(OffsetAt::Earliest).await?, lookup(OffsetAt::Latest).await?);
     let found = match args.to {
         Target::Time(timestamp_ms) => lookup(OffsetAt::Timestamp(timestamp_ms)).await?,
-        // Stop before an open transaction, so that the group does not receive only its later records.
         Target::End => {
             let stable = session.client.admin().last_stable_offsets(topic, &partitions).await?;
             stable.into_iter().map(|stable| stable.offset).collect()
         }
         _ => vec![None; partitions.len()],
     };
-    let mut changes = Vec::with_capacity(partitions.len());
-    for (((partition, start), end), found) in partitions.iter().zip(starts).zip(ends).zip(found) {
-        let (start, end) = (start.unwrap_or(0), end.unwrap_or(0));
-        let from = committed.and_then(|offsets| offsets.get(partition)).copied();
-        let requested = match (args.to, from) {
-            (Target::Beginning, _) => start,
-            (Target::Offset(offset), _) => offset,
-            (Target::Shift(count), Some(from)) => from.saturating_add(count),
-            (Target::Shift(_), None) => return Err(no_committed_offset(args, topic, *partition)),
-            (Target::End | Target::Time(_), _) => found.unwrap_or(end),
-        };
-        changes.push(OffsetChange {
-            partition: *partition,
-            from,
-            to: requested.clamp(start, end.max(start)),
-            requested,
-        });
-    }
-    Ok(changes)
+    let offsets = partitions.iter().zip(starts).zip(ends).zip(found);
+    let offsets = offsets.map(|(((partition, start), end), found)| PartitionOffsets {
+        topic,
+        partition: *partition,
+        committed: committed.and_then(|offsets| offsets.get(partition)).copied(),
+        log_start: start.unwrap_or(0),
+        high_watermark: end.unwrap_or(0),
+        found,
+    });
+    Ok(offsets.collect())
 }
 
 fn no_committed_offset(args: &ResetArgs, topic: &str, partition: u32) -> Failure {
@@ -200,7 +151,9 @@ fn no_committed_offset(args: &ResetArgs, topic: &str, partition: u32) -> Failure
         .detail("partition", partition)
 }
 
-fn text(args: &ResetArgs, topic: &str, changes: &[OffsetChange]) -> String {
+/// Formats the changes of one topic.
+fn text(args: &ResetArgs, changes: &[OffsetChange<'_>]) -> String {
+    let topic = changes.first().map_or("", |change| change.topic);
     let mut table = Table::new(&[("PARTITION", Align::Right), ("FROM", Align::Right), ("TO", Align::Right)]);
     for entry in changes {
         let from = entry.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
@@ -208,29 +161,4 @@ fn text(args: &ResetArgs, topic: &str, changes: &[OffsetChange]) -> String {
     }
     let done = if args.dry_run { "would resume" } else { "will resume" };
     format!("group '{}' {done} in topic '{}' at:\n{}", args.name, topic, table.render())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_form_parses() {
-        assert_eq!("beginning".parse(), Ok(Target::Beginning));
-        assert_eq!("end".parse(), Ok(Target::End));
-        assert_eq!("42".parse(), Ok(Target::Offset(42)));
-        assert_eq!("+3".parse(), Ok(Target::Shift(3)));
-        assert_eq!("-3".parse(), Ok(Target::Shift(-3)));
-        assert_eq!("@1970-01-01T00:00:01Z".parse(), Ok(Target::Time(1000)));
-        assert!(matches!("2h".parse(), Ok(Target::Time(_))));
-    }
-
-    #[test]
-    fn parse_errors_list_the_valid_forms() {
-        for text in ["", "-", "+", "--1", "1.5", "h", "é"] {
-            assert!(text.parse::<Target>().unwrap_err().contains("beginning"), "{text}");
-        }
-        assert!("9999999999999999999".parse::<Target>().unwrap_err().contains("at most"));
-        assert!("@yesterday".parse::<Target>().unwrap_err().contains("2026-01-31"));
-    }
 }
