@@ -9,11 +9,11 @@ mod probe;
 mod topic;
 
 use crate::{
-    command_line::GlobalArgs, failure::Failure, interrupt::Interrupt, output::Output, table::printable,
+    failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, output::Output, table::printable,
     values::DurationArg,
 };
 use metrics::Metrics;
-use probe::Target;
+use probe::TOPIC;
 use serde_json::json;
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -23,15 +23,10 @@ use tokio::{
     task::JoinSet,
     time::{MissedTickBehavior, sleep, timeout},
 };
-use topic::CanaryTopic;
+use topic::{CanaryTopic, Targets};
 
-/// The name of the canary's topic. It is fixed, so that the canary never writes to or reassigns an application's topic.
-const TOPIC: &str = "cairn-canary";
 /// The number of probe intervals between two checks of the brokers and the topic.
 const INTERVALS_PER_REFRESH: u32 = 5;
-
-/// The partitions to probe, one per broker.
-type Targets = Vec<Arc<Target>>;
 
 /// Arguments of `canary`.
 #[derive(Debug, clap::Args)]

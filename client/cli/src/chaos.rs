@@ -7,9 +7,11 @@
 mod args;
 mod commands;
 mod experiment;
+mod fault;
 mod injector;
 mod local;
 mod losses;
+mod measurement;
 mod report;
 mod safety;
 mod schedule;
@@ -18,19 +20,20 @@ pub(crate) use args::ChaosArgs;
 
 use crate::{
     cluster::up::StopSignals,
-    command_line::GlobalArgs,
     failure::Failure,
+    global_args::GlobalArgs,
     history::{Recorder, check},
     output::Output,
     session,
     stopwatch::Stopwatch,
-    verify::cluster::{clean_up, outcome::RunOutcome},
+    verify::cluster::{cleanup::clean_up, outcome::RunOutcome},
     workload::{self, Workload, WorkloadOptions},
 };
 use args::{ChaosCommand, RunArgs};
 use cairn_client::Client;
-use experiment::{Experiment, Measurement};
+use experiment::Experiment;
 use injector::Injector;
+use measurement::Measurement;
 use report::Report;
 use schedule::Schedule;
 

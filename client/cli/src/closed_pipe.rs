@@ -58,7 +58,7 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(10), closed).await.unwrap();
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn regular_file_is_never_reported_as_closed() {
         let file = tempfile::tempfile().unwrap();
         assert!(tokio::time::timeout(Duration::from_millis(20), wait_for_hangup(file.into())).await.is_err());

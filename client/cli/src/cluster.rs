@@ -4,6 +4,7 @@ mod balancer;
 mod config;
 pub(crate) mod declare_lost;
 mod decommission;
+mod degraded;
 mod drain;
 pub(crate) mod events;
 mod feature_level;
@@ -23,11 +24,9 @@ use crate::{
 };
 use cairn_client::{BrokerStatus, ClusterStatus, DegradedPartition, QuorumLoss};
 use clap::Subcommand;
+use degraded::degraded_text;
 use serde_json::{Value, json};
 use std::fmt::Write;
-
-/// The number of partitions that are listed by name for each problem.
-const NAMES_SHOWN_MAX: usize = 8;
 
 /// Subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
@@ -245,36 +244,6 @@ fn loss_text(loss: &QuorumLoss) -> String {
     let [reason, advice] = [&loss.reason, &loss.advice].map(|text| table::printable(text));
     let ago = table::duration(loss.silent_for_ms);
     format!("problem: {reason}\n  {advice}\n\nThe status below is from {ago} ago and may be out of date.\n\n")
-}
-
-/// Groups degraded partitions as (reason, advice, names), so that one stopped broker does not fill the screen.
-fn causes(status: &ClusterStatus) -> Vec<(&str, &str, Vec<String>)> {
-    let mut causes: Vec<(&str, &str, Vec<String>)> = Vec::new();
-    for degraded in &status.degraded {
-        let name = format!("{}/{}", degraded.topic, degraded.partition);
-        match causes.iter_mut().find(|(reason, ..)| *reason == degraded.reason) {
-            Some((.., names)) => names.push(name),
-            None => causes.push((&degraded.reason, &degraded.advice, vec![name])),
-        }
-    }
-    causes
-}
-
-fn partition_names(names: &[String]) -> String {
-    let shown = names.iter().take(NAMES_SHOWN_MAX).cloned().collect::<Vec<_>>().join(" ");
-    match names.len().saturating_sub(NAMES_SHOWN_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
-}
-
-fn degraded_text(status: &ClusterStatus) -> String {
-    let mut text = String::new();
-    for (reason, advice, names) in causes(status) {
-        let [reason, advice, shown] = [reason, advice, &partition_names(&names)].map(table::printable);
-        let _ = writeln!(text, "\ndegraded: {reason}\n  {advice}\n  partitions: {shown}");
-    }
-    text
 }
 
 fn brokers_text(status: &ClusterStatus) -> String {

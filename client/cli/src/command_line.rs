@@ -1,4 +1,4 @@
-//! Defines the commands and the global options.
+//! Defines the commands and parses the process's arguments.
 
 use crate::{
     acl::{self, AclCommand},
@@ -7,9 +7,9 @@ use crate::{
     chaos::ChaosArgs,
     cluster::ClusterCommand,
     consume::ConsumeArgs,
-    credentials::CredentialArgs,
     doctor::DoctorArgs,
     exit,
+    global_args::CommonOptions,
     group::GroupCommand,
     mirror::{self, MirrorArgs},
     output::OutputFormat,
@@ -20,10 +20,9 @@ use crate::{
     topic::TopicCommand,
     transaction::{self, TransactionCommand},
     user::UserCommand,
-    values::DurationArg,
     verify::VerifyArgs,
 };
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, parser::ValueSource};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
 /// Printed at the end of `cairn group --help`.
@@ -42,14 +41,7 @@ Examples:
 #[command(name = "cairn", version, after_help = exit::help(), arg_required_else_help = true)]
 pub(crate) struct CommandLine {
     #[command(flatten)]
-    pub(crate) global: GlobalArgs,
-    /// Saved profile that supplies the options which no flag or environment variable sets; an empty name selects none
-    /// [default: the current profile]
-    #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", env = "CAIRN_PROFILE")]
-    pub(crate) profile: Option<String>,
-    /// Whether the brokers come from a flag, the environment or the default. A profile replaces only the default.
-    #[arg(skip)]
-    pub(crate) broker_source: Option<ValueSource>,
+    pub(crate) options: CommonOptions,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -59,54 +51,10 @@ impl CommandLine {
     pub(crate) fn from_process() -> Result<Self, clap::Error> {
         let mut command = mirror::allow_topic_named_status(Self::command(), std::env::args_os());
         let matches = command.try_get_matches_from_mut(std::env::args_os())?;
-        let line = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
-        Ok(Self { broker_source: matches.value_source("broker"), ..line })
+        let mut line = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+        line.options.broker_source = matches.value_source("broker");
+        Ok(line)
     }
-}
-
-/// Options that every command accepts.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct GlobalArgs {
-    /// Comma-separated gRPC addresses of brokers; one is enough to discover the rest of the cluster. The port defaults to 9095
-    #[arg(
-        short,
-        long,
-        visible_aliases = ["brokers", "bootstrap-server"],
-        alias = "bootstrap-servers",
-        global = true,
-        help_heading = "Global options",
-        value_name = "HOST:PORT",
-        env = "CAIRN_BROKER",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:9095",
-        value_parser = crate::values::address
-    )]
-    pub(crate) broker: Vec<String>,
-    /// Output format for results and errors
-    #[arg(
-        long,
-        global = true,
-        help_heading = "Global options",
-        value_enum,
-        ignore_case = true,
-        default_value_t,
-        value_name = "FORMAT"
-    )]
-    pub(crate) output: OutputFormat,
-    /// Timeout for establishing a TCP connection [default: 3s]
-    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) connect_timeout: Option<DurationArg>,
-    /// Reconnect after receiving nothing from a broker for this long [default: 2.5 seconds, more on links with a long round trip]
-    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) silence_timeout: Option<DurationArg>,
-    /// Timeout for each request [default: 30s]
-    #[arg(long, global = true, help_heading = "Global options", value_name = "DURATION")]
-    pub(crate) request_timeout: Option<DurationArg>,
-    #[command(flatten)]
-    pub(crate) credentials: CredentialArgs,
-    /// The contents of the files that `credentials` names.
-    #[arg(skip)]
-    pub(crate) security: cairn_client::Security,
 }
 
 /// The top-level commands.
@@ -164,14 +112,6 @@ pub(crate) enum Command {
         #[arg(ignore_case = true)]
         shell: Shell,
     },
-}
-
-/// Parses `NAME=VALUE`.
-pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("expected NAME=VALUE".into()),
-    }
 }
 
 /// Returns the format that `--output` selects, so that a parse error can also be printed in that format.

@@ -2,31 +2,20 @@
 //! are ready and flushed as soon as none is.
 
 mod args;
+mod buffer;
 mod grouped;
 mod limit;
 mod render;
 
-use crate::{
-    closed_pipe, exit::Exit, failure::Failure, output::print_bytes, position, session::Session, values,
-};
+use crate::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
 pub(crate) use args::ConsumeArgs;
+use args::Selection;
+use buffer::{BUFFER_BYTES, flush, ready_now};
 use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
 use cairn_values::{Position, ProbableTime};
 use limit::ReadLimit;
 use render::Renderer;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
-    pin::pin,
-    sync::Arc,
-    task::Poll,
-};
-
-/// The buffer is flushed at this size, or earlier if no record is ready.
-const BUFFER_BYTES: usize = 64 * 1024;
-
-/// The partitions to read, by topic.
-type Selection = BTreeMap<Arc<str>, Vec<u32>>;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Prints records until a stop condition is met, an error occurs or the user interrupts.
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
@@ -195,36 +184,5 @@ impl Printer {
             self.consumer.pause(&partition.0, partition.1)?;
         }
         Ok(())
-    }
-}
-
-/// Flushes the buffer. Clears it even if the write fails, so that nothing is printed twice.
-fn flush(buffer: &mut Vec<u8>) -> Result<(), Failure> {
-    if buffer.is_empty() {
-        return Ok(());
-    }
-    let written = print_bytes(buffer);
-    buffer.clear();
-    written
-}
-
-/// Polls a cancel-safe future once and returns its output if it is ready.
-async fn ready_now<Work: Future>(work: Work) -> Option<Work::Output> {
-    let mut work = pin!(work);
-    poll_fn(|context| match work.as_mut().poll(context) {
-        Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending => Poll::Ready(None),
-    })
-    .await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn ready_now_does_not_wait_for_a_pending_future() {
-        assert_eq!(ready_now(std::future::pending::<()>()).await, None);
-        assert_eq!(ready_now(async { 7 }).await, Some(7));
     }
 }

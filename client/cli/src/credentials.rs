@@ -3,18 +3,15 @@
 
 mod files;
 
+pub(crate) use files::read_secret;
+
 use crate::failure::Failure;
 use cairn_client::Security;
 use clap::Args;
-use std::{
-    fs::File,
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
 const HEADING: &str = "Security options";
 const PASSWORD_VARIABLE: &str = "CAIRN_PASSWORD";
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// How to connect and log in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
@@ -86,8 +83,12 @@ impl CredentialArgs {
 
     /// Reads the files. The client reads them again as it needs them.
     pub(crate) fn load(&self) -> Result<Security, Failure> {
-        let security =
-            if self.uses_tls() { Security::default().tls(files::tls(self)?) } else { Security::default() };
+        let mut security = Security::default();
+        if self.uses_tls() {
+            let tls =
+                files::tls(self.ca_file.as_deref(), self.cert_file.as_deref(), self.key_file.as_deref())?;
+            security = security.tls(tls);
+        }
         match (&self.username, self.token_file.clone()) {
             (Some(user), _) => {
                 if let Some(path) = self.password_file.clone() {
@@ -108,28 +109,6 @@ impl CredentialArgs {
             (None, None) => Ok(security),
         }
     }
-}
-
-/// Reads a file, or standard input for `-`.
-#[expect(clippy::disallowed_methods, reason = "the user's file is not broker data")]
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    let read = match path.to_str() {
-        Some("-") => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
-        _ => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
-    };
-    read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
-}
-
-/// Reads the first line of a file. Spaces are part of it.
-pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
-    let invalid = |problem| Failure::usage(format!("{}: {problem}", path.display()));
-    let text = String::from_utf8(read(path)?)
-        .ok()
-        .filter(|text| !text.contains('\0'))
-        .ok_or_else(|| invalid("save it as UTF-8 text"))?;
-    let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
-    line.map(str::to_owned).ok_or_else(|| invalid("its first line is empty"))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ pub(crate) use collect::collect;
 pub(crate) use render::headline;
 
 use crate::{
-    command_line::GlobalArgs,
     exit::Exit,
     failure::Failure,
+    global_args::GlobalArgs,
     interrupt::Interrupt,
     output::{self, Output, OutputFormat},
 };

@@ -3,6 +3,7 @@
 mod delete_offsets;
 mod describe;
 mod reset;
+mod summary;
 
 use crate::{
     failure::Failure,
@@ -12,7 +13,8 @@ use crate::{
 use cairn_client::{GroupError, GroupKind, GroupLag, GroupSummary};
 use clap::Subcommand;
 use reset::ResetArgs;
-use serde_json::{Value, json};
+use serde_json::json;
+use summary::{kind, summary_json};
 
 /// Subcommands of `group`.
 #[derive(Debug, Subcommand)]
@@ -110,25 +112,6 @@ fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
         table.row(cells.into_iter().chain(lag));
     }
     table.render()
-}
-
-/// The group's kind, which determines where partitions are assigned. `classic` is the term that Kafka's tools use.
-fn kind(group: &GroupSummary) -> &'static str {
-    match group.kind {
-        GroupKind::Classic => "classic",
-        GroupKind::Native => "native",
-    }
-}
-
-fn summary_json(group: &GroupSummary) -> Value {
-    json!({
-        "group": group.name,
-        "kind": kind(group),
-        "state": group.state,
-        "epoch": group.epoch,
-        "protocol": group.protocol,
-        "members": group.members,
-    })
 }
 
 #[cfg(test)]

@@ -15,9 +15,11 @@ mod credentials;
 mod doctor;
 mod encoding;
 mod escape;
+mod event;
 mod exit;
 mod failure;
 mod format;
+mod global_args;
 mod group;
 pub mod history;
 mod in_flight;
@@ -66,8 +68,8 @@ pub fn run() -> ExitCode {
         Ok(line) => line,
         Err(error) => return print_clap_output(&error),
     };
-    let output = Output::new(line.global.output);
-    if line.global.output == OutputFormat::Nagios {
+    let output = Output::new(line.options.global.output);
+    if line.options.global.output == OutputFormat::Nagios {
         return doctor::nagios_exit(match line.command {
             Command::Doctor(_) => execute(&mut line, output),
             _ => Err(Failure::usage("only `cairn doctor` supports --output nagios")),
@@ -104,9 +106,9 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Cluster(ClusterCommand::DeclareLost(args)) => cluster::declare_lost::run(args, output),
         Command::Completions { shell } => completions(*shell),
         Command::Security(command) => security::run(command, output),
-        Command::Profile(command) => profile::run(command, line),
+        Command::Profile(command) => profile::run(command, &line.options),
         Command::Cluster(ClusterCommand::Up(_)) => with_runtime(line),
-        Command::Mirror(args) => block_on(Box::pin(mirror::run((**args).clone(), line, output))),
+        Command::Mirror(args) => block_on(Box::pin(mirror::run((**args).clone(), &mut line.options, output))),
         Command::Consume(args) => args.check(output).and_then(|()| with_profile(line)),
         Command::Produce(args) => args.check().and_then(|()| with_profile(line)),
         _ => with_profile(line),
@@ -115,9 +117,9 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
 
 /// Runs a command that connects to a cluster.
 fn with_profile(line: &mut CommandLine) -> Result<(), Failure> {
-    line.global.credentials.fill_from_environment()?;
-    profile::apply(line)?;
-    line.global.security = line.global.credentials.load()?;
+    line.options.global.credentials.fill_from_environment()?;
+    profile::apply(&mut line.options)?;
+    line.options.global.security = line.options.global.credentials.load()?;
     with_runtime(line)
 }
 
@@ -145,27 +147,27 @@ async fn run_async(line: &CommandLine) -> Result<(), Failure> {
     // These commands handle signals on their own, because their cleanup may outlast the grace period after Ctrl-C.
     match &line.command {
         Command::Cluster(ClusterCommand::Up(args)) => {
-            return cluster::up::run(args, Output::new(line.global.output)).await;
+            return cluster::up::run(args, Output::new(line.options.global.output)).await;
         }
-        Command::Chaos(args) => return Box::pin(chaos::run(args, &line.global)).await,
+        Command::Chaos(args) => return Box::pin(chaos::run(args, &line.options.global)).await,
         _ => {}
     }
-    warnings::show(Output::new(line.global.output));
+    warnings::show(Output::new(line.options.global.output));
     let mut tasks = JoinSet::new();
     let interrupt = Interrupt::listen(&mut tasks);
     // These commands connect on their own, because they also work while no broker is reachable.
     match &line.command {
         Command::Cluster(ClusterCommand::Health(args)) => {
             return tokio::select! {
-                done = cluster::health::run(args, &line.global, Output::new(line.global.output)) => done,
+                done = cluster::health::run(args, &line.options.global, Output::new(line.options.global.output)) => done,
                 () = interrupt.pressed() => Err(Failure::interrupted()),
             };
         }
-        Command::Doctor(args) => return Box::pin(doctor::run(args, &line.global, interrupt)).await,
-        Command::Canary(args) => return Box::pin(canary::run(args, &line.global, interrupt)).await,
+        Command::Doctor(args) => return Box::pin(doctor::run(args, &line.options.global, interrupt)).await,
+        Command::Canary(args) => return Box::pin(canary::run(args, &line.options.global, interrupt)).await,
         _ => {}
     }
-    let session = Session::connect(&line.global, interrupt).await?;
+    let session = Session::connect(&line.options.global, interrupt).await?;
     match Box::pin(command(&line.command, &session)).await {
         Ok(()) => Ok(()),
         Err(failure) => Err(session.explain(failure).await),

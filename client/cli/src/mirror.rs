@@ -7,9 +7,9 @@ mod status;
 pub(crate) use args::{EXAMPLES, MirrorArgs, allow_topic_named_status};
 
 use crate::{
-    command_line::{CommandLine, GlobalArgs},
     exit::Exit,
     failure::Failure,
+    global_args::{CommonOptions as CommandLine, GlobalArgs},
     interrupt::Interrupt,
     output::Output,
     session,

@@ -5,9 +5,9 @@ mod file;
 mod model;
 
 use crate::{
-    command_line::{CommandLine, GlobalArgs},
     exit::Exit,
     failure::Failure,
+    global_args::{CommonOptions, GlobalArgs},
     output::Output,
     table::{Align, Table},
 };
@@ -68,8 +68,8 @@ pub(crate) enum ProfileCommand {
 }
 
 /// Fills in the options that neither a flag nor the environment has set, from the selected profile.
-pub(crate) fn apply(line: &mut CommandLine) -> Result<(), Failure> {
-    let requested = line.profile.as_deref();
+pub(crate) fn apply(options: &mut CommonOptions) -> Result<(), Failure> {
+    let requested = options.profile.as_deref();
     if requested == Some("") {
         return Ok(());
     }
@@ -83,25 +83,25 @@ pub(crate) fn apply(line: &mut CommandLine) -> Result<(), Failure> {
     let Some(name) = requested.or(profiles.current.as_deref()) else { return Ok(()) };
     // Exit code 4 would tell a script that its topic or group is missing.
     let profile = find(&profiles, name, &file).map_err(|failure| Failure { exit: Exit::Usage, ..failure })?;
-    if line.broker_source == Some(ValueSource::EnvVariable)
+    if options.broker_source == Some(ValueSource::EnvVariable)
         && !profile.broker.is_empty()
-        && profile.broker != line.global.broker
+        && profile.broker != options.global.broker
     {
         let note = format!("note: CAIRN_BROKER overrides the brokers of profile '{name}'");
-        Output::new(line.global.output).print_note(&note);
+        Output::new(options.global.output).print_note(&note);
     }
     let is_broker_set =
-        matches!(line.broker_source, Some(ValueSource::CommandLine | ValueSource::EnvVariable));
-    profile.fill(&mut line.global, is_broker_set);
+        matches!(options.broker_source, Some(ValueSource::CommandLine | ValueSource::EnvVariable));
+    profile.fill(&mut options.global, is_broker_set);
     Ok(())
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(command: &ProfileCommand, line: &CommandLine) -> Result<(), Failure> {
-    let output = Output::new(line.global.output);
+pub(crate) fn run(command: &ProfileCommand, options: &CommonOptions) -> Result<(), Failure> {
+    let output = Output::new(options.global.output);
     let file = ProfileFile::locate()?;
     match command {
-        ProfileCommand::Set { name, unset } => set(&file, name, unset, line),
+        ProfileCommand::Set { name, unset } => set(&file, name, unset, options),
         ProfileCommand::Use { name, .. } => {
             file.update(|profiles| {
                 name.as_deref().map(|name| find(profiles, name, &file)).transpose()?;
@@ -116,7 +116,7 @@ pub(crate) fn run(command: &ProfileCommand, line: &CommandLine) -> Result<(), Fa
         ProfileCommand::List => list(&file, output),
         ProfileCommand::Describe { name } => {
             let profiles = file.load()?;
-            let name = name.as_ref().or(line.profile.as_ref()).or(profiles.current.as_ref());
+            let name = name.as_ref().or(options.profile.as_ref()).or(profiles.current.as_ref());
             let name = name.filter(|name| !name.is_empty()).ok_or_else(|| {
                 Failure::usage("no profile is selected")
                     .advise("name one; list them with: cairn profile list")
@@ -171,8 +171,8 @@ fn from_flags(global: &GlobalArgs, broker_source: Option<ValueSource>) -> Profil
     }
 }
 
-fn set(file: &ProfileFile, name: &str, unset: &[Key], line: &CommandLine) -> Result<(), Failure> {
-    let changes = from_flags(&line.global, line.broker_source);
+fn set(file: &ProfileFile, name: &str, unset: &[Key], options: &CommonOptions) -> Result<(), Failure> {
+    let changes = from_flags(&options.global, options.broker_source);
     if changes == Profile::default() && unset.is_empty() {
         return Err(Failure::usage("no option to save")
             .advise(format!("give at least one, for example: cairn profile set {name} --broker HOST:PORT")));
@@ -182,7 +182,7 @@ fn set(file: &ProfileFile, name: &str, unset: &[Key], line: &CommandLine) -> Res
         Ok(())
     })?;
     let value = profile_json(&profiles, name, find(&profiles, name, file)?);
-    Output::new(line.global.output).print(&value, || {
+    Output::new(options.global.output).print(&value, || {
         let saved = format!("saved profile '{name}' in {file}\n");
         match profiles.is_current(name) {
             true => saved,

@@ -1,7 +1,7 @@
 //! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
 use crate::{
-    command_line::GlobalArgs, exit::Exit, failure::Failure, interrupt::Interrupt, kafka_port, output::Output,
+    exit::Exit, failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, kafka_port, output::Output,
     tls_port, values::DurationArg,
 };
 use cairn_client::{Client, TopicDescription};

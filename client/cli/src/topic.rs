@@ -7,11 +7,11 @@ mod elect;
 mod reassign;
 
 use crate::{
-    command_line::key_value,
     exit::Exit,
     failure::Failure,
     session::Session,
     table::{self, Align, Table},
+    values::key_value,
 };
 use cairn_client::{AdminError, NewTopic, TopicAlteration, TopicSummary};
 use clap::{ArgGroup, Args, Subcommand, value_parser};

@@ -2,7 +2,7 @@
 //! partitions.
 
 use super::{
-    ConnectionArgs, LoadArgs,
+    args::{ConnectionArgs, LoadArgs},
     report::{Latencies, Report},
 };
 use crate::{failure::Failure, progress::Progress, session::Session, stopwatch::Stopwatch};

@@ -2,7 +2,7 @@
 //! value starts with a stamp: a run ID, which filters out other writers' records, and the record's scheduled send time.
 
 use super::{
-    LoadArgs, RECORD_BYTES_DEFAULT, RateArgs,
+    args::{LoadArgs, RECORD_BYTES_DEFAULT, RateArgs},
     payload::Payloads,
     report::{Latencies, Report},
     schedule::{Schedule, Ticker},

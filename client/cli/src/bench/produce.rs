@@ -1,7 +1,7 @@
 //! `cairn bench produce`: measures acknowledged throughput and acknowledgement latency.
 
 use super::{
-    ConnectionArgs, LoadArgs, RECORD_BYTES_DEFAULT, RateArgs,
+    args::{ConnectionArgs, LoadArgs, RECORD_BYTES_DEFAULT, RateArgs},
     payload::Payloads,
     report::{Latencies, Report},
     schedule::{Schedule, Ticker},

@@ -1,6 +1,5 @@
 //! Sends one record to a partition and waits until a consumer receives that record.
 
-use super::TOPIC;
 use crate::stopwatch::Stopwatch;
 use bytes::Bytes;
 use cairn_client::{Client, Isolation, Producer, Record, StartAt};
@@ -9,6 +8,9 @@ use tokio::{
     sync::broadcast::{self, error::RecvError},
     task::JoinSet,
 };
+
+/// The name of the canary's topic. It is fixed, so that the canary never writes to or reassigns an application's topic.
+pub(super) const TOPIC: &str = "cairn-canary";
 
 /// A new consumer starts this many records before the end, so that it also receives the probes that are in flight.
 const REWIND_RECORDS: u64 = 100;

@@ -1,18 +1,20 @@
 //! Maintains the canary's topic: creates it, keeps one partition per broker, and publishes the partitions to probe.
 
 use super::{
-    TOPIC, Targets,
     metrics::Metrics,
     placement::{self, Broker, Partition, Plan},
-    probe::Target,
+    probe::{TOPIC, Target},
 };
-use crate::{command_line::GlobalArgs, failure::Failure, session};
+use crate::{failure::Failure, global_args::GlobalArgs, session};
 use cairn_client::{
     Admin, AdminError, Client, NewTopic, PartitionDescription, Placement, PlacementLimits, Producer,
     Reassignment, TopicAlteration,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// The partitions to probe, one per broker.
+pub(super) type Targets = Vec<Arc<Target>>;
 
 /// The connection to the cluster, and the brokers that were last seen in it.
 pub(super) struct CanaryTopic<'a> {

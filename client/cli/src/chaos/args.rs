@@ -1,6 +1,6 @@
 //! The arguments of `cairn chaos`.
 
-use super::schedule::Fault;
+use super::fault::Fault;
 use crate::values::DurationArg;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use std::path::PathBuf;

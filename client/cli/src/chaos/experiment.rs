@@ -1,11 +1,11 @@
 //! Runs one experiment: injects a fault, holds it, heals it and waits for recovery, while the doctor watches the cluster.
 
-use super::{args::RunArgs, injector::Injector, report, safety, schedule::Step};
+use super::{args::RunArgs, injector::Injector, measurement::Measurement, report, safety, schedule::Step};
 use crate::{
     cluster::health,
-    command_line::GlobalArgs,
     doctor::{self, Finding, Severity},
     failure::Failure,
+    global_args::GlobalArgs,
     history::Recorder,
     output::Output,
     stopwatch::Stopwatch,
@@ -20,22 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DOCTOR_INTERVAL: Duration = Duration::from_millis(250);
 /// The producers count as paused when they have had no acknowledgement for this long.
 const PAUSED_AFTER: Duration = Duration::from_secs(1);
-
-/// What one experiment measured.
-#[derive(Debug)]
-pub(super) struct Measurement {
-    pub(super) step: Step,
-    /// The controller when the fault began.
-    pub(super) controller: Option<u32>,
-    /// The number of records whose outcome was known when the fault began.
-    pub(super) first_record: u64,
-    /// The doctor's new findings, each with the time from the start of the fault to its first appearance.
-    pub(super) findings: Vec<(Duration, Finding)>,
-    /// The time from the end of the fault to a healthy cluster. `None` if the experiment did not get that far.
-    pub(super) recovery: Option<Duration>,
-    /// The longest time that a producer waited for an acknowledgement.
-    pub(super) longest_pause: Duration,
-}
 
 /// What all experiments of a run share.
 pub(super) struct Experiment<'a> {

@@ -6,10 +6,7 @@
 mod network;
 mod segment;
 
-use super::{
-    args::RunArgs,
-    schedule::{Fault, Step},
-};
+use super::{args::RunArgs, fault::Fault, schedule::Step};
 use crate::{
     cluster::up::{
         broker::{Broker, Program},

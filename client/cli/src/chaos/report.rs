@@ -1,6 +1,6 @@
 //! The result of a chaos run as a table, as JSON and as an exit code.
 
-use super::{experiment::Measurement, losses::Losses, schedule::Step};
+use super::{losses::Losses, measurement::Measurement, schedule::Step};
 use crate::{
     failure::Failure,
     output::Output,

@@ -2,9 +2,9 @@
 
 use crate::{
     cluster::health,
-    command_line::GlobalArgs,
     exit::Exit,
     failure::Failure,
+    global_args::GlobalArgs,
     session,
     stopwatch::Stopwatch,
     table::{counted, printable},

@@ -1,11 +1,11 @@
 //! `cairn cluster config`: shows and changes the cluster-wide topic defaults.
 
 use crate::{
-    command_line::key_value,
     failure::Failure,
     session::Session,
     table::{self, Align, Table},
     topic::config::{plain_value, with_units},
+    values::key_value,
 };
 use cairn_client::{TopicDefault, TopicDefaultSource, TopicDefaults};
 use serde_json::{Value, json};

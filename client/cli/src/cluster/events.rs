@@ -1,8 +1,7 @@
 //! `cairn cluster events`: lists what happened in the cluster and why.
 
-use crate::{exit::Exit, failure::Failure, session::Session, table::printable, values};
+use crate::{event, exit::Exit, failure::Failure, session::Session, table::printable, values};
 use cairn_client::{ClusterEvent, EventBatch};
-use serde_json::{Value, json};
 use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
 
 /// How often `--follow` requests new events.
@@ -56,7 +55,7 @@ pub(super) async fn run(args: &EventsArgs, session: &Session) -> Result<(), Fail
 /// Prints a batch. `reported` holds the brokers that are already known to be unreachable.
 fn print(batch: &EventBatch, reported: &mut BTreeSet<u32>, session: &Session) -> Result<(), Failure> {
     for event in &batch.events {
-        session.output.print(&json(event), || text(event))?;
+        session.output.print(&event::json(event), || text(event))?;
     }
     for (broker, reason) in batch.unreachable.iter().filter(|(broker, _)| !reported.contains(broker)) {
         let reason = printable(reason);
@@ -75,19 +74,6 @@ fn check_not_all_missing(batch: &EventBatch) -> Result<(), Failure> {
             .advise("check the brokers with: cairn cluster status")),
         false => Ok(()),
     }
-}
-
-/// An event as a JSON object.
-pub(crate) fn json(event: &ClusterEvent) -> Value {
-    json!({
-        "time": values::format_timestamp(event.time_ms),
-        "time_ms": event.time_ms,
-        "broker_id": event.broker_id,
-        "level": event.level,
-        "kind": event.kind,
-        "message": event.message,
-        "fields": event.fields,
-    })
 }
 
 fn text(event: &ClusterEvent) -> String {

@@ -1,10 +1,10 @@
 //! `cairn cluster health`: reduces the cluster status to an exit code and a list of problems, optionally waiting until there are none.
 
-use super::{causes, partition_names};
+use super::degraded::{causes, partition_names};
 use crate::{
-    command_line::GlobalArgs,
     exit::Exit,
     failure::Failure,
+    global_args::GlobalArgs,
     output::Output,
     progress::Progress,
     session,

@@ -1,41 +1,15 @@
 //! `cairn cluster recover`: rebuilds the metadata quorum from the data directory of one stopped voter. Contacts no broker.
 
+mod args;
 #[cfg(target_os = "linux")]
 mod offline;
 
+pub(crate) use args::RecoverArgs;
 #[cfg(target_os = "linux")]
 pub(crate) use offline::run;
 
 #[cfg(not(target_os = "linux"))]
 use crate::{failure::Failure, output::Output};
-use clap::Args;
-use std::path::PathBuf;
-
-/// Which directory to recover from, and what is known about the other brokers.
-#[derive(Debug, Args)]
-pub(crate) struct RecoverArgs {
-    /// The data directory of a stopped voter that kept its data, or a restored backup of one
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// That voter's other data directories [default: where it last used them]
-    #[arg(long, value_name = "DIRS", value_delimiter = ',')]
-    extra_data_dirs: Vec<PathBuf>,
-    /// Other voters that still have their data [default: none]
-    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
-    intact: Vec<u32>,
-    /// Brokers without a vote that lost their data [default: none]
-    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
-    lost: Vec<u32>,
-    /// Brokers that have their data, but joined the cluster after this directory's metadata ends [default: none]
-    #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
-    joined: Vec<u32>,
-    /// The generation to start; needed if the cluster was recovered after this directory was copied [default: the next one]
-    #[arg(long, value_name = "N")]
-    generation: Option<u32>,
-    /// Apply the recovery; whatever the intact brokers lack is lost permanently. Without this flag the command only prints its plan
-    #[arg(long)]
-    accept_data_loss: bool,
-}
 
 /// Fails, because the storage engine is not available on this operating system.
 #[cfg(not(target_os = "linux"))]

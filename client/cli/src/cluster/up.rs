@@ -15,7 +15,7 @@ use crate::{
     stopwatch::Stopwatch,
     table,
 };
-use broker::{Broker, Program};
+use broker::{Broker, Program, RESTART_DELAY};
 use cairn_client::Client;
 use clap::{Args, value_parser};
 use data::DataDirectory;
@@ -32,10 +32,6 @@ use tokio::{
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The restart delay. It gives a user who kills a broker time to watch the failover.
-const RESTART_DELAY: Duration = Duration::from_secs(3);
-/// A broker that exits within this time of starting, `EARLY_EXITS_MAX` times in a row, is not restarted again.
-const CRASH_LOOP_UPTIME: Duration = Duration::from_secs(5);
 const EARLY_EXITS_MAX: u32 = 3;
 
 /// Arguments of `cluster up`.

@@ -106,8 +106,8 @@ fn help_and_version_succeed_and_help_lists_exit_codes() {
 #[test]
 fn brokers_may_be_repeated_or_separated_by_commas() {
     let parsed = parse("cluster status --broker a:1 --broker b:2,c:3").unwrap();
-    assert_eq!(parsed.global.broker, ["a:1", "b:2", "c:3"]);
-    assert_eq!(parse("cluster status --broker [::1]:9095").unwrap().global.broker, ["[::1]:9095"]);
+    assert_eq!(parsed.options.global.broker, ["a:1", "b:2", "c:3"]);
+    assert_eq!(parse("cluster status --broker [::1]:9095").unwrap().options.global.broker, ["[::1]:9095"]);
 }
 
 #[test]

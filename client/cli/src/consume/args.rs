@@ -11,7 +11,10 @@ use cairn_client::Isolation;
 use cairn_values::Position;
 use clap::{Args, ValueEnum};
 use regex_lite::Regex;
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// The partitions to read, by topic.
+pub(super) type Selection = BTreeMap<Arc<str>, Vec<u32>>;
 
 /// The values of `--isolation`.
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -1,7 +1,11 @@
 //! `cairn consume --group`: prints the records of the partitions assigned to this group member. Offsets are committed
 //! only after their records are flushed, so no record is lost. After a crash, the last records may be printed twice.
 
-use super::{BUFFER_BYTES, ConsumeArgs, Selection, flush, ready_now, render::Renderer};
+use super::{
+    args::{ConsumeArgs, Selection},
+    buffer::{BUFFER_BYTES, flush, ready_now},
+    render::Renderer,
+};
 use crate::{closed_pipe, failure::Failure, session::Session, stopwatch::Stopwatch};
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
 use cairn_values::Position;

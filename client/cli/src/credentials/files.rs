@@ -1,10 +1,15 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use super::{CredentialArgs, read, read_secret};
 use crate::failure::Failure;
 use cairn_client::{SecurityError, Tls};
 use parking_lot::Mutex;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Standard input and pipes can be read only once.
 fn is_rereadable(path: &Path) -> bool {
@@ -26,10 +31,14 @@ pub(super) fn password(path: PathBuf) -> Result<impl Fn() -> String + Send + Syn
 }
 
 /// Returns TLS settings that follow their files.
-pub(super) fn tls(args: &CredentialArgs) -> Result<Tls, Failure> {
-    let open = |path: Option<&PathBuf>| path.map(|path| PemFile::open(path)).transpose();
-    let key_file = args.key_file.as_ref().filter(|_| args.cert_file.is_some());
-    let mut files = [open(args.ca_file.as_ref())?, open(args.cert_file.as_ref())?, open(key_file)?];
+pub(super) fn tls(
+    ca_file: Option<&Path>,
+    cert_file: Option<&Path>,
+    key_file: Option<&Path>,
+) -> Result<Tls, Failure> {
+    let open = |path: Option<&Path>| path.map(PemFile::open).transpose();
+    let key_file = key_file.filter(|_| cert_file.is_some());
+    let mut files = [open(ca_file)?, open(cert_file)?, open(key_file)?];
     Ok(parse(&files)?.reloading(move || {
         let mut has_changed = false;
         for file in files.iter_mut().flatten() {
@@ -67,4 +76,26 @@ impl PemFile {
             _ => false,
         }
     }
+}
+
+/// Reads a file, or standard input for `-`.
+#[expect(clippy::disallowed_methods, reason = "the user's file is not broker data")]
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = match path.to_str() {
+        Some("-") => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
+        _ => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
+    };
+    read.map(|_| bytes).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))
+}
+
+/// Reads the first line of a file. Spaces are part of it.
+pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
+    let invalid = |problem| Failure::usage(format!("{}: {problem}", path.display()));
+    let text = String::from_utf8(read(path)?)
+        .ok()
+        .filter(|text| !text.contains('\0'))
+        .ok_or_else(|| invalid("save it as UTF-8 text"))?;
+    let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
+    line.map(str::to_owned).ok_or_else(|| invalid("its first line is empty"))
 }

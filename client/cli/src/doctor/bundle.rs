@@ -2,7 +2,7 @@
 //! environment or the files of this machine.
 
 use super::render;
-use crate::{cluster::events, command_line::GlobalArgs, failure::Failure, output::json_line, session};
+use crate::{event, failure::Failure, global_args::GlobalArgs, output::json_line, session};
 use cairn_doctor::{Finding, Snapshot};
 use flate2::{Compression, write::GzEncoder};
 use std::{
@@ -30,7 +30,7 @@ pub(super) type Entry = (String, Vec<u8>);
 pub(super) async fn recent_events(global: &GlobalArgs, now_ms: i64) -> Entry {
     let fetch = async {
         let batch = session::connect(global).await?.admin().events(now_ms - EVENTS_AGE_MS).await?;
-        batch.events.iter().map(|event| json_line(&events::json(event))).collect::<Result<Vec<_>, Failure>>()
+        batch.events.iter().map(|event| json_line(&event::json(event))).collect::<Result<Vec<_>, Failure>>()
     };
     let fetched = tokio::time::timeout(EVENTS_TIMEOUT, fetch).await;
     match fetched.unwrap_or_else(|_elapsed| Err(Failure::failed("the request for the events timed out"))) {

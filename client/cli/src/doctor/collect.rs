@@ -1,17 +1,19 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
-use crate::{command_line::GlobalArgs, stopwatch::Stopwatch, values::now_ms};
+use crate::{global_args::GlobalArgs, stopwatch::Stopwatch, values::now_ms};
 use cairn_client::{Channel, Security};
 use cairn_doctor::{
     ClockOffset, CoordinatedTransaction, FindingId, Observation, PartitionTransaction, Snapshot, diagnose,
     repeats_needed,
 };
-use cairn_proto::access::NOT_AUTHORIZED;
-use cairn_proto::v1::{
-    BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
-    ReadClockRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
-    diagnostics_client::DiagnosticsClient, transactions_client::TransactionsClient,
+use cairn_proto::{
+    access::NOT_AUTHORIZED,
+    v1::{
+        BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
+        ReadClockRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
+        diagnostics_client::DiagnosticsClient, transactions_client::TransactionsClient,
+    },
 };
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{

@@ -1,6 +1,6 @@
 //! `cairn group describe`: shows a group's members and lag.
 
-use super::{kind, summary_json};
+use super::summary::{kind, summary_json};
 use crate::{
     failure::Failure,
     session::Session,

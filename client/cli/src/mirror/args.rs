@@ -2,13 +2,13 @@
 
 use super::status::StatusArgs;
 use crate::{
-    command_line::{CommandLine, GlobalArgs, key_value},
     credentials::CredentialArgs,
     failure::Failure,
+    global_args::{CommonOptions as CommandLine, GlobalArgs},
     producer_args::CompressionOption,
     profile,
     topic::config::plain_value,
-    values::{self, DurationArg},
+    values::{self, DurationArg, key_value},
 };
 use cairn_client::Compression;
 use cairn_mirror::{Options, Side};

@@ -5,9 +5,9 @@ use super::{
     connect,
 };
 use crate::{
-    command_line::CommandLine,
     exit::Exit,
     failure::Failure,
+    global_args::CommonOptions as CommandLine,
     output::Output,
     profile,
     table::{

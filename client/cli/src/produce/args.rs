@@ -2,11 +2,11 @@
 
 use super::{json::JsonInput, record::LineParser};
 use crate::{
-    command_line::key_value,
     encoding::Encoding,
     escape,
     failure::Failure,
     producer_args::{AcksOption, BatchingArgs, SendingArgs},
+    values::key_value,
 };
 use bytes::Bytes;
 use clap::{Args, ValueEnum};

@@ -1,8 +1,8 @@
 //! The contents of the profile file and their TOML form. Does no I/O. Values have the same syntax as the flags.
 
 use crate::{
-    command_line::GlobalArgs,
     credentials::CredentialArgs,
+    global_args::GlobalArgs,
     values::{self, DurationArg},
 };
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
@@ -244,7 +244,8 @@ mod tests {
     fn profile_fills_only_the_timeouts_without_a_flag() {
         let text = "[profiles.a]\nconnect-timeout = '1s'\nsilence-timeout = '2s'\nrequest-timeout = '3s'";
         let profiles = Profiles::parse(text.as_bytes()).unwrap();
-        let mut global = CommandLine::parse_from(["cairn", "topic", "ls", "--silence-timeout", "9s"]).global;
+        let mut global =
+            CommandLine::parse_from(["cairn", "topic", "ls", "--silence-timeout", "9s"]).options.global;
         profiles.profiles["a"].fill(&mut global, false);
         let timeouts = [global.connect_timeout, global.silence_timeout, global.request_timeout];
         assert_eq!(timeouts, [1, 9, 3].map(|seconds| Some(DurationArg(Duration::from_secs(seconds)))));

@@ -1,9 +1,11 @@
 //! `cairn verify cluster`: runs an application-like workload against a cluster, records every response, and checks the
 //! history for anomalies. It is meant to run while you stop brokers, cut the network or fill disks.
 
+pub(crate) mod cleanup;
 pub(crate) mod outcome;
 mod transactions;
 
+use super::args::VerifyClusterArgs;
 use crate::{
     failure::Failure,
     history::{Recorder, check},
@@ -11,50 +13,10 @@ use crate::{
     session::Session,
     stopwatch::Stopwatch,
     table,
-    values::DurationArg,
     workload::{self, Workload, WorkloadError, WorkloadOptions},
 };
-use cairn_client::Client;
-use clap::{Args, value_parser};
+use cleanup::{POLL_INTERVAL, clean_up};
 use outcome::RunOutcome;
-use std::time::Duration;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The timeout for deleting the test group, and again for deleting the test topic.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Arguments of `verify cluster`.
-#[derive(Debug, Args)]
-pub(crate) struct VerifyClusterArgs {
-    /// How long to produce records
-    #[arg(long, value_name = "90s|5m|2h", default_value = "60s")]
-    duration: DurationArg,
-    /// Name prefix of the test topic and group; a random suffix is added, and both are deleted afterwards
-    #[arg(long, value_name = "TEXT", default_value = "cairn-verify")]
-    topic_prefix: String,
-    /// Number of partitions of the test topic
-    #[arg(long, value_name = "N", default_value_t = 6, value_parser = value_parser!(u32).range(1..=1000))]
-    partitions: u32,
-    /// Number of replicas of each partition [default: the cluster's setting]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100))]
-    replication_factor: Option<u32>,
-    /// Number of producers; each is idempotent and has many batches in flight
-    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u32).range(1..=1000))]
-    producers: u32,
-    /// Records per second per producer. This command keeps about 200 bytes per record in memory until it exits
-    #[arg(long, value_name = "PER_SECOND", default_value_t = 1000, value_parser = value_parser!(u32).range(1..=1_000_000))]
-    rate: u32,
-    /// Number of consumer group members
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(0..=100))]
-    members: u32,
-    /// Test transactions instead: the group's members copy the records to a second topic in transactions and abort some on
-    /// purpose; the check looks for aborted reads, torn transactions, losses and duplicates
-    #[arg(long)]
-    transactions: bool,
-    /// Keep the test topic and group for inspection
-    #[arg(long)]
-    keep: bool,
-}
 
 impl From<WorkloadError> for Failure {
     fn from(error: WorkloadError) -> Self {
@@ -129,22 +91,4 @@ async fn verify(
     });
     let (anomalies, read) = checked.await.map_err(|error| Failure::failed(error.to_string()))?;
     Ok(RunOutcome { options, replicas, duration, report, read, anomalies })
-}
-
-/// Deletes the test group and topic. Gives up after a timeout if the cluster is unavailable.
-pub(crate) async fn clean_up(name: &str, has_group: bool, client: &Client) {
-    let admin = client.admin();
-    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, async {
-        if has_group {
-            // The coordinator may list the group's members for a moment longer.
-            while let Err(error) = admin.delete_group(name).await {
-                if matches!(error, cairn_client::GroupError::Unknown { .. }) {
-                    break;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
-    })
-    .await;
-    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, admin.delete_topic(name)).await;
 }

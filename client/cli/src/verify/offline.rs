@@ -1,6 +1,6 @@
 //! `cairn verify --data-dir`: reads all data directories of a broker and lists corruption by file and position. It modifies nothing.
 
-use super::VerifyArgs;
+use super::args::VerifyArgs;
 use crate::{
     failure::Failure,
     output::Output,

@@ -1,6 +1,6 @@
 //! Opens the data directory for `cairn cluster recover`, and prints and applies the recovery plan.
 
-use super::RecoverArgs;
+use super::args::RecoverArgs;
 use crate::{
     failure::Failure,
     output::Output,

@@ -1,6 +1,6 @@
 //! Locates, starts, monitors and stops one broker process.
 
-use super::{CRASH_LOOP_UPTIME, RESTART_DELAY, ports::Ports};
+use super::ports::Ports;
 use crate::{failure::Failure, stopwatch::Stopwatch};
 use serde_json::{Value, json};
 use std::{
@@ -11,6 +11,12 @@ use std::{
     time::Duration,
 };
 use tokio::process::{Child, Command};
+
+/// The restart delay. It gives a user who kills a broker time to watch the failover.
+pub(super) const RESTART_DELAY: Duration = Duration::from_secs(3);
+
+/// A broker that exits within this time of starting, `EARLY_EXITS_MAX` times in a row, is not restarted again.
+pub(super) const CRASH_LOOP_UPTIME: Duration = Duration::from_secs(5);
 
 const NAME: &str = "cairn-broker";
 /// Longer than a broker needs to transfer leadership and flush.

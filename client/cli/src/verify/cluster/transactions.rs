@@ -2,7 +2,7 @@
 //! passes only if transactions were both committed and aborted.
 
 use super::{
-    POLL_INTERVAL, VerifyClusterArgs, clean_up,
+    cleanup::{POLL_INTERVAL, clean_up},
     outcome::{EXAMPLES_PER_KIND, errors_text, millis},
 };
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
     transaction_workload::{
         Anomaly, History, Outcome, TransactionOptions, TransactionRecorder, TransactionWorkload, check,
     },
+    verify::args::VerifyClusterArgs,
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
