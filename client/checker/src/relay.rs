@@ -45,7 +45,8 @@ pub struct Relay {
 }
 
 /// Chooses the link of a new connection by the address that it comes from. `None` selects the relay's own link.
-pub(crate) trait Router: Send + Sync + std::fmt::Debug {
+#[doc(hidden)]
+pub trait Router: Send + Sync + std::fmt::Debug {
     /// Returns the link of the connection from `source` to `relay`. May block.
     fn link_from(&self, source: SocketAddr, relay: SocketAddr) -> Option<Link>;
 }
@@ -60,7 +61,8 @@ struct Shared {
 
 /// A simulated link. Clones share it. By default it has no delay and no rate limit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Link(Arc<Mutex<LinkState>>);
+#[doc(hidden)]
+pub struct Link(Arc<Mutex<LinkState>>);
 
 #[derive(Debug, Default)]
 struct LinkState {
@@ -89,7 +91,11 @@ impl Relay {
     }
 
     /// Starts a relay from `address` to `target` that asks `router` for the link of each connection.
-    pub(crate) fn routed(address: &str, target: &str, router: impl Router + 'static) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// An address is not on loopback, or the port or the runtime cannot be created.
+    #[doc(hidden)]
+    pub fn routed(address: &str, target: &str, router: impl Router + 'static) -> io::Result<Self> {
         let target = Mutex::new(Some(loopback(target)?));
         Self::listen(
             loopback(address)?,
@@ -173,12 +179,14 @@ impl Drop for Relay {
 
 impl Link {
     /// See [`Relay::set_round_trip`].
-    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+    #[doc(hidden)]
+    pub fn set_round_trip(&self, round_trip: Duration) {
         self.0.lock().one_way_delay = round_trip / 2;
     }
 
     /// See [`Relay::set_silent`].
-    pub(crate) fn set_silent(&self, silent: bool) {
+    #[doc(hidden)]
+    pub fn set_silent(&self, silent: bool) {
         self.0.lock().silent = silent;
     }
 }

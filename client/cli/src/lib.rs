@@ -1,64 +1,29 @@
-//! The `cairn` command line. Code without I/O (templates, line splitting, tables, tallies) has its own modules, and each
-//! command's `run` connects it to a `Session`. Every outcome maps to an `Exit` code. Output goes through `output`, so a
-//! closed pipe never causes a panic.
+//! The `cairn` command line. `command_line` parses the arguments, `commands` has one module for each command, and
+//! `support` has what they share. Every outcome maps to an `Exit` code. Output goes through `support::output`, so a closed
+//! pipe never causes a panic.
 
-mod acl;
-mod bench;
-mod canary;
-mod chaos;
-mod client_errors;
-mod closed_pipe;
-mod cluster;
 mod command_line;
-mod consume;
-mod credentials;
-mod doctor;
-mod encoding;
-mod escape;
-mod event;
-mod exit;
-mod failure;
-mod format;
-mod global_args;
-mod group;
-pub mod history;
-mod in_flight;
-mod interrupt;
-mod kafka_port;
-mod lines;
-mod mirror;
-mod output;
-mod position;
-mod produce;
-mod producer_args;
-mod profile;
-mod progress;
-mod quota;
-mod reassignment;
-pub mod relay;
-mod security;
-mod session;
-mod stopwatch;
-mod table;
-mod tls_port;
-mod topic;
-mod transaction;
-pub mod transaction_workload;
-mod user;
-mod values;
-mod verify;
-mod warnings;
-pub mod workload;
+mod commands;
+mod support;
+
+pub use cairn_checker::{history, relay, transaction_workload, workload};
 
 use clap::CommandFactory;
-use cluster::ClusterCommand;
 use command_line::{Command, CommandLine};
-use exit::Exit;
-use failure::Failure;
-use interrupt::Interrupt;
-use output::{Output, OutputFormat};
-use session::Session;
+use commands::{
+    acl, bench, canary, chaos,
+    cluster::{self, ClusterCommand},
+    consume, doctor, group, mirror, produce, profile, quota, security, topic, transaction, user, verify,
+};
 use std::process::ExitCode;
+use support::{
+    exit::Exit,
+    failure::Failure,
+    interrupt::Interrupt,
+    output::{self, Output, OutputFormat},
+    session::Session,
+    warnings,
+};
 use tokio::task::JoinSet;
 
 /// Parses the process's arguments, runs the command and returns its exit code.

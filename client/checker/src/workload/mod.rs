@@ -27,7 +27,8 @@ use tokio::{
 };
 
 /// The number of the standalone consumer that reads everything from the beginning after sending has stopped.
-pub(crate) const FINAL_CONSUMER: u32 = 1;
+#[doc(hidden)]
+pub const FINAL_CONSUMER: u32 = 1;
 
 /// The parameters of a workload.
 #[derive(Clone, Debug)]
@@ -173,7 +174,8 @@ impl Workload {
     }
 
     /// Returns the longest time from a send to its acknowledgement since the previous call.
-    pub(crate) fn take_max_ack_latency(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn take_max_ack_latency(&self) -> Duration {
         self.shared.tally.take_max_ack_latency()
     }
 

@@ -1,6 +1,6 @@
 //! `cairn acl`: manages ACLs and the mode in which they apply.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     session::Session,
     table::{self, Align, Table},

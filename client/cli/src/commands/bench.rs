@@ -9,7 +9,7 @@ mod produce;
 mod report;
 mod schedule;
 
-use crate::{failure::Failure, session::Session};
+use crate::support::{failure::Failure, session::Session};
 use clap::Subcommand;
 
 /// Subcommands of `bench`.

@@ -8,7 +8,7 @@ mod placement;
 mod probe;
 mod topic;
 
-use crate::{
+use crate::support::{
     failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, output::Output, table::printable,
     values::DurationArg,
 };

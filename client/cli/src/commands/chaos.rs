@@ -19,17 +19,18 @@ mod schedule;
 pub(crate) use args::ChaosArgs;
 
 use crate::{
-    cluster::up::StopSignals,
-    failure::Failure,
-    global_args::GlobalArgs,
-    history::{Recorder, check},
-    output::Output,
-    session,
-    stopwatch::Stopwatch,
-    verify::cluster::{cleanup::clean_up, outcome::RunOutcome},
-    workload::{self, Workload, WorkloadOptions},
+    commands::{
+        cluster::up::StopSignals,
+        verify::cluster::{cleanup::clean_up, outcome::RunOutcome},
+    },
+    support::{failure::Failure, global_args::GlobalArgs, output::Output, session},
 };
 use args::{ChaosCommand, RunArgs};
+use cairn_checker::{
+    history::{Recorder, check},
+    stopwatch::Stopwatch,
+    workload::{self, Workload, WorkloadOptions},
+};
 use cairn_client::Client;
 use experiment::Experiment;
 use injector::Injector;

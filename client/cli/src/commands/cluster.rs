@@ -17,10 +17,12 @@ pub(crate) mod up;
 mod voters;
 
 use crate::{
-    doctor::{self, Finding, Severity},
-    failure::Failure,
-    session::Session,
-    table::{self, Align, Table},
+    commands::doctor::{self, Finding, Severity},
+    support::{
+        failure::Failure,
+        session::Session,
+        table::{self, Align, Table},
+    },
 };
 use cairn_client::{BrokerStatus, ClusterStatus, DegradedPartition, QuorumLoss};
 use clap::Subcommand;

@@ -7,7 +7,7 @@ mod grouped;
 mod limit;
 mod render;
 
-use crate::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
+use crate::support::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
 pub(crate) use args::ConsumeArgs;
 use args::Selection;
 use buffer::{BUFFER_BYTES, flush, ready_now};

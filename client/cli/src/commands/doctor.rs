@@ -9,7 +9,7 @@ pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose, operand};
 pub(crate) use collect::collect;
 pub(crate) use render::headline;
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     global_args::GlobalArgs,
@@ -74,7 +74,7 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs) -> Result<(), Failure> 
     Err(match first.id {
         FindingId::ClusterUnreachable => Failure {
             exit: Exit::Unreachable,
-            advice: crate::session::unreachable_advice(global).await,
+            advice: crate::support::session::unreachable_advice(global).await,
             ..failure
         },
         _ => failure,

@@ -5,7 +5,7 @@ mod describe;
 mod reset;
 mod summary;
 
-use crate::{
+use crate::support::{
     failure::Failure,
     session::Session,
     table::{Align, Table},

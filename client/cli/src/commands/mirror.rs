@@ -6,7 +6,7 @@ mod status;
 
 pub(crate) use args::{EXAMPLES, MirrorArgs, allow_topic_named_status};
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     global_args::{CommonOptions as CommandLine, GlobalArgs},

@@ -10,7 +10,7 @@ mod tally;
 mod text;
 mod window;
 
-use crate::{
+use crate::support::{
     failure::Failure,
     in_flight::InFlight,
     interrupt::Interrupt,
@@ -19,12 +19,12 @@ use crate::{
     producer_args::AcksOption,
     progress::Progress,
     session::Session,
-    stopwatch::Stopwatch,
     table,
 };
 use args::InputFormat;
 pub(crate) use args::ProduceArgs;
 use bytes::Bytes;
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{AdminError, Delivery, NewTopic, Producer, TopicDescription};
 use input::{Framing, Input};
 use offsets::OffsetPrinter;

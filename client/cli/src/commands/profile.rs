@@ -4,7 +4,7 @@
 mod file;
 mod model;
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     global_args::{CommonOptions, GlobalArgs},

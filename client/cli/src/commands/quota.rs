@@ -1,6 +1,6 @@
 //! `cairn quota`: manages the limits on clients' bytes, request time and connections.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     session::Session,
     table::{self, Align, Table},
@@ -75,7 +75,7 @@ impl EntityArgs {
 }
 
 fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
-    let (name, value) = crate::command_line::key_value(text)?;
+    let (name, value) = crate::support::values::key_value(text)?;
     let (key, value) = (
         name.parse::<QuotaKey>().map_err(|unknown| unknown.to_string())?,
         value.trim().trim_end_matches("/s"),

@@ -2,7 +2,7 @@
 
 mod files;
 
-use crate::{failure::Failure, output::Output, values::now_ms};
+use crate::support::{failure::Failure, output::Output, values::now_ms};
 use cairn_client::AclMode;
 use clap::Subcommand;
 pub(crate) use files::{ADMIN, Plan};
@@ -49,7 +49,7 @@ fn hosts(text: &str) -> Result<Vec<String>, String> {
 }
 
 fn client_name(text: &str) -> Result<String, String> {
-    let name = crate::profile::name(text)?;
+    let name = crate::commands::profile::name(text)?;
     if name.eq_ignore_ascii_case("ca") {
         Err("ca.pem is the authority's certificate; choose another name".into())
     } else {

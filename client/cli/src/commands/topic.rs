@@ -6,7 +6,7 @@ mod describe;
 mod elect;
 mod reassign;
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     session::Session,

@@ -1,12 +1,13 @@
 //! `cairn transaction`: lists, describes and aborts transactions, and shows what holds back each last stable offset.
 
 use crate::{
-    doctor::operand,
-    exit::Exit,
-    failure::Failure,
-    session::Session,
-    table::{self, Align, Table},
-    verify::cluster::outcome::millis,
+    commands::{doctor::operand, verify::cluster::outcome::millis},
+    support::{
+        exit::Exit,
+        failure::Failure,
+        session::Session,
+        table::{self, Align, Table},
+    },
 };
 use cairn_client::{AbortOutcome, OpenTransaction, TransactionDescription};
 use clap::Subcommand;

@@ -1,7 +1,7 @@
 //! `cairn user`: manages the users that log in with a password.
 
-use crate::{
-    credentials::files::read_secret,
+use crate::support::{
+    credentials::read_secret,
     failure::Failure,
     session::Session,
     table::{Align, Table},

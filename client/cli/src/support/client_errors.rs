@@ -1,6 +1,6 @@
 //! Maps client library errors to an exit code, a message and advice on what to run next.
 
-use crate::{exit::Exit, failure::Failure};
+use crate::support::{exit::Exit, failure::Failure};
 use cairn_client::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SecurityError};
 
 /// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started

@@ -1,7 +1,7 @@
 //! Detects that the reader of standard output has closed it, even while there is nothing to write. This makes `cairn
 //! consume TOPIC | head -1` exit together with `head` instead of at the next record.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use rustix::event::{PollFd, PollFlags, poll};
 use std::{
     io,

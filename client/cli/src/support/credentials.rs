@@ -3,9 +3,9 @@
 
 mod files;
 
-pub(crate) use files::read_secret;
+pub(crate) use files::{read, read_secret};
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use cairn_client::Security;
 use clap::Args;
 use std::{io, path::PathBuf};

@@ -1,6 +1,6 @@
 //! Formats a cluster event for `cluster events` and for the support archive.
 
-use crate::values;
+use crate::support::values;
 use cairn_client::ClusterEvent;
 use serde_json::{Value, json};
 

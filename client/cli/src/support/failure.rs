@@ -1,7 +1,7 @@
 //! The error type of all commands: a message, advice and an exit code. It is printed on standard error, as text or as one
 //! JSON object.
 
-use crate::exit::Exit;
+use crate::support::exit::Exit;
 use serde_json::{Map, Value, json};
 use std::io;
 

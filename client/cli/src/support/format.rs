@@ -1,6 +1,6 @@
 //! The template of `consume --format`. It is parsed once; rendering copies byte fields straight into the output buffer.
 
-use crate::{
+use crate::support::{
     escape::{self, EscapeError},
     values,
 };

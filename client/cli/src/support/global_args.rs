@@ -1,6 +1,6 @@
 //! The options that every command accepts.
 
-use crate::{credentials::CredentialArgs, output::OutputFormat, values::DurationArg};
+use crate::support::{credentials::CredentialArgs, output::OutputFormat, values::DurationArg};
 use clap::{Args, parser::ValueSource};
 
 /// The global options, with what is needed to apply a profile to them.
@@ -32,7 +32,7 @@ pub(crate) struct GlobalArgs {
         env = "CAIRN_BROKER",
         value_delimiter = ',',
         default_value = "127.0.0.1:9095",
-        value_parser = crate::values::address
+        value_parser = crate::support::values::address
     )]
     pub(crate) broker: Vec<String>,
     /// Output format for results and errors

@@ -1,7 +1,7 @@
 //! Handles Ctrl-C. The first one notifies the command, which shuts down cleanly. The process exits on a second one, or if
 //! the command does not finish within the grace period.
 
-use crate::exit::Exit;
+use crate::support::exit::Exit;
 use std::time::Duration;
 use tokio::{sync::watch, task::JoinSet};
 

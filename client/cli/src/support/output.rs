@@ -1,7 +1,7 @@
 //! Writes to standard output and standard error. Commands print through this module, so that a closed pipe causes a
 //! silent exit and never a panic.
 
-use crate::{failure::Failure, table::Table};
+use crate::support::{failure::Failure, table::Table};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 

@@ -1,6 +1,6 @@
 //! Adapts positions to `consume --from`, `consume --until` and `group reset-offsets --to`.
 
-use crate::{failure::Failure, values};
+use crate::support::{failure::Failure, values};
 use cairn_values::{Position, ProbableTime, ValueError, reset::Target};
 
 /// Parses a position. An age counts back from the current time.

@@ -1,6 +1,6 @@
 //! Producer options shared by `produce` and `bench produce`, and the code that builds a producer from them.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     values::{self, DurationArg},
 };

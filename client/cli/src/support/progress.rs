@@ -1,6 +1,6 @@
 //! Progress bars for long operations. They are drawn on standard error, and only if it is a terminal.
 
-use crate::output;
+use crate::support::output;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{borrow::Cow, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Waits for partition reassignments to finish, with a progress bar on a terminal.
 
-use crate::{failure::Failure, progress::Progress, session::Session};
+use crate::support::{failure::Failure, progress::Progress, session::Session};
 use cairn_client::{AdminError, OngoingReassignment, PartitionDescription, PartitionOutcome};
 use serde_json::json;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The context of every command that talks to a broker: the client, the output and the Ctrl-C handler.
 
-use crate::{
+use crate::support::{
     exit::Exit, failure::Failure, global_args::GlobalArgs, interrupt::Interrupt, kafka_port, output::Output,
     tls_port, values::DurationArg,
 };

@@ -1,6 +1,6 @@
 //! Prints the client library's warnings, such as why it reconnects, on standard error.
 
-use crate::output::Output;
+use crate::support::output::Output;
 use std::{
     fmt::{self, Write as _},
     io::{self, Write as _},

@@ -5,7 +5,8 @@ use super::{
     args::{ConnectionArgs, LoadArgs},
     report::{Latencies, Report},
 };
-use crate::{failure::Failure, progress::Progress, session::Session, stopwatch::Stopwatch};
+use crate::support::{failure::Failure, progress::Progress, session::Session};
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
 use clap::Args;
 use std::{

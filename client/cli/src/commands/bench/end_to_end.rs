@@ -7,15 +7,15 @@ use super::{
     report::{Latencies, Report},
     schedule::{Schedule, Ticker},
 };
-use crate::{
+use crate::support::{
     failure::Failure,
     in_flight::InFlight,
     producer_args::{AcksOption, BatchingArgs, CompressionOption, SendingArgs},
     progress::Progress,
     session::Session,
-    stopwatch::Stopwatch,
 };
 use bytes::{BufMut, Bytes, BytesMut};
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{
     ConsumeError, Consumer, Delivered, Delivery, ProduceError, Producer, Record, RecordRun, StartAt,
 };

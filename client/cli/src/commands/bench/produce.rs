@@ -6,14 +6,14 @@ use super::{
     report::{Latencies, Report},
     schedule::{Schedule, Ticker},
 };
-use crate::{
+use crate::support::{
     failure::Failure,
     in_flight::InFlight,
     producer_args::{BatchingArgs, SendingArgs},
     progress::Progress,
     session::Session,
-    stopwatch::Stopwatch,
 };
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Delivered, Delivery, ProduceError, Producer, Record};
 use clap::Args;
 use std::{sync::Arc, time::Duration};
@@ -33,7 +33,7 @@ pub(crate) struct ProduceBenchArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Size of each record's value, which is random bytes
-    #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_DEFAULT, value_parser = |text: &str| crate::values::size(text, 0..=16_777_216))]
+    #[arg(long, value_name = "BYTES", default_value_t = RECORD_BYTES_DEFAULT, value_parser = |text: &str| crate::support::values::size(text, 0..=16_777_216))]
     record_size: u32,
     #[command(flatten)]
     rate: RateArgs,

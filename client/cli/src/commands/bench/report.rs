@@ -1,6 +1,6 @@
 //! A benchmark's report, as one JSON object or three lines of text.
 
-use crate::table;
+use crate::support::table;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Schedules records at a fixed rate. Latency is measured from the scheduled time, not the actual send, so that a broker
 //! stall counts against every record that it delays (avoiding coordinated omission).
 
-use crate::stopwatch::Stopwatch;
+use cairn_checker::stopwatch::Stopwatch;
 use std::{sync::Arc, thread, time::Duration};
 use tokio::sync::Notify;
 

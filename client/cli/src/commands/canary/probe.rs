@@ -1,7 +1,7 @@
 //! Sends one record to a partition and waits until a consumer receives that record.
 
-use crate::stopwatch::Stopwatch;
 use bytes::Bytes;
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Client, Isolation, Producer, Record, StartAt};
 use std::time::Duration;
 use tokio::{

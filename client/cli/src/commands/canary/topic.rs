@@ -5,7 +5,7 @@ use super::{
     placement::{self, Broker, Partition, Plan},
     probe::{TOPIC, Target},
 };
-use crate::{failure::Failure, global_args::GlobalArgs, session};
+use crate::support::{failure::Failure, global_args::GlobalArgs, session};
 use cairn_client::{
     Admin, AdminError, Client, NewTopic, PartitionDescription, Placement, PlacementLimits, Producer,
     Reassignment, TopicAlteration,

@@ -1,7 +1,7 @@
 //! The arguments of `cairn chaos`.
 
 use super::fault::Fault;
-use crate::values::DurationArg;
+use crate::support::values::DurationArg;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! Runs the user's fault commands. Values from the cluster reach them only as environment variables, never as shell text.
 
 use super::{args::RunArgs, schedule::Step};
-use crate::{failure::Failure, output::Output};
+use crate::support::{failure::Failure, output::Output};
 use cairn_client::{BrokerStatus, ClusterStatus};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::{process::Stdio, time::Duration};

@@ -2,16 +2,13 @@
 
 use super::{args::RunArgs, injector::Injector, measurement::Measurement, report, safety, schedule::Step};
 use crate::{
-    cluster::health,
-    doctor::{self, Finding, Severity},
-    failure::Failure,
-    global_args::GlobalArgs,
-    history::Recorder,
-    output::Output,
-    stopwatch::Stopwatch,
-    table::printable,
-    workload::Workload,
+    commands::{
+        cluster::health,
+        doctor::{self, Finding, Severity},
+    },
+    support::{failure::Failure, global_args::GlobalArgs, output::Output, table::printable},
 };
+use cairn_checker::{history::Recorder, stopwatch::Stopwatch, workload::Workload};
 use cairn_client::ClusterStatus;
 use std::{convert::Infallible, time::Duration};
 use tokio::time::sleep;

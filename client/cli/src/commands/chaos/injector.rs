@@ -1,7 +1,7 @@
 //! The two ways to inject a fault: into brokers that this process started, or through the user's commands.
 
 use super::{args::RunArgs, commands::Commands, fault::Fault, local::LocalCluster, schedule::Step};
-use crate::{failure::Failure, global_args::GlobalArgs, output::Output};
+use crate::support::{failure::Failure, global_args::GlobalArgs, output::Output};
 use cairn_client::{ClusterStatus, NewTopic};
 
 /// Injects and heals one fault at a time.

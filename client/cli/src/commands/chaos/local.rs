@@ -8,16 +8,15 @@ mod segment;
 
 use super::{args::RunArgs, fault::Fault, schedule::Step};
 use crate::{
-    cluster::up::{
+    commands::cluster::up::{
         broker::{Broker, Program},
         data::DataDirectory,
         ports::Ports,
         wait_until_ready,
     },
-    failure::Failure,
-    output::Output,
-    stopwatch::Stopwatch,
+    support::{failure::Failure, output::Output},
 };
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::NewTopic;
 use network::Network;
 use rustix::process::{Pid, Signal, kill_process};

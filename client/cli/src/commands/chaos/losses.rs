@@ -1,6 +1,6 @@
 //! Counts the lost and repeated records of each fault, by comparing the sends with what the final consumer read.
 
-use crate::{
+use cairn_checker::{
     history::{History, Outcome, Reader, RecordId},
     workload::FINAL_CONSUMER,
 };
@@ -39,7 +39,7 @@ pub(super) fn by_fault(history: &History, starts: &[u64]) -> Vec<Losses> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Reading, Route, Send, value_of};
+    use cairn_checker::history::{Reading, Route, Send, value_of};
 
     #[test]
     fn losses_belong_to_the_fault_during_which_the_record_was_sent() {

@@ -1,7 +1,7 @@
 //! The result of one experiment.
 
 use super::schedule::Step;
-use crate::doctor::Finding;
+use crate::commands::doctor::Finding;
 use std::time::Duration;
 
 /// What one experiment measured.

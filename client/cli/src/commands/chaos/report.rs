@@ -2,10 +2,12 @@
 
 use super::{losses::Losses, measurement::Measurement, schedule::Step};
 use crate::{
-    failure::Failure,
-    output::Output,
-    table::{Align, Table},
-    verify::cluster::outcome::{RunOutcome, millis},
+    commands::verify::cluster::outcome::{RunOutcome, millis},
+    support::{
+        failure::Failure,
+        output::Output,
+        table::{Align, Table},
+    },
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -131,7 +133,7 @@ fn seconds(duration: Option<Duration>) -> String {
 #[cfg(test)]
 mod tests {
     use super::{super::schedule::Fault, *};
-    use crate::workload::{self, WorkloadOptions};
+    use cairn_checker::workload::{self, WorkloadOptions};
 
     fn report(losses: Losses) -> Report {
         let measurement = Measurement {

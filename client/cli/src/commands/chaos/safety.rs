@@ -1,14 +1,16 @@
 //! Decides whether a cluster is safe to disturb: it is healthy, and its quorum and each of its topics can spare a broker.
 
 use crate::{
-    cluster::health,
-    exit::Exit,
-    failure::Failure,
-    global_args::GlobalArgs,
-    session,
-    stopwatch::Stopwatch,
-    table::{counted, printable},
+    commands::cluster::health,
+    support::{
+        exit::Exit,
+        failure::Failure,
+        global_args::GlobalArgs,
+        session,
+        table::{counted, printable},
+    },
 };
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{AdminError, ClusterStatus, TopicDescription};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Decides which fault hits which broker, and for how long. The result depends only on the arguments and the seed.
 
 use super::{args::RunArgs, fault::Fault};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use clap::ValueEnum as _;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! `cairn cluster balancer`: shows the balancer's state and changes its settings.
 
-use crate::{failure::Failure, session::Session, table};
+use crate::support::{failure::Failure, session::Session, table};
 use cairn_client::BalancerStatus;
 use serde_json::{Value, json};
 

@@ -1,11 +1,13 @@
 //! `cairn cluster config`: shows and changes the cluster-wide topic defaults.
 
 use crate::{
-    failure::Failure,
-    session::Session,
-    table::{self, Align, Table},
-    topic::config::{plain_value, with_units},
-    values::key_value,
+    commands::topic::config::{plain_value, with_units},
+    support::{
+        failure::Failure,
+        session::Session,
+        table::{self, Align, Table},
+        values::key_value,
+    },
 };
 use cairn_client::{TopicDefault, TopicDefaultSource, TopicDefaults};
 use serde_json::{Value, json};

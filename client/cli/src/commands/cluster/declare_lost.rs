@@ -1,7 +1,7 @@
 //! `cairn cluster declare-lost`: makes a stopped broker give up one of its data directories. Contacts no broker, and
 //! deletes no log.
 
-use crate::{failure::Failure, output::Output};
+use crate::support::{failure::Failure, output::Output};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ pub(crate) struct DeclareLostArgs {
 /// Removes the directory from the broker's record.
 #[cfg(target_os = "linux")]
 pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure> {
-    use cairn_broker::disk::{
+    use cairn_disk::{
         DiskError, DiskErrorKind, OsDisk,
         dir::{DirectoryRecord, META_FILE, PARTITIONS_DIRECTORY},
     };
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure>
             .and_then(|()| DirectoryRecord::empty().write(&*disk, first))
             .map_err(failure)?;
     } else {
-        crate::verify::offline::require_data_directory(&*disk, first)?;
+        crate::commands::verify::offline::require_data_directory(&*disk, first)?;
         let _lock = disk.lock_dir(first).map_err(failure)?;
         let record =
             DirectoryRecord::read(&*disk, first).map_err(|error| Failure::failed(error.to_string()))?;

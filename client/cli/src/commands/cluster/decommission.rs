@@ -2,7 +2,7 @@
 //! status, so running the command again resumes it.
 
 use super::{drain, voters};
-use crate::{exit::Exit, failure::Failure, reassignment::with_retries, session::Session, table};
+use crate::support::{exit::Exit, failure::Failure, reassignment::with_retries, session::Session, table};
 use cairn_client::{AdminError, BrokerStatus, ClusterStatus};
 use serde_json::json;
 use std::time::Duration;
@@ -144,7 +144,7 @@ mod tests {
 
     /// Five brokers in racks a, b, c, a, c. Broker 3 is drained.
     fn cluster(voters: &[u32]) -> ClusterStatus {
-        let mut status = crate::cluster::tests::sample();
+        let mut status = crate::commands::cluster::tests::sample();
         let running = BrokerStatus { shutting_down: false, replicas: 0, ..status.brokers.remove(0) };
         let broker = |(broker_id, rack): (u32, &str)| BrokerStatus {
             broker_id,

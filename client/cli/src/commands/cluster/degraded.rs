@@ -1,6 +1,6 @@
 //! Summarizes degraded partitions for `cluster status` and `cluster health`.
 
-use crate::table;
+use crate::support::table;
 use cairn_client::ClusterStatus;
 use std::fmt::Write as _;
 

@@ -1,7 +1,7 @@
 //! `cairn cluster drain`: reassigns all replicas away from a broker so that it can be removed. The cluster does the work,
 //! so interrupting the command does not stop the drain.
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     progress::Progress,

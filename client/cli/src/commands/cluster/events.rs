@@ -1,6 +1,6 @@
 //! `cairn cluster events`: lists what happened in the cluster and why.
 
-use crate::{event, exit::Exit, failure::Failure, session::Session, table::printable, values};
+use crate::support::{event, exit::Exit, failure::Failure, session::Session, table::printable, values};
 use cairn_client::{ClusterEvent, EventBatch};
 use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
 

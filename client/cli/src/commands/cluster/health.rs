@@ -1,17 +1,17 @@
 //! `cairn cluster health`: reduces the cluster status to an exit code and a list of problems, optionally waiting until there are none.
 
 use super::degraded::{causes, partition_names};
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     global_args::GlobalArgs,
     output::Output,
     progress::Progress,
     session,
-    stopwatch::Stopwatch,
     table::{self, printable},
     values::DurationArg,
 };
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{BrokerStatus, ClusterStatus};
 use clap::Args;
 use serde_json::{Value, json};

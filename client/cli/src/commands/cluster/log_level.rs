@@ -1,6 +1,6 @@
 //! `cairn cluster log-level`: shows and changes the log level of running brokers.
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     session::Session,

@@ -1,7 +1,7 @@
 //! `cairn cluster rebalance`: evens out the brokers' disk use and traffic, or shows what that would move. The controller does
 //! the work, so interrupting the command does not stop the rebalance.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     progress::Progress,
     reassignment::{list, with_retries},

@@ -9,7 +9,7 @@ pub(crate) use args::RecoverArgs;
 pub(crate) use offline::run;
 
 #[cfg(not(target_os = "linux"))]
-use crate::{failure::Failure, output::Output};
+use crate::support::{failure::Failure, output::Output};
 
 /// Fails, because the storage engine is not available on this operating system.
 #[cfg(not(target_os = "linux"))]

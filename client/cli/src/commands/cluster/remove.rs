@@ -1,7 +1,7 @@
 //! `cairn cluster remove-broker`: removes a permanently stopped broker from the cluster's metadata.
 
 use super::drain;
-use crate::{failure::Failure, session::Session};
+use crate::support::{failure::Failure, session::Session};
 use serde_json::json;
 
 /// Removes the broker and prints the result.

@@ -9,13 +9,13 @@ pub(crate) mod data;
 pub(crate) mod ports;
 mod secure;
 
-use crate::{
+use crate::support::{
     failure::Failure,
     output::{Output, print_bytes},
-    stopwatch::Stopwatch,
     table,
 };
 use broker::{Broker, Program, RESTART_DELAY};
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::Client;
 use clap::{Args, value_parser};
 use data::DataDirectory;

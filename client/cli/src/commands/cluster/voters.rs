@@ -1,6 +1,6 @@
 //! `cairn cluster add-voter` and `remove-voter`: change the voters of the metadata quorum.
 
-use crate::{failure::Failure, reassignment::list, session::Session};
+use crate::support::{failure::Failure, reassignment::list, session::Session};
 use cairn_client::{BrokerStatus, QuorumDescription};
 use serde_json::{Value, json};
 

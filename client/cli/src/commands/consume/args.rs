@@ -1,7 +1,7 @@
 //! The options of `cairn consume`.
 
 use super::render::{EncodingOption, Renderer};
-use crate::{
+use crate::support::{
     failure::Failure,
     format::{self, Template},
     output::Output,

@@ -1,6 +1,6 @@
 //! Buffers printed records while more are ready.
 
-use crate::{failure::Failure, output::print_bytes};
+use crate::support::{failure::Failure, output::print_bytes};
 use std::{future::poll_fn, pin::pin, task::Poll};
 
 /// The buffer is flushed at this size, or earlier if no record is ready.

@@ -6,7 +6,8 @@ use super::{
     buffer::{BUFFER_BYTES, flush, ready_now},
     render::Renderer,
 };
-use crate::{closed_pipe, failure::Failure, session::Session, stopwatch::Stopwatch};
+use crate::support::{closed_pipe, failure::Failure, session::Session};
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{ConsumeError, ConsumedRecord, GroupConsumer, GroupError, GroupEvent, OffsetReset};
 use cairn_values::Position;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,6 +1,6 @@
 //! Renders a consumed record with a template, or as one line of JSON.
 
-use crate::{
+use crate::support::{
     encoding::Encoding,
     failure::Failure,
     format::{RecordFields, Template},
@@ -135,7 +135,7 @@ impl Serialize for Encoded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::OutputFormat;
+    use crate::support::output::OutputFormat;
     use cairn_client::Headers;
 
     fn record() -> ConsumedRecord {

@@ -2,7 +2,7 @@
 //! environment or the files of this machine.
 
 use super::render;
-use crate::{event, failure::Failure, global_args::GlobalArgs, output::json_line, session};
+use crate::support::{event, failure::Failure, global_args::GlobalArgs, output::json_line, session};
 use cairn_doctor::{Finding, Snapshot};
 use flate2::{Compression, write::GzEncoder};
 use std::{

@@ -1,13 +1,15 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
-use crate::{global_args::GlobalArgs, stopwatch::Stopwatch, values::now_ms};
+use crate::support::{global_args::GlobalArgs, values::now_ms};
+use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Channel, Security};
 use cairn_doctor::{
     ClockOffset, CoordinatedTransaction, FindingId, Observation, PartitionTransaction, Snapshot, diagnose,
     repeats_needed,
 };
 use cairn_proto::{
+    CHECK_QUORUM_HEADER,
     access::NOT_AUTHORIZED,
     v1::{
         BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
@@ -26,8 +28,6 @@ use tonic::{Request, metadata::MetadataValue};
 
 /// The default time limit of each request. A broker spends up to two seconds waiting for a silent peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// Makes the broker contact every voter before it responds, instead of reporting the last known leader.
-const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The clock is read this often, and the reading with the shortest round trip is kept.
 const CLOCK_READINGS: usize = 3;

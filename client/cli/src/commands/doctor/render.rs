@@ -1,6 +1,6 @@
 //! Formats findings as text, as JSON and as the output of a Nagios plugin.
 
-use crate::table::{counted, printable};
+use crate::support::table::{counted, printable};
 use cairn_doctor::{Finding, Severity, Snapshot, broker_list, worst};
 use serde_json::{Value, json};
 use std::fmt::Write as _;

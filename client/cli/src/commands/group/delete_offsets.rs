@@ -1,6 +1,6 @@
 //! `cairn group delete-offsets`: deletes a group's committed offsets for topics that its members do not subscribe to.
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     session::Session,

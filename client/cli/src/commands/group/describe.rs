@@ -1,7 +1,7 @@
 //! `cairn group describe`: shows a group's members and lag.
 
 use super::summary::{kind, summary_json};
-use crate::{
+use crate::support::{
     failure::Failure,
     session::Session,
     table::{self, Align, Table},

@@ -1,7 +1,7 @@
 //! `cairn group reset-offsets`: sets a group's committed offsets to an absolute or relative offset, an end of the log, or
 //! a time.
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     position,

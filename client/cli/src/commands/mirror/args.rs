@@ -2,13 +2,14 @@
 
 use super::status::StatusArgs;
 use crate::{
-    credentials::CredentialArgs,
-    failure::Failure,
-    global_args::{CommonOptions as CommandLine, GlobalArgs},
-    producer_args::CompressionOption,
-    profile,
-    topic::config::plain_value,
-    values::{self, DurationArg, key_value},
+    commands::{profile, topic::config::plain_value},
+    support::{
+        credentials::CredentialArgs,
+        failure::Failure,
+        global_args::{CommonOptions as CommandLine, GlobalArgs},
+        producer_args::CompressionOption,
+        values::{self, DurationArg, key_value},
+    },
 };
 use cairn_client::Compression;
 use cairn_mirror::{Options, Side};

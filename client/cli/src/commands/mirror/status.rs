@@ -5,16 +5,18 @@ use super::{
     connect,
 };
 use crate::{
-    exit::Exit,
-    failure::Failure,
-    global_args::CommonOptions as CommandLine,
-    output::Output,
-    profile,
-    table::{
-        Align::{Left, Right},
-        Table, duration, printable,
+    commands::profile,
+    support::{
+        exit::Exit,
+        failure::Failure,
+        global_args::CommonOptions as CommandLine,
+        output::Output,
+        table::{
+            Align::{Left, Right},
+            Table, duration, printable,
+        },
+        values::{self, format_timestamp, now_ms},
     },
-    values::{self, format_timestamp, now_ms},
 };
 use cairn_mirror::{MirrorReport, Side};
 use clap::Args;

@@ -1,7 +1,7 @@
 //! The options of `cairn produce`.
 
 use super::{json::JsonInput, record::LineParser};
-use crate::{
+use crate::support::{
     encoding::Encoding,
     escape,
     failure::Failure,

@@ -1,6 +1,6 @@
 //! The input of `produce`. Reading a file or terminal blocks, so a thread reads a few large blocks ahead of the sender.
 
-use crate::{
+use crate::support::{
     exit::Exit,
     failure::Failure,
     lines::{InputError, LineBlocks},

@@ -1,6 +1,6 @@
 //! Converts a line of JSON, as `consume --output json` writes it, to a record. Does no I/O.
 
-use crate::encoding::Encoding;
+use crate::support::encoding::Encoding;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_client::Record;

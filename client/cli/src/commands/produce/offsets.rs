@@ -1,6 +1,6 @@
 //! `produce --print-offsets`: prints the position of each acknowledged record, in input order.
 
-use crate::{failure::Failure, output::Output};
+use crate::support::{failure::Failure, output::Output};
 use cairn_client::Delivered;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 //! Lines after `lines_sent` were not sent.
 
 use super::{offsets::OffsetPrinter, record::LineError};
-use crate::{exit::Exit, failure::Failure, lines::InputError, table};
+use crate::support::{exit::Exit, failure::Failure, lines::InputError, table};
 use cairn_client::{Delivered, ProduceError};
 
 /// Why sending stopped.

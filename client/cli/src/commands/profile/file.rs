@@ -3,7 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "the user's profile file is not broker data")]
 
 use super::model::Profiles;
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use etcetera::BaseStrategy as _;
 use std::{
     fmt,

@@ -1,6 +1,6 @@
 //! The contents of the profile file and their TOML form. Does no I/O. Values have the same syntax as the flags.
 
-use crate::{
+use crate::support::{
     credentials::CredentialArgs,
     global_args::GlobalArgs,
     values::{self, DurationArg},

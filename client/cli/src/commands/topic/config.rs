@@ -1,6 +1,6 @@
 //! Converts between the plain numbers of topic settings and durations or sizes with units. The key's suffix gives the unit.
 
-use crate::{failure::Failure, table};
+use crate::support::{failure::Failure, table};
 use std::time::Duration;
 
 /// Converts `7d` for a `.ms` key and `1GB` for a `.bytes` key. Any value that does not start with a digit, and any

@@ -3,7 +3,7 @@
 //! Brokers do not report who is connected to a topic, so this module infers it: producers from the log, and consumers from group
 //! membership. It does not see an idle producer, or a consumer outside a group.
 
-use crate::{exit::Exit, failure::Failure, session::Session, table, values};
+use crate::support::{exit::Exit, failure::Failure, session::Session, table, values};
 use cairn_client::{Admin, GroupDescription, GroupError, OffsetAt};
 use std::{
     io::{self, IsTerminal as _, Write as _},

@@ -1,7 +1,7 @@
 //! Formats a topic description as text or JSON.
 
 use super::config::with_units;
-use crate::table::{self, Align, Table};
+use crate::support::table::{self, Align, Table};
 use cairn_client::{
     ConfigEntry, ConfigSource, LossEvent, PartitionDescription, TopicDescription, TopicSummary,
 };

@@ -1,6 +1,6 @@
 //! `cairn topic elect-leaders`: runs a preferred leader election or, with explicit confirmation, an unclean election.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     reassignment::{self, list},
     session::Session,

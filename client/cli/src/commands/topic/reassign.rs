@@ -1,7 +1,7 @@
 //! `cairn topic reassign`: starts or cancels partition reassignments. The cluster does the work, so interrupting the
 //! command does not stop a reassignment.
 
-use crate::{
+use crate::support::{
     failure::Failure,
     reassignment::{self, wait_until_reassigned},
     session::Session,

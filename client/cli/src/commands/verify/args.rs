@@ -1,6 +1,6 @@
 //! The arguments of `cairn verify`.
 
-use crate::values::DurationArg;
+use crate::support::values::DurationArg;
 use clap::{Args, Subcommand, value_parser};
 use std::path::PathBuf;
 

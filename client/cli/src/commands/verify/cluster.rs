@@ -6,13 +6,10 @@ pub(crate) mod outcome;
 mod transactions;
 
 use super::args::VerifyClusterArgs;
-use crate::{
-    failure::Failure,
+use crate::support::{failure::Failure, progress::Progress, session::Session, table};
+use cairn_checker::{
     history::{Recorder, check},
-    progress::Progress,
-    session::Session,
     stopwatch::Stopwatch,
-    table,
     workload::{self, Workload, WorkloadError, WorkloadOptions},
 };
 use cleanup::{POLL_INTERVAL, clean_up};

@@ -1,20 +1,18 @@
 //! `cairn verify --data-dir`: reads all data directories of a broker and lists corruption by file and position. It modifies nothing.
 
 use super::args::VerifyArgs;
-use crate::{
+use crate::support::{
     failure::Failure,
     output::Output,
     progress::Progress,
     table::{self, Align, Table},
 };
-use cairn_broker::{
-    disk::{
-        Disk, DiskErrorKind, OsDisk,
-        dir::{DirectoryRecord, Located, META_FILE},
-    },
-    metadata::{self, DamagedFile, METADATA_DIRECTORY},
-    storage::{self, OpenError, VerifyDamage, VerifyReport},
+use cairn_disk::{
+    Disk, DiskErrorKind, OsDisk,
+    dir::{DirectoryRecord, Located, META_FILE},
 };
+use cairn_quorum::{DamagedFile, METADATA_DIRECTORY};
+use cairn_storage::{OpenError, VerifyDamage, VerifyReport};
 use serde_json::{Value, json};
 use std::{fmt::Write, path::Path};
 
@@ -106,7 +104,7 @@ pub(crate) fn require_data_directory(disk: &dyn Disk, directory: &Path) -> Resul
 
 fn verify_directory(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, Failure> {
     let progress = Progress::bytes(Some(0));
-    let verified = storage::verify(disk, directory, &mut |at| {
+    let verified = cairn_storage::verify(disk, directory, &mut |at| {
         progress.set(at.bytes_done, at.bytes_total);
         let file = at.file.strip_prefix(directory).unwrap_or(&at.file);
         progress.message(file.display().to_string());
@@ -120,7 +118,7 @@ fn verify_directory(disk: &dyn Disk, directory: &Path) -> Result<VerifyReport, F
             _ => failure,
         }
     })?;
-    let metadata_report = metadata::verify(disk, &directory.join(METADATA_DIRECTORY));
+    let metadata_report = cairn_quorum::verify(disk, &directory.join(METADATA_DIRECTORY));
     report.refuses_start |= metadata_report.prevents_start;
     report.refuses_start |= report.suspect_stores.iter().any(|store| store.ends_with(METADATA_DIRECTORY));
     let damage = |DamagedFile { file, detail }| VerifyDamage { file, position: 0, offsets: None, detail };
@@ -185,8 +183,10 @@ fn report_text(report: &VerifyReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::OutputFormat;
-    use cairn_broker::{disk::replace_file, ids::Offset, storage::VerifyDamage};
+    use crate::support::output::OutputFormat;
+    use cairn_base::ids::Offset;
+    use cairn_disk::replace_file;
+    use cairn_storage::VerifyDamage;
 
     fn damaged() -> VerifyReport {
         let damage = VerifyDamage {

@@ -1,6 +1,6 @@
 //! Password and certificate files that a running command reads again, so that they can be renewed in place.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use cairn_client::{SecurityError, Tls};
 use parking_lot::Mutex;
 use std::{

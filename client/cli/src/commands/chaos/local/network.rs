@@ -4,11 +4,8 @@
 //! A broker advertises the same address to all peers, and all of them connect from 127.0.0.1. To find the link of a new
 //! connection, the relay therefore looks up in `/proc` which broker process owns the other end.
 
-use crate::{
-    cluster::up::ports::Ports,
-    failure::Failure,
-    relay::{Link, Relay, Router},
-};
+use crate::{commands::cluster::up::ports::Ports, support::failure::Failure};
+use cairn_checker::relay::{Link, Relay, Router};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 

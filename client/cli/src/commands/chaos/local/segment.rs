@@ -1,6 +1,6 @@
 //! Finds and corrupts a segment in a local broker's data directory. `docs/data-directory.md` describes the layout.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use std::{
     fs,
     os::unix::fs::FileExt as _,

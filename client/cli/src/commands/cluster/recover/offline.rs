@@ -2,23 +2,19 @@
 
 use super::args::RecoverArgs;
 use crate::{
-    failure::Failure,
-    output::Output,
-    reassignment::list,
-    table::{Align, Table},
-    verify::offline::require_data_directory,
-};
-use cairn_broker::{
-    clock::SystemClock,
-    disk::{DirectoryError, DiskErrorKind, OsDisk},
-    ids::BrokerId,
-    metadata::{
-        BrokerSet,
-        recovery::{
-            Generation, PartitionOutcome, PartitionPlan, Recovery, RecoveryError, RecoveryOptions,
-            RecoveryPlan,
-        },
+    commands::verify::offline::require_data_directory,
+    support::{
+        failure::Failure,
+        output::Output,
+        reassignment::list,
+        table::{Align, Table},
     },
+};
+use cairn_base::{clock::SystemClock, ids::BrokerId};
+use cairn_disk::{DirectoryError, DiskErrorKind, OsDisk};
+use cairn_metadata::BrokerSet;
+use cairn_quorum::recovery::{
+    Generation, PartitionOutcome, PartitionPlan, Recovery, RecoveryError, RecoveryOptions, RecoveryPlan,
 };
 use serde_json::{Value, json};
 use std::fmt::Write as _;

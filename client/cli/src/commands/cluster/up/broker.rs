@@ -1,7 +1,8 @@
 //! Locates, starts, monitors and stops one broker process.
 
 use super::ports::Ports;
-use crate::{failure::Failure, stopwatch::Stopwatch};
+use crate::support::failure::Failure;
+use cairn_checker::stopwatch::Stopwatch;
 use serde_json::{Value, json};
 use std::{
     ffi::OsString,

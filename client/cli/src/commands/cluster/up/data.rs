@@ -1,7 +1,7 @@
 //! The directory for the brokers' data and logs: the one that the user chose, or a temporary one that is removed on exit.
 //! If `cluster up` is killed, the next run removes the temporary directory that it left behind.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use std::{
     fs, io,
     os::unix::fs::DirBuilderExt as _,

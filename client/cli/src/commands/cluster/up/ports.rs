@@ -1,6 +1,6 @@
 //! Assigns ports to brokers. The first broker gets the default ports, and each further broker's ports are 10 higher.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use std::net::{Ipv4Addr, TcpListener};
 
 const BASE_DEFAULT: u16 = 9092;

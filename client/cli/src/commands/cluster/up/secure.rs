@@ -2,9 +2,11 @@
 
 use super::ports::Ports;
 use crate::{
-    credentials::{self, CredentialArgs},
-    failure::Failure,
-    security::{self, ADMIN, Plan},
+    commands::security::{self, ADMIN, Plan},
+    support::{
+        credentials::{self, CredentialArgs},
+        failure::Failure,
+    },
 };
 use cairn_client::{AclMode, Security};
 use cairn_security::{rustls::pki_types::ServerName, tls};

@@ -1,10 +1,9 @@
 //! The result of `verify cluster` as text, JSON and an exit code. A run without anomalies passes only if records were
 //! acknowledged and read.
 
-use crate::{
-    failure::Failure,
+use crate::support::{failure::Failure, table};
+use cairn_checker::{
     history::Anomaly,
-    table,
     workload::{ErrorCounts, Report, WorkloadOptions},
 };
 use serde_json::{Value, json};
@@ -161,7 +160,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::RecordId;
+    use cairn_checker::history::RecordId;
 
     fn outcome(acknowledged: u64, anomalies: Vec<Anomaly>) -> RunOutcome {
         RunOutcome {
@@ -194,6 +193,6 @@ mod tests {
         assert!(text.contains("lost-write: 5\n  record 0 of producer 1 was acknowledged at 0/7"), "{text}");
         assert_eq!(text.matches("was acknowledged at").count(), EXAMPLES_PER_KIND);
         assert_eq!(outcome.json()["anomalies"][0]["count"], 5);
-        assert_eq!(outcome.failure().map(|failure| failure.exit), Some(crate::exit::Exit::Failed));
+        assert_eq!(outcome.failure().map(|failure| failure.exit), Some(crate::support::exit::Exit::Failed));
     }
 }

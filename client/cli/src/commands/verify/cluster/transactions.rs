@@ -6,15 +6,19 @@ use super::{
     outcome::{EXAMPLES_PER_KIND, errors_text, millis},
 };
 use crate::{
-    failure::Failure,
-    progress::Progress,
-    session::Session,
+    commands::verify::args::VerifyClusterArgs,
+    support::{
+        failure::Failure,
+        progress::Progress,
+        session::Session,
+        table::{self, counted},
+    },
+};
+use cairn_checker::{
     stopwatch::Stopwatch,
-    table::{self, counted},
     transaction_workload::{
         Anomaly, History, Outcome, TransactionOptions, TransactionRecorder, TransactionWorkload, check,
     },
-    verify::args::VerifyClusterArgs,
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
@@ -176,7 +180,7 @@ impl RunOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction_workload::{AnomalyKind, TransactionRecord};
+    use cairn_checker::transaction_workload::{AnomalyKind, TransactionRecord};
 
     fn run_with(outcomes: &[Outcome]) -> RunOutcome {
         let transactions =
