@@ -67,11 +67,11 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the document is a source file")]
     fn committed_document_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/openapi.json");
         if std::env::var_os("WRITE_OPENAPI").is_some() {
             std::fs::write(path, super::render()).unwrap();
         }
         let is_current = std::fs::read_to_string(path).unwrap() == super::render();
-        assert!(is_current, "docs/openapi.json is stale: run this test with WRITE_OPENAPI=1");
+        assert!(is_current, "docs/reference/openapi.json is stale: run this test with WRITE_OPENAPI=1");
     }
 }

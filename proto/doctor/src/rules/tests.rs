@@ -455,7 +455,7 @@ fn open_listeners_and_expiring_certificates_are_reported() {
 
 #[test]
 fn runbook_has_an_entry_for_every_id() {
-    let runbook = include_str!("../../../../docs/runbook.md");
+    let runbook = include_str!("../../../../docs/operate/runbook.md");
     for id in FindingId::ALL {
         assert!(runbook.contains(&format!("\n### {}\n", id.name())), "{}", id.name());
     }
