@@ -1,7 +1,7 @@
 //! Counts the batch codec's allocations: none per record, and bounded by the limit for any input. Memory that a C
 //! library allocates itself (zstd's fixed-size context) is not counted.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test, helpers included")]
 
+use crate::measure;
 use bytes::Bytes;
 use cairn_proto::record::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, Compression, DecompressLimit, HEADER_BYTES, crc32c,
@@ -11,57 +11,40 @@ use proptest::{
     prelude::*,
     test_runner::{Config, TestRunner},
 };
-use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use std::alloc::System;
-
-#[global_allocator]
-static GLOBAL: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const CAP_BYTES: usize = 64 * 1024;
 const LIMIT: DecompressLimit = DecompressLimit { bytes_max: CAP_BYTES };
 /// A decoder's own state: gzip's tables and window, error messages and the header.
 const CODEC_STATE_BYTES: usize = 128 * 1024;
 
-/// A single test, so that no other test allocates during the measurement.
 #[test]
-fn allocations_are_bounded() {
-    // The test harness allocates on its own thread soon after it starts this test, which can disturb one exact count.
-    if std::panic::catch_unwind(check_no_allocation_per_record).is_err() {
-        check_no_allocation_per_record();
-    }
-    check_allocation_limit();
-    check_declared_sizes();
-}
-
-fn check_no_allocation_per_record() {
+fn nothing_is_allocated_per_record() {
     let build = |record_count: u32, compression| {
         let options = BatchOptions { compression, capacity_bytes: 1 << 20, ..BatchOptions::default() };
         let mut builder = BatchBuilder::new(options);
-        let region = Region::new(GLOBAL);
-        for number in 0..record_count {
-            let value = number.to_be_bytes();
-            builder.append(i64::from(number), Some(b"key"), Some(&value), &[("h", Some(b"v"))]).unwrap();
-        }
-        assert_eq!(
-            region.change().allocations + region.change().reallocations,
-            0,
-            "append allocates nothing"
-        );
+        let ((), spent) = measure(|| {
+            for number in 0..record_count {
+                let value = number.to_be_bytes();
+                builder.append(i64::from(number), Some(b"key"), Some(&value), &[("h", Some(b"v"))]).unwrap();
+            }
+        });
+        assert_eq!(spent.count, 0, "append allocates nothing");
         Batch::parse(builder.finish().unwrap()).unwrap()
     };
     for compression in Compression::ALL {
         let [few, many] = [10, 5000].map(|record_count| {
             let batch = build(record_count, compression);
-            let region = Region::new(GLOBAL);
-            batch.validate_produced(DecompressLimit { bytes_max: 1 << 20 }).unwrap();
-            let stamped = batch.stamp(5, 5, Some(5));
-            let validated = region.change().allocations;
+            let (stamped, validated) = measure(|| {
+                batch.validate_produced(DecompressLimit { bytes_max: 1 << 20 }).unwrap();
+                batch.stamp(5, 5, Some(5))
+            });
             assert_eq!(stamped.header().base_offset, 5);
-            let region = Region::new(GLOBAL);
-            let records = batch.records(DecompressLimit { bytes_max: 1 << 20 }).unwrap();
-            let seen = records.map(|record| record.unwrap().headers.iter().count()).sum::<usize>();
+            let (seen, read) = measure(|| {
+                let records = batch.records(DecompressLimit { bytes_max: 1 << 20 }).unwrap();
+                records.map(|record| record.unwrap().headers.iter().count()).sum::<usize>()
+            });
             assert_eq!(seen, record_count as usize);
-            (validated, region.change().allocations)
+            (validated.count, read.count)
         });
         // A larger output may grow its buffer a few more times.
         assert!(
@@ -74,27 +57,32 @@ fn check_no_allocation_per_record() {
     }
 }
 
-fn check_allocation_limit() {
+#[test]
+fn decompression_allocates_within_its_limit() {
     let bytes =
         (proptest::sample::select(Compression::ALL.to_vec()), vec(any::<u8>(), 0..400), any::<bool>());
     let config = Config { failure_persistence: None, ..Config::with_cases(3000) };
     let outcome = TestRunner::new(config).run(&bytes, |(compression, data, with_magic)| {
         let body = if with_magic { [magic(compression), &data].concat() } else { data };
         let batch = batch_with_body(compression, &body);
-        let region = Region::new(GLOBAL);
-        let accepted = batch.validate_produced(LIMIT).is_ok();
-        let read = batch.records(LIMIT).map(|records| records.take(1000).count());
-        let spent = region.change().bytes_allocated;
+        let ((accepted, read), spent) = measure(|| {
+            let accepted = batch.validate_produced(LIMIT).is_ok();
+            (accepted, batch.records(LIMIT).map(|records| records.take(1000).count()))
+        });
         // The batch is decompressed twice, to validate and to read. Each time the buffer at most doubles up to the
         // limit.
-        prop_assert!(spent <= 2 * (2 * CAP_BYTES + CODEC_STATE_BYTES), "{spent} bytes, {accepted}, {read:?}");
+        prop_assert!(
+            spent.bytes <= 2 * (2 * CAP_BYTES + CODEC_STATE_BYTES),
+            "{spent:?}, {accepted}, {read:?}"
+        );
         Ok(())
     });
     outcome.unwrap();
 }
 
 /// A few bytes that declare 32 MiB, which is within the limit, must allocate almost nothing.
-fn check_declared_sizes() {
+#[test]
+fn declared_sizes_are_not_allocated() {
     let claims: [(Compression, &[u8]); 3] = [
         (Compression::Snappy, b"\x80\x80\x80\x10\0x"),
         (Compression::Lz4, b"\x04\x22\x4d\x18\x48\x70\0\0\0\x02\0\0\0\0\0\x03\0\0\0\x20xx\0\0\0\0"),
@@ -102,10 +90,8 @@ fn check_declared_sizes() {
     ];
     for (compression, claim) in claims {
         let batch = batch_with_body(compression, claim);
-        let region = Region::new(GLOBAL);
-        let read = batch.records(DecompressLimit { bytes_max: 64 << 20 }).map(|_| ());
-        let spent = region.change().bytes_allocated;
-        assert!(read.is_err() && spent < 4096, "{compression}: {spent} bytes, {read:?}");
+        let (read, spent) = measure(|| batch.records(DecompressLimit { bytes_max: 64 << 20 }).map(|_| ()));
+        assert!(read.is_err() && spent.bytes < 4096, "{compression}: {spent:?}, {read:?}");
     }
 }
 

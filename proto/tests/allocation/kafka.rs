@@ -1,7 +1,7 @@
 //! Counts the Kafka codec's allocations: none for a declared count, none for record data, and at most a small multiple
 //! of the frame's length for any frame.
-#![expect(clippy::unwrap_used, reason = "a test, helpers included")]
 
+use crate::measure;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cairn_proto::kafka::{
     ApiKey, Frame, Reader, RequestBody, RequestHeader, ResponseBody, ResponseHeader,
@@ -15,11 +15,6 @@ use proptest::{
     sample::{Index, select},
     test_runner::{Config, TestRunner},
 };
-use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
-use std::alloc::System;
-
-#[global_allocator]
-static GLOBAL: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// An array of empty strings takes 24 bytes per input byte. Each string also takes its own length.
 const BYTES_PER_FRAME_BYTE: usize = 26;
@@ -27,19 +22,12 @@ const RECORD_BYTES: usize = 1 << 20;
 /// The allowance for everything except record data.
 const ENVELOPE_BYTES: usize = 4096;
 
-/// A single test, so that no other test allocates during the measurement.
-#[test]
-fn allocations_are_bounded() {
-    records_are_not_copied();
-    hostile_frames();
-    damaged_frames();
-}
-
 fn content(mut frame: Frame) -> Bytes {
     frame.advance(4);
     frame.copy_to_bytes(frame.remaining())
 }
 
+#[test]
 fn records_are_not_copied() {
     let records = Some(Bytes::from(vec![7; RECORD_BYTES]));
     let partition = PartitionProduceData { index: 0, records: records.clone() };
@@ -49,21 +37,20 @@ fn records_are_not_copied() {
     let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
     let fetch = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
 
-    let region = Region::new(GLOBAL);
-    let frame = request_frame(1, None, 9, &produce).unwrap();
-    assert!(region.change().bytes_allocated < ENVELOPE_BYTES, "{:?} to encode a request", region.change());
+    let (frame, spent) = measure(|| request_frame(1, None, 9, &produce).unwrap());
+    assert!(spent.bytes < ENVELOPE_BYTES, "{spent:?} to encode a request");
     assert!(frame.remaining() > RECORD_BYTES);
-    let region = Region::new(GLOBAL);
-    let response = response_frame(1, 12, &fetch).unwrap();
-    assert!(region.change().bytes_allocated < ENVELOPE_BYTES, "{:?} to encode a response", region.change());
+    let (response, spent) = measure(|| response_frame(1, 12, &fetch).unwrap());
+    assert!(spent.bytes < ENVELOPE_BYTES, "{spent:?} to encode a response");
     assert!(response.remaining() > RECORD_BYTES);
 
     let frame = content(frame);
-    let region = Region::new(GLOBAL);
-    let mut reader = Reader::new(frame, usize::MAX);
-    let header = RequestHeader::decode(&mut reader).unwrap();
-    let body = RequestBody::decode(ApiKey::Produce, header.api_version, &mut reader).unwrap();
-    assert!(region.change().bytes_allocated < ENVELOPE_BYTES, "{:?} to decode", region.change());
+    let (body, spent) = measure(|| {
+        let mut reader = Reader::new(frame, usize::MAX);
+        let header = RequestHeader::decode(&mut reader).unwrap();
+        RequestBody::decode(ApiKey::Produce, header.api_version, &mut reader).unwrap()
+    });
+    assert!(spent.bytes < ENVELOPE_BYTES, "{spent:?} to decode");
     assert_eq!(body, RequestBody::Produce(produce));
 }
 
@@ -72,24 +59,23 @@ fn records_are_not_copied() {
 fn count(api: ApiKey, version: i16, frame: &[u8]) -> bool {
     let frame = Bytes::copy_from_slice(frame);
     let limit_bytes = BYTES_PER_FRAME_BYTE * frame.len();
-    let region = Region::new(GLOBAL);
-    let mut reader = Reader::new(frame.clone(), usize::MAX);
-    let header = RequestHeader::decode(&mut reader);
-    let request = RequestBody::decode(api, version, &mut reader);
-    let spent_bytes = region.change().bytes_allocated;
-    assert!(spent_bytes <= limit_bytes, "{spent_bytes} bytes for {frame:?} as {api} {version}: {request:?}");
+    let ((header, request), spent) = measure(|| {
+        let mut reader = Reader::new(frame.clone(), usize::MAX);
+        (RequestHeader::decode(&mut reader), RequestBody::decode(api, version, &mut reader))
+    });
+    assert!(spent.bytes <= limit_bytes, "{spent:?} for {frame:?} as {api} {version}: {request:?}");
 
-    let region = Region::new(GLOBAL);
-    let mut reader = Reader::new(frame.clone(), usize::MAX);
-    let response_header = ResponseHeader::decode(&mut reader, api, version);
-    let response = ResponseBody::decode(api, version, &mut reader);
-    let spent_bytes = region.change().bytes_allocated;
-    assert!(spent_bytes <= limit_bytes, "{spent_bytes} bytes for {frame:?} as {api} {version}: {response:?}");
+    let ((response_header, response), spent) = measure(|| {
+        let mut reader = Reader::new(frame.clone(), usize::MAX);
+        (ResponseHeader::decode(&mut reader, api, version), ResponseBody::decode(api, version, &mut reader))
+    });
+    assert!(spent.bytes <= limit_bytes, "{spent:?} for {frame:?} as {api} {version}: {response:?}");
     header.is_ok() && request.is_ok() || response_header.is_ok() && response.is_ok()
 }
 
 /// A valid header followed by one repeated byte, which yields oversized counts of every width.
-fn hostile_frames() {
+#[test]
+fn oversized_counts_allocate_little() {
     for api in ApiKey::ALL {
         for version in api.served() {
             for byte in [0x00, 0x01, 0x02, 0x7f, 0x80, 0xff] {
@@ -111,7 +97,8 @@ fn hostile_frames() {
 }
 
 /// Valid messages with some bytes changed, including counts.
-fn damaged_frames() {
+#[test]
+fn corrupt_frames_allocate_little() {
     let decoded = std::cell::Cell::new(0);
     let changes = vec((any::<Index>(), prop_oneof![any::<u8>(), Just(0xff), Just(0x7f)]), 0..6);
     let input =
