@@ -1,6 +1,6 @@
 //! Benchmarks the storage append path: 64 KiB batches are validated, written to a segment and committed by the journal.
-//! It runs on tmpfs, if available, so that it measures CPU cost. Pin it to a core: `taskset -c 0 cargo bench --bench
-//! append`.
+//! It runs on tmpfs, if available, so that it measures CPU cost. It also times opening a store. Pin it to a core:
+//! `taskset -c 0 cargo bench -p cairn-benches --bench append`.
 #![expect(clippy::expect_used, reason = "a benchmark that cannot go on ends")]
 
 use cairn_broker::{
@@ -19,7 +19,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 const BATCH_BYTES: usize = 64 << 10;
@@ -72,19 +72,53 @@ fn batch() -> Batch {
     Batch::parse(builder.finish().expect("records")).expect("a batch")
 }
 
-fn append(criterion: &mut Criterion) {
+fn temporary_directory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     let directory = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    let directory = directory.expect("a directory");
-    let (store, _) = Store::open(StoreSetup {
+    directory.expect("a directory")
+}
+
+fn open_store(path: &Path) -> Store {
+    let setup = StoreSetup {
         disk: OsDisk::shared(),
-        path: directory.path().to_path_buf(),
+        path: path.to_path_buf(),
         options: StoreOptions::default(),
         clock: SystemClock::shared(),
         driver: CommitDriver::Thread,
         listener: Arc::new(PanicOnFailure),
-    })
-    .expect("a store");
+    };
+    Store::open(setup).expect("a store").0
+}
+
+/// Opens a store that was closed cleanly. The `end_to_end` benchmark measures recovery after a crash.
+fn open(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("open");
+    group.sample_size(10);
+    for logs in [0, 100_000] {
+        let directory = temporary_directory();
+        let store = open_store(directory.path());
+        for id in 1..=logs {
+            store.create_log(LogId(id), Offset::ZERO, LogOptions::default()).expect("a log");
+        }
+        store.close().expect("closed");
+        drop(store);
+        let time_opening = || {
+            let started = Instant::now();
+            let store = open_store(directory.path());
+            let elapsed = started.elapsed();
+            store.close().expect("closed");
+            elapsed
+        };
+        group.bench_function(format!("{logs} empty logs"), |bencher| {
+            bencher.iter_custom(|rounds| (0..rounds).map(|_| time_opening()).sum());
+        });
+    }
+    group.finish();
+}
+
+fn append(criterion: &mut Criterion) {
+    let directory = temporary_directory();
+    let store = open_store(directory.path());
     let options =
         LogOptions { retention_bytes: Some(256 << 20), segment_bytes: 64 << 20, ..LogOptions::default() };
     let log = store.create_log(LogId(1), Offset::ZERO, options).expect("a log");
@@ -109,5 +143,5 @@ fn append(criterion: &mut Criterion) {
     store.close().expect("closed");
 }
 
-criterion_group!(benches, append);
+criterion_group!(benches, append, open);
 criterion_main!(benches);

@@ -2,6 +2,6 @@
 //! on a rate-limited disk, so each benchmark prints the ratio to a baseline whose measurement is interleaved in the same
 //! run.
 
-pub mod figures;
-pub mod process_usage;
 pub mod raw_disk;
+
+pub use cairn_tests::{figures, process_usage};
