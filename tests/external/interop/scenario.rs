@@ -201,11 +201,11 @@ impl<'a> Scenario<'a> {
             if self.report.is_unsupported(capability) {
                 continue;
             }
-            let result = self.produce_with(SHARED, &others, (codec, idempotent), &mut written);
+            let result = self.produce_with(SHARED, &others, codec, idempotent, &mut written);
             self.report.record(capability, result);
         }
         if !null_headers.is_empty() {
-            let result = self.produce_with(SHARED_NULL_HEADERS, &null_headers, ("none", false), &mut written);
+            let result = self.produce_with(SHARED_NULL_HEADERS, &null_headers, "none", false, &mut written);
             self.report.record(PRODUCE[0].0, result);
         }
         for kind in kinds {
@@ -222,7 +222,8 @@ impl<'a> Scenario<'a> {
         &mut self,
         topic: &'static str,
         kinds: &[RecordKind],
-        (codec, idempotent): (&str, bool),
+        codec: &str,
+        idempotent: bool,
         written: &mut Written,
     ) -> Result<()> {
         let idempotent_text = idempotent.to_string();

@@ -61,14 +61,15 @@ pub async fn run(
     random: &mut ChaCha8Rng,
 ) -> (Summary, Result<()>) {
     let mut summary = Summary::default();
-    let outcome = run_rounds(fixture, brokers, (fault, cycles), &mut summary, random).await;
+    let outcome = run_rounds(fixture, brokers, fault, cycles, &mut summary, random).await;
     (summary, outcome)
 }
 
 async fn run_rounds(
     fixture: &Fixture,
     brokers: u8,
-    (fault, cycles): (Fault, u32),
+    fault: Fault,
+    cycles: u32,
     summary: &mut Summary,
     random: &mut ChaCha8Rng,
 ) -> Result<()> {

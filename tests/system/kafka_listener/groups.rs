@@ -217,7 +217,8 @@ async fn rebalance(members: Vec<Member>) -> Result<Vec<Member>> {
 async fn fetch_offsets(
     kafka: &mut KafkaConnection,
     version: i16,
-    (group, all): (&str, bool),
+    group: &str,
+    all: bool,
 ) -> Result<(Vec<(i64, Option<String>, ErrorCode)>, ErrorCode)> {
     let (name, partition_indexes) = (TOPIC.to_owned(), vec![0, 1, 2]);
     let request = match version {
@@ -319,7 +320,7 @@ async fn group_survives_member_failure_and_broker_crash() -> Result<()> {
         member.kafka = found.kafka;
         expect_code(member.heartbeat().await?, ErrorCode::NONE, "after the restart")?;
         ensure!(member.sync(Vec::new()).await? == member.assignment, "the member must keep its assignment");
-        let found = fetch_offsets(&mut member.kafka, 8, (GROUP, true)).await?;
+        let found = fetch_offsets(&mut member.kafka, 8, GROUP, true).await?;
         ensure!(found == (committed(5), ErrorCode::NONE), "after the restart: {found:?}");
     }
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
@@ -330,7 +331,7 @@ async fn group_survives_member_failure_and_broker_crash() -> Result<()> {
         member.leave().await?;
     }
     expect_code(delete_group(&mut kafka, 2, GROUP).await?, ErrorCode::NONE, "without members")?;
-    let found = fetch_offsets(&mut kafka, 8, (GROUP, true)).await?;
+    let found = fetch_offsets(&mut kafka, 8, GROUP, true).await?;
     ensure!(found == (Vec::new(), ErrorCode::NONE), "after the deletion: {found:?}");
     tokio::task::block_in_place(|| broker.kill())?;
     let broker = start_broker(&fixture)?;
@@ -387,13 +388,13 @@ async fn groups_are_served_in_every_version() -> Result<()> {
         ensure!(codes == [ErrorCode::NONE; 3], "version {version}: {codes:?}");
         let fetch = clamp_version(ApiKey::OffsetFetch, version);
         for all in [false, true].into_iter().filter(|all| fetch > 1 || !all) {
-            let found = fetch_offsets(&mut member.kafka, fetch, (GROUP, all)).await?;
+            let found = fetch_offsets(&mut member.kafka, fetch, GROUP, all).await?;
             ensure!(found == (committed(offset), ErrorCode::NONE), "version {version}: {found:?}");
         }
         let unknown = vec![(-1, Some(String::new()), ErrorCode::NONE); 3];
-        let found = fetch_offsets(&mut member.kafka, fetch, ("nobody", false)).await?;
+        let found = fetch_offsets(&mut member.kafka, fetch, "nobody", false).await?;
         ensure!(found == (unknown, ErrorCode::NONE), "version {version}: {found:?}");
-        let (found, code) = fetch_offsets(&mut member.kafka, fetch, ("", false)).await?;
+        let (found, code) = fetch_offsets(&mut member.kafka, fetch, "", false).await?;
         let none = vec![(-1, Some(String::new()), ErrorCode::NONE); 3];
         ensure!(found == none && code.is_none(), "{found:?} {code}");
 
@@ -427,7 +428,7 @@ async fn groups_are_served_in_every_version() -> Result<()> {
         )?;
         member.leave().await?;
         expect_code(delete_offsets(&mut member.kafka).await?, ErrorCode::NONE, "not in use")?;
-        let found = fetch_offsets(&mut member.kafka, fetch, (GROUP, false)).await?.0;
+        let found = fetch_offsets(&mut member.kafka, fetch, GROUP, false).await?.0;
         ensure!(found.iter().map(|entry| entry.0).eq([-1, offset, offset]), "one was deleted: {found:?}");
         let delete = clamp_version(ApiKey::DeleteGroups, version);
         for expected in [ErrorCode::NONE, ErrorCode::GROUP_ID_NOT_FOUND] {
@@ -510,7 +511,7 @@ async fn commits_alone_never_fill_the_journal() -> Result<()> {
             expect_code(partition.error_code, ErrorCode::NONE, &format!("round {round}"))?;
         }
     }
-    let found = fetch_offsets(&mut kafka, 8, (GROUP, false)).await?.0;
+    let found = fetch_offsets(&mut kafka, 8, GROUP, false).await?.0;
     ensure!(found.iter().all(|entry| entry.0 == 39), "{found:?}");
     server.stop().await
 }
@@ -531,10 +532,10 @@ async fn recreated_topic_has_no_committed_offsets() -> Result<()> {
         expect_code(delete_offsets(&mut server.kafka).await?, expected, "OffsetDelete")?;
     }
     server.kafka.create_topic(TOPIC, 3).await?;
-    let found = fetch_offsets(&mut server.kafka, 8, (GROUP, false)).await?.0;
+    let found = fetch_offsets(&mut server.kafka, 8, GROUP, false).await?.0;
     ensure!(found.iter().all(|entry| entry.0 == -1), "{found:?}");
     ensure!(member.commit(-1, 8).await? == [ErrorCode::NONE; 3], "the new topic must accept commits");
-    let found = fetch_offsets(&mut server.kafka, 8, (GROUP, true)).await?.0;
+    let found = fetch_offsets(&mut server.kafka, 8, GROUP, true).await?.0;
     ensure!(found == committed(8), "{found:?}");
     server.stop().await
 }

@@ -89,7 +89,9 @@ async fn create_partitions_returns_a_result_for_every_topic() -> Result<()> {
 async fn delete_records(
     kafka: &mut KafkaConnection,
     version: i16,
-    (topic, partition, offset): (&str, i32, i64),
+    topic: &str,
+    partition: i32,
+    offset: i64,
 ) -> Result<(ErrorCode, i64)> {
     let partitions = vec![DeleteRecordsPartition { partition_index: partition, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
@@ -120,13 +122,12 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
             (2, 0, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
             (-1, 0, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
         ] {
-            let (code, start) =
-                delete_records(&mut server.kafka, version, (&topic, partition, offset)).await?;
+            let (code, start) = delete_records(&mut server.kafka, version, &topic, partition, offset).await?;
             let found = if code.is_none() { Ok(start) } else { Err(code) };
             ensure!(found == expected, "partition {partition}, before {offset}: {found:?}, not {expected:?}");
             ensure!(code.is_none() || start == -1, "{start} with an error");
         }
-        let absent = delete_records(&mut server.kafka, version, ("absent", 0, 0)).await?;
+        let absent = delete_records(&mut server.kafka, version, "absent", 0, 0).await?;
         ensure!(absent == (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1), "{absent:?}");
         let mut fetch =
             Fetch { topic: &topic, topic_id, offset: 2, min_bytes: 0, max_wait_ms: 0, max_bytes: 1 << 20 };
@@ -137,7 +138,7 @@ async fn records_are_deleted_up_to_an_offset_or_all_of_them() -> Result<()> {
         let data = server.kafka.fetch(16, &fetch).await?;
         expect_code(data.error_code, ErrorCode::NONE, "the first that is kept")?;
         // Offset -1 deletes all records.
-        let all = delete_records(&mut server.kafka, version, (&topic, 0, -1)).await?;
+        let all = delete_records(&mut server.kafka, version, &topic, 0, -1).await?;
         ensure!(all == (ErrorCode::NONE, 10), "{all:?}");
         let via_grpc =
             Client::connect(server.broker.grpc_address()).await?.admin().describe_topic(&topic).await?;

@@ -37,7 +37,8 @@ async fn stable_member(
     side: &mut Side,
     version: i16,
     group: &str,
-    (topic, partitions): (&str, usize),
+    topic: &str,
+    partitions: usize,
 ) -> Result<Consumer> {
     let mut member = Consumer::new(version, group, "a");
     member.send_unrecorded(side, member.join(&[topic])).await?;
@@ -73,7 +74,7 @@ pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
             let group_id = format!("validated-{version}-{index}");
             side.call_extended(case, version, Heartbeat { group_id, ..request }).await?;
         }
-        let member = stable_member(side, version, &format!("validated-{version}"), ("validated", 2)).await?;
+        let member = stable_member(side, version, &format!("validated-{version}"), "validated", 2).await?;
         for (case, request) in [
             ("an unknown member", Heartbeat { member_id: "nobody".into(), ..member.heartbeat() }),
             (
@@ -193,7 +194,7 @@ pub(crate) async fn consumer_group_offsets(side: &mut Side) -> Result<()> {
     const GROUP: &str = "consuming";
     side.create_topic(TOPIC, 2, &[]).await?;
     side.create_topic("not-consumed", 1, &[]).await?;
-    let mut a = stable_member(side, 1, GROUP, (TOPIC, 2)).await?;
+    let mut a = stable_member(side, 1, GROUP, TOPIC, 2).await?;
     let first_epoch = a.epoch;
     let mut b = Consumer::new(1, GROUP, "b");
     b.send_unrecorded(side, b.join(&[TOPIC])).await?;
@@ -239,8 +240,8 @@ pub(crate) async fn consumer_group_administration(side: &mut Side) -> Result<()>
     const TOPIC: &str = "administered";
     side.create_topic(TOPIC, 2, &[]).await?;
     side.create_topic("not-administered", 1, &[]).await?;
-    stable_member(side, 1, "modern-stable", (TOPIC, 2)).await?;
-    let mut left = stable_member(side, 1, "modern-left", (TOPIC, 2)).await?;
+    stable_member(side, 1, "modern-stable", TOPIC, 2).await?;
+    let mut left = stable_member(side, 1, "modern-left", TOPIC, 2).await?;
     left.send_unrecorded(side, left.heartbeat_in(LEAVE)).await?;
     group_requests::join_as_leader(side, "modern-not").await?;
     for group in ["modern-stable", "modern-left", "modern-not", "unheard-of", ""] {

@@ -11,12 +11,7 @@ use rand::Rng;
 use std::path::{Path, PathBuf};
 
 /// `faulty_disk` is the faulty disk, if the test may corrupt it.
-fn run_workload(
-    (disk, faulty_disk): (SharedDisk, Option<FaultyDisk>),
-    path: PathBuf,
-    seed: u64,
-    actions: usize,
-) {
+fn run_workload(disk: SharedDisk, faulty_disk: Option<FaultyDisk>, path: PathBuf, seed: u64, actions: usize) {
     let (model, settings) = (SharedModel::default(), Settings::default());
     let mut run =
         Run::open(disk, path, settings, seed, model, Tolerance::Nothing).expect("an empty directory");
@@ -38,7 +33,7 @@ fn store_on_the_real_disk_matches_the_model() {
     let mut random = seed::random();
     for _ in 0..3 {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        run_workload((OsDisk::shared(), None), directory.path().join("store"), random.random(), 400);
+        run_workload(OsDisk::shared(), None, directory.path().join("store"), random.random(), 400);
     }
 }
 
@@ -48,6 +43,6 @@ fn store_on_the_faulty_disk_matches_the_model() {
     for _ in 0..20 {
         let disk = FaultyDisk::new(random.random());
         disk.make_durable_dir(Path::new("/data")).expect("an empty disk");
-        run_workload((disk.shared(), Some(disk)), PathBuf::from("/data/store"), random.random(), 1_000);
+        run_workload(disk.shared(), Some(disk), PathBuf::from("/data/store"), random.random(), 1_000);
     }
 }

@@ -89,7 +89,7 @@ async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
         ..Default::default()
     };
     expect_code(kafka.call(0, &heartbeat).await?.error_code, ErrorCode::NONE, "Heartbeat 0")?;
-    let committed = commit(kafka, 2, (GROUP, generation_id, &member_id), &[(0, 2, "noted")]).await?;
+    let committed = commit(kafka, 2, GROUP, generation_id, &member_id, &[(0, 2, "noted")]).await?;
     ensure!(committed == [ErrorCode::NONE], "{committed:?}");
     let found = fetch_offsets(kafka, 1, GROUP, &[0]).await?;
     ensure!(found == [(0, 2, Some("noted".into()), ErrorCode::NONE)], "{found:?}");
@@ -176,7 +176,9 @@ async fn check_static_member(kafka: &mut KafkaConnection, version: i16) -> Resul
 async fn commit(
     kafka: &mut KafkaConnection,
     version: i16,
-    (group, generation, member): (&str, i32, &str),
+    group: &str,
+    generation: i32,
+    member: &str,
     offsets: &[(i32, i64, &str)],
 ) -> Result<Vec<ErrorCode>> {
     let entry = |(partition_index, offset, metadata): &(i32, i64, &str)| OffsetCommitRequestPartition {
@@ -237,7 +239,7 @@ async fn trap_16_offsets_are_never_an_empty_list() -> Result<()> {
     let commits = [(0, 7, ""), (1, 8, "état: 水, \"quoted\"\n\0"), (2, 9, " ")];
     for version in ApiKey::OffsetCommit.served() {
         let group = format!("{GROUP}-{version}");
-        let codes = commit(kafka, version, (&group, -1, ""), &commits).await?;
+        let codes = commit(kafka, version, &group, -1, "", &commits).await?;
         ensure!(codes == [ErrorCode::NONE; 3], "version {version}: {codes:?}");
         for fetch in ApiKey::OffsetFetch.served() {
             let found = fetch_offsets(kafka, fetch, &group, &[0, 1, 2, 3, 99]).await?;
@@ -267,7 +269,7 @@ async fn empty_and_longest_group_ids_keep_offsets_across_a_restart() -> Result<(
     wait_for_coordinator(&mut server.kafka).await?;
     let groups = [String::new(), "g".repeat(32_767)];
     for group in &groups {
-        let codes = commit(&mut server.kafka, 2, (group, -1, ""), &[(0, 7, "")]).await?;
+        let codes = commit(&mut server.kafka, 2, group, -1, "", &[(0, 7, "")]).await?;
         ensure!(codes == [ErrorCode::NONE], "{} bytes: {codes:?}", group.len());
     }
     let joined = server.kafka.call(5, &join("", "")).await?;
