@@ -20,6 +20,9 @@ const USAGE: &str = "usage: ledger simulate --seeds N [--from SEED] [--scenario 
 /// When invoked under this name, the program runs as a broker. The nemesis needs a broker from the same build.
 const BROKER: &str = "cairn-broker";
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let program = std::env::args_os().next().unwrap_or_default();
     if Path::new(&program).file_name().is_some_and(|name| name == BROKER) {

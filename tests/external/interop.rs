@@ -13,7 +13,7 @@ mod scenario;
 mod transactions;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::fixture::{Fixture, stop_cleanly};
+use cairn_tests::fixture::stop_cleanly;
 use observer::Observer;
 use report::Report;
 use scenario::{SHARED, SHARED_NULL_HEADERS, Scenario, Written};
@@ -55,9 +55,9 @@ fn run_parallel<T: Send, R: Send>(items: Vec<T>, concurrency: usize, work: impl 
 
 #[test]
 fn every_client_works_unchanged() -> Result<()> {
+    let fixture = crate::fixture()?;
     let started = Instant::now();
     let (clients, all) = clients::clients()?;
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let broker =
         fixture.small_broker().argument("--group-initial-rebalance-delay-ms").argument("500").start()?;
     let reports = run_clients(&clients, broker.kafka_address(), started)?;

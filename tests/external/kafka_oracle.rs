@@ -23,7 +23,7 @@ mod side;
 
 use anyhow::{Context as _, Result, ensure};
 use apache_kafka::ApacheKafka;
-use cairn_tests::fixture::{Fixture, stop_cleanly};
+use cairn_tests::fixture::stop_cleanly;
 use cases::STOPPED;
 use comparison::{differences, summary, untested_versions};
 use side::Side;
@@ -38,8 +38,8 @@ const EXPECTED_WARNINGS: [&str; 3] =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<()> {
+    let fixture = crate::fixture()?;
     let apache = tokio::task::block_in_place(ApacheKafka::start)?;
-    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
     let command =
         CAIRN_ARGUMENTS.iter().fold(fixture.small_broker(), |command, argument| command.argument(*argument));
     let command = EXPECTED_WARNINGS.iter().fold(command, |command, text| command.expecting_warning(text));

@@ -14,6 +14,9 @@ mod regions;
 mod sync_trace;
 mod terminal;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A temporary directory, and the programs to run in it.
 fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {
     cairn_tests::fixture::Fixture::new(

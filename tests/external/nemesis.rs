@@ -9,7 +9,6 @@ use cairn_tests::{
     nemesis::{self, FAULTS, Fault},
     sandbox,
 };
-use parking_lot::Mutex;
 use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -17,10 +16,7 @@ const CYCLES: u32 = 3;
 /// The cycles of each fault in the long scenarios with transactions.
 const LONG_CYCLES: usize = 5;
 
-static SERIAL: Mutex<()> = Mutex::new(());
-
 fn in_sandbox(scenario: impl AsyncFnOnce(&Fixture, &mut ChaCha8Rng) -> Result<()>) -> Result<()> {
-    let _serial = SERIAL.lock();
     if !sandbox::enter()? {
         return Ok(());
     }

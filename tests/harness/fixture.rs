@@ -36,11 +36,12 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Creates an empty fixture for the given programs.
+    /// Waits until the [schedule](crate::schedule) admits the test, and creates an empty fixture for the given programs.
     ///
     /// # Errors
     /// The temporary directory cannot be created.
     pub fn new(broker: &str, cairn: &str) -> anyhow::Result<Self> {
+        crate::schedule::admit();
         let directory = tempfile::Builder::new().prefix("cairn-test-").tempdir()?;
         Ok(Self { directory, broker: broker.into(), cairn: cairn.into() })
     }

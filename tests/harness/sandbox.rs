@@ -30,6 +30,7 @@ pub fn enter() -> anyhow::Result<bool> {
     if is_inside()? {
         return Ok(true);
     }
+    crate::schedule::admit();
     let thread = std::thread::current();
     let test = thread.name().context("only a test's own thread can enter the sandbox")?;
     enter_with([test, "--exact", "--nocapture", "--include-ignored"])?;

@@ -1,4 +1,4 @@
-//! Helpers for data directories: list, copy and verify them, and flip single bits.
+//! Helpers for data directories: list, copy, unpack and verify them, and flip single bits.
 
 use anyhow::{Context as _, ensure};
 use cairn_broker::{
@@ -56,6 +56,14 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Unpacks a `.tar.gz` file into a directory.
+///
+/// # Errors
+/// The file is not such an archive, or an entry cannot be written.
+pub fn unpack(archive: &Path, to: &Path) -> anyhow::Result<()> {
+    Ok(tar::Archive::new(flate2::read::GzDecoder::new(File::open(archive)?)).unpack(to)?)
 }
 
 /// Flips one bit of a file. Repeating the call restores the bit.

@@ -43,6 +43,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// Returns a directory on the build's disk. On an in-memory file system the tests fail with an explanation, rather than
 /// pass without testing anything.
 fn directory() -> Result<tempfile::TempDir> {
+    cairn_tests::schedule::admit();
     let directory = tempfile::Builder::new().prefix("cairn-cold-").tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
     let is_memory = rustix::fs::statfs(directory.path())?.f_type == TMPFS;

@@ -20,7 +20,7 @@ use cairn_tests::{
     waiting::eventually,
     wire,
 };
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{fs, path::Path, time::Duration};
 use tokio::task::block_in_place;
 
 const TOPIC: &str = "orders";
@@ -124,10 +124,7 @@ async fn check_bundle(client: &Client, cairn: &CommandLine, directory: &Path) ->
     let path = directory.join("support.tar.gz");
     let mut command = cairn.command(["doctor".as_ref(), "--bundle".as_ref(), path.as_os_str()]);
     ensure!(command.env("SECRET_TOKEN", PRIVATE_VALUE).output()?.status.success(), "the doctor failed");
-    ensure!(
-        Command::new("tar").arg("-xzf").arg(&path).arg("-C").arg(directory).status()?.success(),
-        "no archive"
-    );
+    cairn_tests::tree::unpack(&path, directory)?;
     let unpacked = directory.join("cairn-bundle");
     let read = |name: &str| fs::read_to_string(unpacked.join(name)).context(name.to_owned());
     ensure!(

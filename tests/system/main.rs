@@ -1,4 +1,4 @@
-//! Tests of real broker processes that need nothing but the Rust toolchain.
+//! Tests of real broker processes that need nothing but the Rust toolchain, and the check of the manual's links.
 
 #![cfg(test)]
 
@@ -20,6 +20,7 @@ mod http_api;
 mod kafka_listener;
 mod kill_nine;
 mod large_records;
+mod links;
 mod metrics;
 mod mirror;
 mod native_groups;
@@ -34,6 +35,9 @@ mod shutdown;
 mod topic_settings;
 mod traces;
 mod transactions_client;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A temporary directory, and the programs to run in it.
 fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {

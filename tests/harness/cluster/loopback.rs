@@ -2,11 +2,17 @@
 //! connection can take one of them while the broker is down.
 
 use anyhow::Context as _;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::{
+    net::{IpAddr, Ipv4Addr, TcpListener},
+    sync::atomic::{AtomicU32, Ordering},
+};
 
 /// A process claims a subnet by binding this port on the subnet's last address.
 const CLAIM_PORT: u16 = 9000;
 const ATTEMPTS: u32 = 1000;
+
+/// Shared by all tests, so that a new cluster does not get the addresses that a finished test's clients may still call.
+static NEXT_ATTEMPT: AtomicU32 = AtomicU32::new(0);
 
 /// A subnet that stays claimed until this value is dropped.
 #[derive(Debug)]
@@ -18,7 +24,8 @@ pub(super) struct Loopback {
 impl Loopback {
     /// Claims a free subnet.
     pub(super) fn claim() -> anyhow::Result<Self> {
-        for attempt in 0..ATTEMPTS {
+        for _ in 0..ATTEMPTS {
+            let attempt = NEXT_ATTEMPT.fetch_add(1, Ordering::Relaxed);
             // Any hash that spreads processes and clusters works here, because the bind resolves collisions.
             let spread = std::process::id().wrapping_mul(2_654_435_761).wrapping_add(attempt * 7919);
             let [_, _, first, second] = (spread >> 8).to_be_bytes();

@@ -61,12 +61,11 @@ async fn api_versions_5_rejects_a_misrouted_connection() -> Result<()> {
         (cluster, node + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
         (Some("other"), node, ErrorCode::REBOOTSTRAP_REQUIRED),
     ] {
-        let request = later_versions::ApiVersionsRequest {
-            client_software_name: "raw".into(),
-            client_software_version: "1.0".into(),
-            cluster_id: cluster_id.map(str::to_owned),
-            node_id,
-        };
+        let mut request = later_versions::ApiVersionsRequest::default();
+        request.client_software_name = "raw".into();
+        request.client_software_version = "1.0".into();
+        request.cluster_id = cluster_id.map(str::to_owned);
+        request.node_id = node_id;
         let ExtendedResponse::ApiVersions(response) = server.kafka.call_extended(5, request).await? else {
             anyhow::bail!("the response belongs to another API");
         };

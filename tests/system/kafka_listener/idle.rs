@@ -14,9 +14,6 @@ const EXTRA_BYTES_MAX: u64 = 40 << 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_use_little_memory() -> Result<()> {
     let mut server = TestServer::start().await?;
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let raised = rustix::process::Rlimit { current: limit.maximum, maximum: limit.maximum };
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
     let witness = Canary::start(server.broker.grpc_address(), server.broker.id()).await?;
     let before = anonymous_bytes(server.broker.id())?;
     let mut opening = JoinSet::new();

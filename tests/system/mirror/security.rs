@@ -11,7 +11,7 @@ use cairn_tests::{
 };
 use std::{fs, path::Path, time::Duration};
 
-const MANUAL: &str = include_str!("../../../docs/mirror.md");
+const MANUAL: &str = include_str!("../../../docs/operate/mirror.md");
 
 fn run(profiles: &Path, line: &str, input: &str) -> Result<CommandOutput> {
     let mut command = CommandLine::new(CAIRN, "").command(line.split_whitespace());

@@ -48,9 +48,9 @@ async fn each_mechanism_accepts_only_the_password_and_no_secret_is_recorded() ->
         secured.broker.grpc_address(),
         &["doctor", "--bundle", &bundle.to_string_lossy()],
     )?;
-    let bundle =
-        String::from_utf8_lossy(&std::process::Command::new("tar").arg("-xzOf").arg(bundle).output()?.stdout)
-            .into_owned();
+    let mut archive = Vec::new();
+    std::io::copy(&mut flate2::read::GzDecoder::new(std::fs::File::open(bundle)?), &mut archive)?;
+    let bundle = String::from_utf8_lossy(&archive).into_owned();
     ensure!(bundle.contains("security-dir"), "the bundle has the settings");
     let (key, bootstrap) =
         (secured.files.read("broker-1/server.key")?, secured.files.read("broker-1/bootstrap.json")?);

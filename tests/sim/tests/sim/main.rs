@@ -6,3 +6,6 @@ mod crash_enumeration;
 mod disk_conformance;
 mod log_model;
 mod simulation;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -47,7 +47,7 @@ fn run(scenario: Scenario, seeds: u64) {
 /// `.ci/extended simulation` runs more seeds.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    run(Scenario::default(), 300);
+    run(Scenario::default(), 1000);
 }
 
 /// Disk and power failures dominate all other faults, as the bugs in `planted` require.

@@ -1,0 +1,210 @@
+//! Limits which tests of one program run concurrently. A test takes its slots when it creates its first fixture or
+//! enters a sandbox, and keeps them until its thread exits. `build.rs` provides spare threads for the waiting tests.
+
+use parking_lot::{Condvar, Mutex};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::{
+    cell::OnceCell,
+    io::{self, Write as _},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread::{self, ThreadId},
+    time::Duration,
+};
+
+/// Most tests wait more than they compute, so two cores can serve this many.
+const SLOTS: usize = 5;
+/// A test that keeps its slots for this long is named on standard error, because it may be hung.
+const REPORT_AFTER: Duration = Duration::from_secs(600);
+
+/// At most one test of these modules runs at a time.
+const SERIAL_MODULES: &[&str] = &[
+    // These compare real delays with timeouts.
+    "chaos",
+    "doctor",
+    "failover",
+    "pause",
+    "probes",
+    "quotas",
+    "regions",
+    "rollout",
+    "shutdown",
+    "slow_link",
+    "slow_quorum",
+    "stalled_partition",
+    // These use much of the process's limit of open files.
+    "idle",
+    // These embed a broker, as `doctor` does, and a process has only one event timeline.
+    "failed_directory",
+    "raise_faults",
+];
+
+static QUEUE: Mutex<Queue<ThreadId>> = Mutex::new(Queue::new());
+static QUEUE_CHANGED: Condvar = Condvar::new();
+
+thread_local! {
+    static PERMIT: OnceCell<Permit> = const { OnceCell::new() };
+}
+
+/// Blocks until the current test may run, so call it before starting a timer. Returns at once if the test was already
+/// admitted, or if the caller is not on a test's own thread, which is named after the test's path.
+pub fn admit() {
+    if let Some(test) = thread::current().name().filter(|name| name.contains("::")) {
+        PERMIT.with(|permit| {
+            permit.get_or_init(|| Permit::acquire(test));
+        });
+    }
+}
+
+/// What a test occupies while it runs.
+#[derive(Clone, Copy)]
+struct Demand {
+    slots: usize,
+    is_serial: bool,
+}
+
+impl Demand {
+    fn of(test: &str) -> Self {
+        let slots = match test.split("::").next() {
+            // A whole cluster or many clients under load need the machine to themselves.
+            Some("nemesis" | "interop") => SLOTS,
+            Some("kafka_oracle") => SLOTS / 2,
+            _ => 1,
+        };
+        Self { slots, is_serial: test.rsplit("::").skip(1).any(|module| SERIAL_MODULES.contains(&module)) }
+    }
+}
+
+/// Decides which tests run. Does not block.
+struct Queue<Id> {
+    waiting: Vec<(Id, Demand)>,
+    running: Vec<(Id, Demand)>,
+}
+
+impl<Id: Copy + PartialEq> Queue<Id> {
+    const fn new() -> Self {
+        Self { waiting: Vec::new(), running: Vec::new() }
+    }
+
+    fn add(&mut self, id: Id, demand: Demand) {
+        self.waiting.push((id, demand));
+        // Serial tests go first, because together they take the longest.
+        self.waiting.sort_by_key(|(_, demand)| !demand.is_serial);
+        self.start_waiting();
+    }
+
+    fn finish(&mut self, id: Id) {
+        self.running.retain(|(running, _)| *running != id);
+        self.start_waiting();
+    }
+
+    fn is_running(&self, id: Id) -> bool {
+        self.running.iter().any(|(running, _)| *running == id)
+    }
+
+    fn start_waiting(&mut self) {
+        while let Some(next) = self.waiting.iter().position(|(_, demand)| self.has_room_for(*demand)) {
+            self.running.push(self.waiting.remove(next));
+        }
+    }
+
+    fn has_room_for(&self, demand: Demand) -> bool {
+        let used: usize = self.running.iter().map(|(_, other)| other.slots).sum();
+        let conflicts = demand.is_serial && self.running.iter().any(|(_, other)| other.is_serial);
+        used + demand.slots <= SLOTS && !conflicts
+    }
+}
+
+/// A running test's entry in the queue. Dropping it frees the slots and stops the watchdog.
+struct Permit {
+    thread: ThreadId,
+    _watchdog: mpsc::Sender<()>,
+}
+
+impl Permit {
+    fn acquire(test: &str) -> Self {
+        // All tests share this limit, which is often only 1,024.
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+
+        let thread = thread::current().id();
+        let mut queue = QUEUE.lock();
+        queue.add(thread, Demand::of(test));
+        QUEUE_CHANGED.wait_while(&mut queue, |queue| !queue.is_running(thread));
+        Self { thread, _watchdog: spawn_watchdog(test.to_owned()) }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        QUEUE.lock().finish(self.thread);
+        QUEUE_CHANGED.notify_all();
+    }
+}
+
+/// Reports the test unless the returned sender is dropped in time. The test runner's own notice about slow tests does
+/// not distinguish a hung test from those that wait for its slots.
+fn spawn_watchdog(test: String) -> mpsc::Sender<()> {
+    let (sender, finished) = mpsc::channel();
+    thread::spawn(move || {
+        if finished.recv_timeout(REPORT_AFTER) == Err(RecvTimeoutError::Timeout) {
+            let _ = writeln!(io::stderr(), "test {test} may be hung: it started {REPORT_AFTER:?} ago");
+        }
+    });
+    sender
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue_of(tests: &[&str]) -> Queue<usize> {
+        let mut queue = Queue::new();
+        for (id, test) in tests.iter().enumerate() {
+            queue.add(id, Demand::of(test));
+        }
+        queue
+    }
+
+    fn running(queue: &Queue<usize>) -> Vec<usize> {
+        queue.running.iter().map(|(id, _)| *id).collect()
+    }
+
+    #[test]
+    fn waiting_serial_test_takes_no_slot_and_starts_first() {
+        let mut queue =
+            queue_of(&["pause::a", "x::probes::a", "x::a", "x::b", "x::c", "x::pause", "x::d", "chaos::a"]);
+        assert_eq!(running(&queue), [0, 2, 3, 4, 5]);
+        queue.finish(0);
+        queue.finish(1);
+        assert_eq!(running(&queue), [2, 3, 4, 5, 7]);
+    }
+
+    #[test]
+    fn nemesis_and_interop_tests_run_alone() {
+        let mut queue = queue_of(&["nemesis::a", "x::a", "interop::a"]);
+        for id in 0..3 {
+            assert_eq!(running(&queue), [id]);
+            queue.finish(id);
+        }
+    }
+
+    #[test]
+    fn at_most_two_kafka_oracles_run() {
+        assert_eq!(running(&queue_of(&["kafka_oracle::a"; 3])), [0, 1]);
+    }
+
+    #[test]
+    fn panicking_test_frees_its_slots() {
+        let fail = || {
+            admit();
+            admit();
+            panic!("planted");
+        };
+        let tests = [(); 3].map(|()| thread::Builder::new().name("nemesis::a".into()).spawn(fail).unwrap());
+        for test in tests {
+            let id = test.thread().id();
+            assert!(test.join().is_err());
+            assert!(!QUEUE.lock().is_running(id));
+        }
+    }
+}
