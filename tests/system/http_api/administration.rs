@@ -134,3 +134,39 @@ async fn another_broker_authorizes_and_audits_a_call_as_its_sender() -> Result<(
     assert_eq!(first.ok("PUT brokers/2/log-level", r#"{"level": ""}"#).await?["level"], "info");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reset_follows_the_rules_of_the_command_line() -> Result<()> {
+    const REQUEST: &str = "PUT groups/g/offsets";
+    let fixture = fixture()?;
+    let (cluster, [http]) = start(&fixture, &[]).await?;
+    create(&http, "t", 1).await?;
+    produce(&http, "t", 0, &["a", "b"]).await?;
+    let client = cluster.client().await?;
+    let mut producer = client.producer().transactional("open").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send_with_delivery(cairn_client::Record::to("t").value("c")).await?.await?;
+
+    let reset = |to: &str| json!({"reset": {"to": to, "topics": ["t"]}}).to_string();
+    // Only `end` stops before the open transaction.
+    for (to, offset) in [("end", 2), ("99999999", 3), ("OLDEST", 0), ("+1", 1)] {
+        assert_eq!(http.ok(REQUEST, &reset(to)).await?[0]["offset"], offset, "{to}");
+    }
+
+    // Only a recent date is rejected, so the year follows the clock.
+    let year = 1970 + std::time::UNIX_EPOCH.elapsed()?.as_secs() / (366 * 86_400);
+    let date = year * 10_000 + 131;
+    let (status, problem) = http.send(REQUEST, &reset(&date.to_string())).await?.json().await?;
+    assert_eq!(status, 400, "{problem}");
+    for advice in ["looks like a time", &format!("{year}-01-31"), "\"offsets\""] {
+        assert!(problem["detail"].as_str().unwrap().contains(advice), "{problem}");
+    }
+    assert_eq!(http.error(REQUEST, &reset(&format!("@{date}"))).await?, "400 INVALID_REQUEST");
+    let read = format!("GET topics/t/records?from={date}");
+    assert_eq!(http.error(&read, "").await?, "410 OFFSET_OUT_OF_RANGE");
+
+    let exact = json!({"offsets": [{"topic": "t", "partition": 0, "offset": date}]});
+    let changed = http.ok(REQUEST, &exact.to_string()).await?;
+    assert_eq!(changed, json!([{"topic": "t", "partition": 0, "previous": 1, "offset": date}]));
+    Ok(())
+}
