@@ -10,7 +10,7 @@ use crate::support::{
     session::Session,
     table::{Align, Table},
 };
-use cairn_client::{GroupError, GroupKind, GroupLag, GroupSummary};
+use cairn_client::{GroupError, GroupLag, GroupSummary};
 use clap::Subcommand;
 use reset::ResetArgs;
 use serde_json::json;
@@ -117,6 +117,7 @@ fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_client::GroupKind;
 
     #[test]
     fn list_is_a_table_and_empty_list_shows_a_hint() {

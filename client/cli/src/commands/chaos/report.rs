@@ -132,7 +132,7 @@ fn seconds(duration: Option<Duration>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::schedule::Fault, *};
+    use super::{super::fault::Fault, *};
     use cairn_checker::workload::{self, WorkloadOptions};
 
     fn report(losses: Losses) -> Report {
