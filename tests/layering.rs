@@ -1,10 +1,11 @@
-//! Enforces the architecture: a broker layer imports only layers to its right, dangerous or replaceable APIs are
-//! confined to specific files, and every file has a header comment. The rules are in one table, and each is tested with
-//! a planted violation.
+//! Enforces the architecture: a module imports only lower layers, imports form no cycles, dangerous or replaceable APIs
+//! are confined to specific files, and every file has a header comment. The rules are in the tables below, and each is
+//! tested with a planted violation. The import rules do not apply to test code.
 
 #![cfg(test)]
 
 use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
     fs,
     path::{Path, PathBuf},
 };
@@ -18,18 +19,64 @@ struct Layers {
 
 const CRATES: &[Layers] = &[
     Layers {
+        source_directory: "client/cli/src/",
+        layers: &[&["main"], &["command_line"], &["commands"], &["support"]],
+    },
+    Layers {
+        source_directory: "client/checker/src/",
+        layers: &[&["transaction_workload"], &["workload"], &["history", "relay", "stopwatch"]],
+    },
+    Layers {
         source_directory: "broker/src/",
+        layers: &[&["main"], &["command_line"], &["node"], &["http"], &["config", "listener"]],
+    },
+    Layers { source_directory: "broker/grpc/src/", layers: &[&["listener"], &["peers"]] },
+    Layers {
+        source_directory: "broker/kafka/src/",
         layers: &[
-            &["main"],
-            &["command_line"],
-            &["node"],
-            &["http"],
-            &["config", "listener"],
-            &["peers"],
-            &["socket"],
-            &["service"],
-            &["telemetry"],
+            &["login"],
+            &["connection", "metering"],
+            &[
+                "call",
+                "config_resource",
+                "dispatch",
+                "error_code",
+                "fetch_sessions",
+                "frame_reader",
+                "handlers",
+                "leader_hint",
+                "names",
+            ],
         ],
+    },
+    Layers {
+        source_directory: "broker/service/src/",
+        layers: &[
+            &["accept"],
+            &["socket"],
+            &[
+                "consumer_groups",
+                "diagnostics",
+                "fetch",
+                "fixture",
+                "former_names",
+                "produce",
+                "transactions",
+            ],
+            &["groups", "tasks"],
+            &["offsets_topic"],
+            &["admin"],
+            &["balancer"],
+            &["status"],
+            &["view"],
+            &["admission"],
+            &["security"],
+            &["image_cache", "topic_patterns"],
+        ],
+    },
+    Layers {
+        source_directory: "broker/telemetry/src/",
+        layers: &[&["metrics", "spans"], &["filter", "https", "line", "timeline", "tracing"]],
     },
     Layers {
         source_directory: "broker/replication/src/",
@@ -63,6 +110,24 @@ const CRATES: &[Layers] = &[
     },
 ];
 
+/// In these directories, sibling modules at any depth form no import cycle. A module's imports include its submodules'.
+const ACYCLIC: &[&str] = &[
+    "broker/grpc/src/",
+    "broker/kafka/src/",
+    "broker/quorum/src/raft/",
+    "broker/service/src/",
+    "broker/telemetry/src/",
+    "client/checker/src/",
+    "client/cli/src/",
+];
+
+/// In these directories, a module also imports no item that one of its ancestors defines. Elsewhere it may, for example
+/// to add methods to its parent's type.
+const NO_ANCESTOR_ITEMS: &[&str] = &["client/cli/src/"];
+
+/// The cycle rules skip this file, which shares its arguments and `connect` with the rest of `cairn mirror`.
+const CYCLE_EXCEPTION: &str = "client/cli/src/commands/mirror/status.rs";
+
 /// A token that may appear only in files whose path starts with one of the allowed prefixes.
 struct Home {
     word: &'static str,
@@ -80,34 +145,35 @@ const HOMES: &[Home] = &[
     },
     Home {
         word: "cairn_quorum",
-        homes: &["broker/src/", "tests/sim/tests/"],
+        homes: &[
+            "broker/src/",
+            "broker/service/",
+            "broker/kafka/",
+            "broker/grpc/",
+            "client/cli/src/commands/cluster/recover/offline.rs",
+            "client/cli/src/commands/verify/offline.rs",
+            "tests/sim/tests/",
+        ],
         why: "replication, the coordinator and the simulator build without Raft",
     },
     Home {
         word: "tonic::transport::Server",
-        homes: &["broker/src/listener/", "client/tests/"],
+        homes: &["broker/grpc/src/listener/", "client/tests/"],
         why: "servers belong in listeners",
     },
     Home {
         word: "transport::Server",
-        homes: &["broker/src/listener/", "client/tests/"],
+        homes: &["broker/grpc/src/listener/", "client/tests/"],
         why: "servers belong in listeners",
     },
     Home {
         word: "transport::Channel",
-        homes: &["broker/src/peers/", "client/", "tests/", "benches/", "broker/src/node/tests/"],
+        homes: &["broker/grpc/src/peers/", "client/", "tests/", "benches/", "broker/src/node/tests/"],
         why: "the broker's connections to other brokers belong in peers",
     },
     Home {
         word: "Instant::now",
-        homes: &[
-            "broker/base/src/clock.rs",
-            "client/",
-            "tests/",
-            "benches/",
-            "proto/examples/",
-            "broker/balancer/examples/",
-        ],
+        homes: &["broker/base/src/clock.rs", "client/", "tests/", "benches/", "broker/balancer/examples/"],
         why: "the broker takes its clock",
     },
     Home {
@@ -117,7 +183,7 @@ const HOMES: &[Home] = &[
     },
     Home {
         word: "cairn_proto::kafka",
-        homes: &["broker/src/listener/", "proto/tests/", "tests/", "benches/"],
+        homes: &["broker/kafka/", "proto/tests/", "tests/", "benches/"],
         why: "wire types stay in the listener",
     },
 ];
@@ -173,122 +239,314 @@ fn code_lines(text: &str) -> impl Iterator<Item = (usize, String)> + '_ {
 }
 
 fn contains_word(code: &str, word: &str) -> bool {
-    let boundary = |character: Option<char>| !character.is_some_and(|c| c.is_alphanumeric() || c == '_');
+    let boundary = |character: Option<char>| !character.is_some_and(is_word_character);
     code.match_indices(word).any(|(at, _)| {
         boundary(code[..at].chars().next_back()) && boundary(code[at + word.len()..].chars().next())
     })
 }
 
-/// The modules that a line of code names through `crate::` or `crate::{a, b::c}`.
-fn imported(code: &str) -> Vec<String> {
-    let mut modules = Vec::new();
-    for (at, _) in code.match_indices("crate::") {
-        let rest = &code[at + "crate::".len()..];
-        if let Some(group) = rest.strip_prefix('{') {
-            modules.extend(group.split(&[',', '}'][..]).map(first_segment));
-        } else {
-            modules.push(first_segment(rest));
-        }
+fn is_word_character(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+/// The length of the comment, literal, word, `::` or single character at the start of `text`.
+fn token_length(text: &str) -> usize {
+    let through =
+        |from: usize, end: &str| text[from..].find(end).map_or(text.len(), |at| from + at + end.len());
+    if let Some(raw) = text.strip_prefix("br").or_else(|| text.strip_prefix('r'))
+        && let Some(body) = raw.trim_start_matches('#').strip_prefix('"')
+    {
+        let hashes = &raw[..raw.len() - body.len() - 1];
+        return through(text.len() - body.len(), &format!("\"{hashes}"));
     }
-    modules.retain(|module| !module.is_empty());
-    modules
-}
-
-fn first_segment(path: &str) -> String {
-    path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
-}
-
-/// Folds a `use` tree that spans lines into one line, so that [`imported`] sees it whole. Nested groups keep only the
-/// heads of their branches.
-fn use_trees(text: &str) -> Vec<(usize, String)> {
-    let mut folded: Vec<(usize, String)> = Vec::new();
-    let mut open: Option<(usize, String, i32)> = None;
-    for (number, code) in code_lines(text) {
-        let opens = i32::try_from(code.matches('{').count()).unwrap_or(0);
-        let closes = i32::try_from(code.matches('}').count()).unwrap_or(0);
-        if let Some((start, mut tree, depth)) = open.take() {
-            tree.push_str(code.trim());
-            let depth = depth + opens - closes;
-            if depth > 0 {
-                open = Some((start, tree, depth));
-            } else {
-                folded.push((start, flatten(&tree)));
+    match text.as_bytes() {
+        [b'/', b'/', ..] => through(2, "\n"),
+        [b'/', b'*', ..] => through(2, "*/"),
+        [b':', b':', ..] => 2,
+        [b'\'', b'\\', ..] => through(3, "'"),
+        [b'\'', _, b'\'', ..] => 3,
+        bytes @ [b'"', ..] => {
+            let mut at = 1;
+            while bytes[at] != b'"' {
+                at += if bytes[at] == b'\\' { 2 } else { 1 };
             }
-        } else if code.contains("crate::{") {
-            if opens > closes {
-                open = Some((number, code, opens - closes));
-            } else {
-                folded.push((number, flatten(&code)));
-            }
-        } else {
-            folded.push((number, code));
+            at + 1
         }
+        _ if text.starts_with(is_word_character) => {
+            text.len() - text.trim_start_matches(is_word_character).len()
+        }
+        _ => text.chars().next().map_or(0, char::len_utf8),
     }
-    folded
 }
 
-/// `crate::{a::{b, c}, d}` becomes `crate::{a::, d}`.
-fn flatten(tree: &str) -> String {
-    let mut flat = String::new();
+/// Splits source text into tokens, without spaces and comments.
+fn tokens(mut text: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    while !text.is_empty() {
+        let (token, rest) = text.split_at(token_length(text));
+        if !token.starts_with("//") && !token.starts_with("/*") {
+            tokens.push(token);
+        }
+        text = rest.trim_start();
+    }
+    tokens
+}
+
+/// The number of tokens in the item, field or statement at the start of `tokens`.
+fn item_length(tokens: &[&str]) -> usize {
     let mut depth = 0;
-    for character in tree.chars() {
-        match character {
-            '{' => {
-                depth += 1;
-                if depth == 1 {
-                    flat.push('{');
-                }
-            }
-            '}' => {
-                depth -= 1;
-                if depth == 0 {
-                    flat.push('}');
-                }
-            }
-            other if depth <= 1 => flat.push(other),
+    for (index, token) in tokens.iter().enumerate() {
+        match (*token, depth) {
+            (";" | ",", 0) | ("}", 1) => return index + 1,
+            ("}" | ")" | "]", 0) => return index,
+            ("}" | ")" | "]", _) => depth -= 1,
+            ("{" | "(" | "[", _) => depth += 1,
             _ => {}
         }
     }
-    flat
+    tokens.len()
 }
 
-/// The module that defines an item which the crate's root re-exports.
-fn module_behind(root: &str, item: &str) -> Option<String> {
-    let exports = root.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
-    exports.filter(|export| contains_word(export, item)).map(first_segment).next()
-}
+/// The segments of a path. In an absolute path, the first one is the crate's directory.
+type Segments<'a> = Vec<&'a str>;
 
-/// `root` returns the text of a crate's `lib.rs`. Tests may import any layer.
-fn layering_violations(source: &Source, root: &dyn Fn(&str) -> String) -> Vec<String> {
-    let Some(Layers { source_directory, layers }) =
-        CRATES.iter().find(|layers| source.path.starts_with(layers.source_directory))
-    else {
-        return Vec::new();
-    };
-    let path = source.path[source_directory.len()..].trim_end_matches(".rs").trim_end_matches("/mod");
-    let module = path.split('/').next().unwrap_or(path);
-    if module == "lib" || path.split('/').any(|part| part.ends_with("tests")) {
-        return Vec::new();
+/// Consumes a path or a `use` tree. Returns each of its paths with the name that it binds.
+fn take_paths<'a>(tokens: &mut &[&'a str], mut path: Segments<'a>) -> Vec<(&'a str, Segments<'a>)> {
+    while let [segment, "::", rest @ ..] = *tokens {
+        path.push(segment);
+        *tokens = rest;
     }
+    let last = *tokens.split_off_first().expect("a complete path");
+    if last == "{" {
+        let mut paths = Vec::new();
+        while tokens[0] != "}" {
+            paths.extend(take_paths(tokens, path.clone()));
+            *tokens = tokens.strip_prefix(&[","]).unwrap_or(tokens);
+        }
+        *tokens = &tokens[1..];
+        return paths;
+    }
+    if last != "self" {
+        path.push(last);
+    }
+    if let ["as", alias, rest @ ..] = *tokens {
+        *tokens = rest;
+        return vec![(alias, path)];
+    }
+    vec![(path.last().unwrap_or(&last), path)]
+}
+
+/// What the product code of one module defines and mentions. Paths are relative to the module.
+#[derive(Default)]
+struct Module<'a> {
+    file: &'a str,
+    children: BTreeSet<&'a str>,
+    items: BTreeSet<&'a str>,
+    /// The names that `use` binds. A glob has the name `*`.
+    bindings: Vec<(&'a str, Segments<'a>)>,
+    mentions: BTreeSet<Segments<'a>>,
+}
+
+/// A dependency between two modules of one crate.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Import<'a> {
+    file: &'a str,
+    from: Segments<'a>,
+    to: Segments<'a>,
+}
+
+impl Import<'_> {
+    /// The two sibling modules that contain the ends of the import. `None` if one end contains the other.
+    fn siblings(&self) -> Option<(&[&str], &[&str])> {
+        let fork = self.from.iter().zip(&self.to).position(|(from, to)| from != to)?;
+        Some((&self.from[..=fork], &self.to[..=fork]))
+    }
+}
+
+/// The absolute path of a file's module. `None` for test code.
+fn module_path(file: &str) -> Option<Segments<'_>> {
+    let (directory, rest) = file.trim_end_matches(".rs").split_once("/src/")?;
+    let names = rest.split('/').filter(|name| !["mod", "lib"].contains(name));
+    let path: Segments<'_> = [directory].into_iter().chain(names).collect();
+    (!path.iter().any(|name| name.ends_with("tests"))).then_some(path)
+}
+
+/// Modules by absolute path.
+#[derive(Default)]
+struct Modules<'a>(BTreeMap<Segments<'a>, Module<'a>>);
+
+impl<'a> Modules<'a> {
+    /// Limits the re-exports that one lookup follows, because globs may import each other.
+    const HOPS_MAX: u32 = 6;
+
+    fn parse(&mut self, file: &'a str, path: Segments<'a>, mut tokens: &[&'a str]) {
+        let mut module = Module { file, ..Module::default() };
+        loop {
+            match tokens {
+                [] => break,
+                ["#", "[", "cfg", "(", "test", ..] | ["#", "[", "cfg", "(", "all", "(", "test", ..] => {
+                    tokens = &tokens[item_length(tokens)..];
+                }
+                ["mod", name, next, ..] => {
+                    let (item, rest) = tokens.split_at(item_length(tokens));
+                    module.children.insert(name);
+                    if *next == "{" {
+                        self.parse(file, [&path[..], &[name]].concat(), &item[2..]);
+                    }
+                    tokens = rest;
+                }
+                ["use", rest @ ..] => {
+                    tokens = rest;
+                    let paths = take_paths(&mut tokens, Vec::new());
+                    module.mentions.extend(paths.iter().map(|(_, path)| path.clone()));
+                    module.bindings.extend(paths);
+                }
+                ["fn" | "struct" | "enum" | "trait" | "type" | "const" | "static", name, ..] => {
+                    module.items.insert(name);
+                    tokens = &tokens[1..];
+                }
+                // A single word with a capital letter may come from a glob.
+                [word, next, ..]
+                    if word.starts_with(char::is_uppercase)
+                        || (*next == "::" && word.starts_with(is_word_character)) =>
+                {
+                    module
+                        .mentions
+                        .extend(take_paths(&mut tokens, Vec::new()).into_iter().map(|(_, path)| path));
+                }
+                [_, rest @ ..] => tokens = rest,
+            }
+        }
+        self.0.insert(path, module);
+    }
+
+    /// Returns the module that `path` leads to from `scope`, or `None` if it leaves the crate. Follows the `use`
+    /// declarations of the importer and its ancestors, and stops at the first other module.
+    fn resolve(
+        &self,
+        importer: &[&str],
+        scope: &[&'a str],
+        path: &[&'a str],
+        hops: u32,
+    ) -> Option<Segments<'a>> {
+        let Some((name, rest)) = path.split_first().filter(|_| importer.starts_with(scope)) else {
+            return Some(scope.to_vec());
+        };
+        let next = match *name {
+            "*" | "self" => scope,
+            "crate" => &scope[..1],
+            "super" => &scope[..scope.len() - 1],
+            _ if self.0.get(scope)?.children.contains(name) => &[scope, &[name]].concat(),
+            _ => return self.resolve_item(importer, scope, path, hops.checked_sub(1)?),
+        };
+        self.resolve(importer, next, rest, hops)
+    }
+
+    /// Resolves a path whose first segment is not a submodule of `scope`.
+    fn resolve_item(
+        &self,
+        importer: &[&str],
+        scope: &[&'a str],
+        path: &[&'a str],
+        hops: u32,
+    ) -> Option<Segments<'a>> {
+        let module = self.0.get(scope)?;
+        if let Some((_, target)) = module.bindings.iter().find(|(name, _)| *name == path[0]) {
+            return self.resolve(importer, scope, &[target, &path[1..]].concat(), hops);
+        }
+        if module.items.contains(path[0]) {
+            return Some(scope.to_vec());
+        }
+        module.bindings.iter().filter(|(name, _)| *name == "*").find_map(|(_, glob)| {
+            let source = self.resolve(importer, scope, glob, hops)?;
+            let found = self.resolve(&source, &source, path, hops)?;
+            Some(if importer.starts_with(&source) { found } else { source })
+        })
+    }
+}
+
+/// The directories to which an import rule applies.
+fn ruled_directories() -> impl Iterator<Item = &'static str> {
+    CRATES.iter().map(|layers| layers.source_directory).chain(ACYCLIC.iter().copied())
+}
+
+fn imports(sources: &[Source]) -> BTreeSet<Import<'_>> {
+    let mut modules = Modules::default();
+    for source in sources {
+        let has_rule = |path: &Segments<'_>| {
+            ruled_directories().any(|directory| directory.split("/src/").next() == Some(path[0]))
+        };
+        if let Some(path) = module_path(&source.path).filter(has_rule) {
+            modules.parse(&source.path, path, &tokens(&source.text));
+        }
+    }
+    let mut imports = BTreeSet::new();
+    for (from, module) in &modules.0 {
+        let targets =
+            module.mentions.iter().filter_map(|path| modules.resolve(from, from, path, Modules::HOPS_MAX));
+        imports.extend(targets.filter(|to| to != from).map(|to| Import {
+            file: module.file,
+            from: from.clone(),
+            to,
+        }));
+    }
+    imports
+}
+
+fn layering_violations(source: &Source, imports: &BTreeSet<Import<'_>>) -> Vec<String> {
+    let layers = CRATES.iter().find(|layers| source.path.starts_with(layers.source_directory));
+    let module = module_path(&source.path).and_then(|path| path.get(1).copied());
+    let Some((Layers { layers, .. }, module)) = layers.zip(module) else { return Vec::new() };
     let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
     let Some(from) = layer_of(module) else {
         return vec![format!("{}: give the module {module} a layer in tests/layering.rs", source.path)];
     };
-    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let product = product.replace(&"super::".repeat(path.split('/').count()), "crate::");
-    let root = root(source_directory);
-    let mut violations = Vec::new();
-    for (number, code) in use_trees(&product) {
-        for name in imported(&code) {
-            let target =
-                if layer_of(&name).is_some() { name } else { module_behind(&root, &name).unwrap_or(name) };
-            let is_allowed = |to| from < to || to == layers.len() - 1;
-            if target != module && !layer_of(&target).is_none_or(is_allowed) {
-                violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
-            }
+    let is_allowed = |to| from < to || to == layers.len() - 1;
+    imports
+        .iter()
+        .filter(|import| import.file == source.path)
+        .filter_map(|import| import.to.get(1).copied())
+        .filter(|target| *target != module && !layer_of(target).is_none_or(is_allowed))
+        .map(|target| format!("{}: {module} must not import {target}", source.path))
+        .collect()
+}
+
+/// The nodes of a shortest path in a directed graph, including both ends.
+fn shortest_path<Node: Copy + Ord>(
+    edges: &BTreeSet<(Node, Node)>,
+    start: Node,
+    goal: Node,
+) -> Option<Vec<Node>> {
+    let (mut queue, mut seen) = (VecDeque::from([vec![start]]), BTreeSet::from([start]));
+    while let Some(path) = queue.pop_front() {
+        let last = *path.last()?;
+        if last == goal {
+            return Some(path);
         }
+        let onward = edges.iter().filter(|(from, to)| *from == last && seen.insert(*to));
+        queue.extend(onward.map(|(_, to)| [&path[..], &[*to]].concat()));
     }
-    violations
+    None
+}
+
+/// Reports each import that is part of a cycle.
+fn cycle_violations(imports: &BTreeSet<Import<'_>>) -> Vec<String> {
+    let is_in =
+        |directories: &[&str], file: &str| directories.iter().any(|directory| file.starts_with(directory));
+    let checked =
+        imports.iter().filter(|import| is_in(ACYCLIC, import.file) && import.file != CYCLE_EXCEPTION);
+    let edges = checked.clone().filter_map(Import::siblings).collect();
+    let violation = |import: &Import<'_>| {
+        if import.from.starts_with(&import.to) && is_in(NO_ANCESTOR_ITEMS, import.file) {
+            let ancestor = import.to.join("::");
+            return Some(format!("{}: move what it imports from {ancestor} to a submodule", import.file));
+        }
+        let (from, to) = import.siblings()?;
+        let cycle = [from].into_iter().chain(shortest_path(&edges, to, from)?);
+        let names: Vec<_> = cycle.filter_map(|module| module.last().copied()).collect();
+        Some(format!("{}: import cycle {}", import.file, names.join(" -> ")))
+    };
+    checked.filter_map(violation).collect()
 }
 
 fn home_violations(source: &Source) -> Vec<String> {
@@ -297,7 +555,7 @@ fn home_violations(source: &Source) -> Vec<String> {
         return violations;
     }
     for rule in HOMES {
-        if rule.homes.iter().any(|home| source.path.starts_with(home)) {
+        if rule.homes.iter().any(|home| source.path.starts_with(home)) || !source.text.contains(rule.word) {
             continue;
         }
         for (number, code) in code_lines(&source.text) {
@@ -330,18 +588,16 @@ fn name_violations(source: &Source) -> Vec<String> {
 }
 
 fn all_violations(sources: &[Source]) -> Vec<String> {
-    let root = |directory: &str| {
-        fs::read_to_string(project_root().join(directory).join("lib.rs")).expect("every crate has a root")
-    };
+    let imports = imports(sources);
     let violations = |source| {
         [
-            layering_violations(source, &root),
+            layering_violations(source, &imports),
             home_violations(source),
             header_violations(source),
             name_violations(source),
         ]
     };
-    sources.iter().flat_map(violations).flatten().collect()
+    sources.iter().flat_map(violations).flatten().chain(cycle_violations(&imports)).collect()
 }
 
 #[test]
@@ -352,12 +608,18 @@ fn source_tree_follows_layer_location_and_header_rules() {
         collect(&root.join(top), &root, &mut sources);
     }
     assert!(sources.len() > 50, "only {} files found below {}", sources.len(), root.display());
+    for directory in ruled_directories() {
+        assert!(root.join(directory).is_dir(), "a rule names {directory}, which does not exist");
+    }
     let violations = all_violations(&sources);
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
+/// Checks one file together with the real root of its crate.
 fn planted(path: &str, text: &str) -> Vec<String> {
-    all_violations(&[Source { path: path.into(), text: text.into() }])
+    let root = format!("{}/src/lib.rs", path.split_once("/src/").unwrap().0);
+    let root = Source { text: fs::read_to_string(project_root().join(&root)).unwrap(), path: root };
+    all_violations(&[root, Source { path: path.into(), text: text.into() }])
 }
 
 #[test]
@@ -370,10 +632,68 @@ fn import_from_a_higher_layer_is_found() {
     );
     assert_eq!(found("broker/storage/src/engine/reserve.rs", "use super::super::log::a;"), 1);
     assert_eq!(found("broker/replication/src/stream/sender.rs", "use crate::Replicas;"), 1, "a re-export");
-    assert_eq!(found("broker/src/service/groups.rs", "fn f(x: &crate::peers::Peers) {}"), 1);
-    assert_eq!(found("broker/src/listener/grpc/log.rs", "fn f(x: &crate::peers::Peers) {}"), 0);
-    assert_eq!(found("broker/src/listener/grpc/log.rs", "use crate::config::Config;"), 1, "the same layer");
+    assert_eq!(found("broker/grpc/src/peers/a.rs", "fn f(x: &crate::listener::A) {}"), 1);
+    assert_eq!(found("broker/grpc/src/listener/log.rs", "fn f(x: &crate::peers::Peers) {}"), 0);
+    assert_eq!(found("broker/service/src/fetch/a.rs", "use crate::produce::A;"), 1, "the same layer");
+    assert_eq!(found("client/cli/src/support/a.rs", "use crate::commands::topic;"), 1);
     assert_eq!(found("broker/storage/src/unlisted.rs", ""), 1);
+}
+
+/// Plants `code` in `c/inner.rs` of a directory in which `a` imports `b`, and `b` imports `c`.
+fn planted_cycles(directory: &str, code: &str) -> Vec<String> {
+    let files = [
+        ("lib.rs", "mod raft;"),
+        ("raft/mod.rs", "mod a; mod b; mod c; mod d; pub use a::{A as Alias, *}; use std::fmt; struct Own;"),
+        ("raft/a.rs", "use super::b::B; pub struct A;"),
+        ("raft/b.rs", "use crate::raft::c::C;"),
+        ("raft/c.rs", "mod inner;"),
+        ("raft/c/inner.rs", code),
+    ];
+    let sources =
+        files.map(|(path, text)| Source { path: format!("{directory}/src/{path}"), text: text.into() });
+    cycle_violations(&imports(&sources))
+}
+
+#[test]
+fn cycle_is_found_through_every_form_of_import() {
+    for code in [
+        "use crate::raft::a::A;",
+        "use super::super::a;",
+        "use super::{C, super::{d::D, a::{self, A}}};",
+        "use crate::{\n    raft::{d as e, a::*},\n};",
+        "use {std::fmt, crate::raft::a};",
+        "use super::super::Alias;",
+        "use super::super::A;",
+        "use super::super::*; fn f(x: Alias) {}",
+        "use crate::raft::{self as r}; fn f() { r::a::g::<u8>() }",
+        "fn f<'x>() { g('\"', '\\'', \"//\", super::super::a::A) }",
+        "mod inline { use super::super::super::a; }",
+        "#[cfg(test)] mod tests { fn f() {} } use crate::raft::a;",
+    ] {
+        let found = planted_cycles("broker/quorum", code);
+        assert_eq!(found.len(), 3, "{code}: {found:?}");
+        assert_eq!(found[2], "broker/quorum/src/raft/c/inner.rs: import cycle c -> a -> b -> c");
+    }
+}
+
+#[test]
+fn tests_comments_strings_and_other_crates_form_no_cycle() {
+    for code in [
+        "use super::super::{d::a, fmt};",
+        "use other::a::A;",
+        "// crate::raft::a\n/* crate::raft::a */",
+        "fn f() { g(\"\\\"\ncrate::raft::a\", r#\"\" crate::raft::a\"#) }",
+        "#[cfg(test)] use crate::raft::{d, a};",
+        "#[cfg(all(test, unix))] mod tests { use crate::raft::a; }",
+    ] {
+        assert_eq!(planted_cycles("client/cli", code), [""; 0], "{code}");
+    }
+}
+
+#[test]
+fn ancestor_item_is_found_only_where_it_is_forbidden() {
+    assert_eq!(planted_cycles("client/cli", "use super::super::Own;").len(), 1);
+    assert_eq!(planted_cycles("broker/service", "use super::super::Own;").len(), 0);
 }
 
 #[test]
