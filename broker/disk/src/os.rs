@@ -179,7 +179,7 @@ impl Disk for OsDisk {
         if let Err(error) = rustix::io::pwrite(&file, owner.as_bytes(), 0) {
             tracing::debug!(file = %name.display(), %error, "cannot note the process id in the lock file");
         }
-        Ok(DirectoryLock(Box::new(file)))
+        Ok(DirectoryLock(Box::new(LockedFile(file))))
     }
 
     fn boot_id(&self) -> Option<String> {
@@ -227,6 +227,17 @@ impl Disk for OsDisk {
     }
 }
 
+/// Unlocks the file when dropped. Closing it is not enough: a child process that another thread is spawning holds a copy of the
+/// descriptor, and so the lock, until it calls `exec`.
+struct LockedFile(OwnedFd);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        // After an error, closing the last copy of the descriptor still releases the lock.
+        let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 fn locked_error(name: &Path, file: OwnedFd) -> DiskError {
     let mut buffer = [0; 32];
     let length = rustix::io::pread(&file, &mut buffer, 0).unwrap_or(0);
@@ -243,6 +254,16 @@ fn locked_error(name: &Path, file: OwnedFd) -> DiskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dropped_lock_is_released_despite_a_copy_of_its_descriptor() {
+        let (disk, directory) = (OsDisk::shared(), tempfile::tempdir().expect("a directory"));
+        let lock = disk.lock_dir(directory.path()).expect("not locked yet");
+        let LockedFile(file) = lock.0.downcast_ref::<LockedFile>().expect("a locked file");
+        let _inherited = file.try_clone().expect("a copy");
+        drop(lock);
+        disk.lock_dir(directory.path()).expect("the lock was released");
+    }
 
     #[test]
     fn too_many_open_files_is_a_rejection() {
