@@ -29,6 +29,7 @@ pub mod dir;
 mod error;
 #[doc(hidden)]
 pub mod fuzz;
+mod interceptor;
 mod map;
 mod os;
 mod os_file;
@@ -40,6 +41,7 @@ pub mod testing;
 pub use copy_on_write::CopyOnWrite;
 pub use dir::{CleanShutdown, DataDirectory, DirectoryError, DirectoryMeta, LastShutdown, LevelFile};
 pub use error::{DiskError, DiskErrorKind, DiskResult};
+pub use interceptor::{Interceptor, intercept};
 pub use map::AlignedBuffer;
 pub use os::OsDisk;
 

@@ -1,10 +1,7 @@
 //! For tests: a disk that calls a hook before it opens, changes or removes a file. The hook can count the operation,
 //! fail it, or run other code at exactly that point.
 
-use crate::{
-    Caching, CopyOnWrite, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk,
-};
-use bytes::Bytes;
+use crate::{Caching, Disk, DiskFile, DiskResult, Interceptor, OpenMode, SharedDisk, intercept};
 use parking_lot::{Condvar, Mutex};
 use std::{
     path::{Path, PathBuf},
@@ -49,12 +46,8 @@ impl<F: Fn(DiskOp, &Path) -> DiskResult<()> + Send + Sync + 'static> Hook for F 
 }
 
 /// A disk with a hook. If the hook returns an error, the call returns it and does nothing.
-///
-/// [`Disk::together`] runs its calls in order, so that the hook sees a deterministic sequence.
-/// [`DiskFile::write_uncached`] becomes an ordinary write.
 pub struct HookedDisk {
-    inner: SharedDisk,
-    hook: Arc<dyn Hook>,
+    hook: Box<dyn Hook>,
 }
 
 impl HookedDisk {
@@ -67,120 +60,47 @@ impl HookedDisk {
     }
 
     pub(crate) fn with_hook(inner: SharedDisk, hook: impl Hook) -> SharedDisk {
-        Arc::new(Self { inner, hook: Arc::new(hook) })
+        intercept(inner, Self { hook: Box::new(hook) })
     }
 }
 
-impl Disk for HookedDisk {
-    fn create_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.create_dir(path)
-    }
-    fn read_dir(&self, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        self.inner.read_dir(path)
-    }
-    fn exists(&self, path: &Path) -> DiskResult<bool> {
-        self.inner.exists(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
+impl Interceptor for HookedDisk {
+    fn open(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+        mode: OpenMode,
+        caching: Caching,
+    ) -> DiskResult<Arc<dyn DiskFile>> {
         self.hook.before(DiskOp::Open(mode), path)?;
-        let inner = self.inner.open(path, mode, caching)?;
-        Ok(Arc::new(HookedFile { inner, hook: Arc::clone(&self.hook) }))
+        disk.open(path, mode, caching)
     }
-    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        self.inner.rename(from, to)
-    }
-    fn remove_file(&self, path: &Path) -> DiskResult<()> {
+    fn remove_file(&self, disk: &dyn Disk, path: &Path) -> DiskResult<()> {
         self.hook.before(DiskOp::Remove, path)?;
-        self.inner.remove_file(path)
+        disk.remove_file(path)
     }
-    fn remove_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.remove_dir(path)
-    }
-    fn sync_dir(&self, path: &Path) -> DiskResult<()> {
+    fn sync_dir(&self, disk: &dyn Disk, path: &Path) -> DiskResult<()> {
         self.hook.before(DiskOp::SyncDir, path)?;
-        self.inner.sync_dir(path)
+        disk.sync_dir(path)
     }
-    fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.free_bytes(path)
+    fn write_at(&self, file: &dyn DiskFile, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+        self.hook.before(DiskOp::Write, file.path())?;
+        if self.hook.skips(DiskOp::Write, file.path()) { Ok(()) } else { file.write_at(position, parts) }
     }
-    fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.total_bytes(path)
+    fn allocate(&self, file: &dyn DiskFile, position: u64, length: u64) -> DiskResult<()> {
+        self.hook.before(DiskOp::Allocate, file.path())?;
+        file.allocate(position, length)
     }
-    fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
-        self.inner.lock_dir(path)
+    fn sync_data(&self, file: &dyn DiskFile) -> DiskResult<()> {
+        self.hook.before(DiskOp::Sync, file.path())?;
+        if self.hook.skips(DiskOp::Sync, file.path()) { Ok(()) } else { file.sync_data() }
     }
-    fn boot_id(&self) -> Option<String> {
-        self.inner.boot_id()
-    }
-    fn disable_copy_on_write(&self, directory: &Path) -> DiskResult<CopyOnWrite> {
-        self.inner.disable_copy_on_write(directory)
-    }
-    fn is_copy_on_write(&self, file: &Path) -> bool {
-        self.inner.is_copy_on_write(file)
-    }
-    fn shares_blocks(&self, directory: &Path) -> bool {
-        self.inner.shares_blocks(directory)
-    }
-    fn reclaim_space(&self, directory: &Path) {
-        self.inner.reclaim_space(directory);
-    }
-}
-
-struct HookedFile {
-    inner: Arc<dyn DiskFile>,
-    hook: Arc<dyn Hook>,
-}
-
-impl DiskFile for HookedFile {
-    fn path(&self) -> &Path {
-        self.inner.path()
-    }
-    fn len(&self) -> DiskResult<u64> {
-        self.inner.len()
-    }
-    fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
-        self.inner.read_at(position, buffer)
-    }
-    fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        self.hook.before(DiskOp::Write, self.path())?;
-        if self.hook.skips(DiskOp::Write, self.path()) {
+    fn start_writeback(&self, file: &dyn DiskFile, position: u64, length: u64) -> DiskResult<()> {
+        if self.hook.skips(DiskOp::Sync, file.path()) {
             Ok(())
         } else {
-            self.inner.write_at(position, parts)
+            file.start_writeback(position, length)
         }
-    }
-    fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
-        self.hook.before(DiskOp::Allocate, self.path())?;
-        self.inner.allocate(position, length)
-    }
-    fn set_len(&self, length: u64) -> DiskResult<()> {
-        self.inner.set_len(length)
-    }
-    fn sync_data(&self) -> DiskResult<()> {
-        self.hook.before(DiskOp::Sync, self.path())?;
-        if self.hook.skips(DiskOp::Sync, self.path()) { Ok(()) } else { self.inner.sync_data() }
-    }
-    fn start_writeback(&self, position: u64, length: u64) -> DiskResult<()> {
-        if self.hook.skips(DiskOp::Sync, self.path()) {
-            Ok(())
-        } else {
-            self.inner.start_writeback(position, length)
-        }
-    }
-    fn block_bytes(&self) -> usize {
-        self.inner.block_bytes()
-    }
-    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
-        self.inner.slice(position, length)
-    }
-    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
-        self.inner.is_resident(position, length)
-    }
-    fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        self.inner.prefault(position, length)
-    }
-    fn release(&self, position: u64, length: u64) {
-        self.inner.release(position, length);
     }
 }
 
