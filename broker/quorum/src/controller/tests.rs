@@ -94,7 +94,7 @@ impl Cluster {
                 (Arc::clone(&self.clock), self.epochs.get(&broker).copied(), self.options);
             let controller = Controller::new(metadata.clone(), Some(transport.clone()), options, clock);
             joining.spawn(async move {
-                (broker, join_cluster((broker, epoch), metadata, transport, controller).await)
+                (broker, join_cluster(broker, epoch, metadata, transport, controller).await)
             });
         }
         while let Some(joined) = joining.join_next().await {
@@ -154,7 +154,8 @@ impl Cluster {
 }
 
 async fn join_cluster(
-    (broker, disk_epoch): (u32, Option<BrokerEpoch>),
+    broker: u32,
+    disk_epoch: Option<BrokerEpoch>,
     metadata: Handle,
     transport: Arc<MemoryTransport>,
     controller: Controller,

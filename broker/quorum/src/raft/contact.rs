@@ -5,7 +5,6 @@ use super::{
     codec::{messages::Identity, types::NodeId},
     formation,
     node::Node,
-    serve,
     shared::Shared,
 };
 use crate::{QuorumLoss, Voter};
@@ -30,7 +29,7 @@ pub(crate) async fn diagnose_loss(shared: &Arc<Shared>) -> Option<QuorumLoss> {
         // This broker has received no view since startup, so it falls back to its configuration.
         voters.clone_from(&shared.configured_voters);
     }
-    let (reporter, own) = (shared.me.broker, serve::identity(shared, &shared.node()));
+    let (reporter, own) = (shared.me.broker, shared.identity(&shared.node()));
     let others: Vec<&Voter> = voters.iter().filter(|voter| voter.broker != reporter).collect();
     let replies = join_all(others.iter().map(|voter| shared.identify(voter, timeout * 3 / 4))).await;
     let responses: Vec<(Voter, Identity)> =

@@ -76,7 +76,7 @@ fn decide(me: (&Identity, &Voter), listed: &[Voter], responses: &[(Voter, Identi
 
 /// Why a new cluster cannot form, given the other voters' responses. `None` if it can, or if one of them knows a cluster.
 pub(super) fn blocker(shared: &Shared, responses: &[(Voter, Identity)]) -> Option<String> {
-    let identity = super::serve::identity(shared, &shared.node());
+    let identity = shared.identity(&shared.node());
     match decide((&identity, &shared.me), &shared.configured_voters, responses) {
         Step::Wait(reason) => Some(reason),
         Step::Initialize(_) | Step::Join(_) => None,
@@ -133,7 +133,7 @@ fn duplicate_id_timeout(options: &MetadataOptions) -> Duration {
 }
 
 async fn step(shared: &Arc<Shared>, node: &Node) -> Step {
-    let identity = super::serve::identity(shared, node);
+    let identity = shared.identity(node);
     let others = shared.configured_voters.iter().filter(|voter| voter.broker != shared.me.broker);
     let replies =
         join_all(others.clone().map(|voter| shared.identify(voter, shared.options.election_timeout))).await;

@@ -6,7 +6,6 @@ use super::{
         messages::{Identity, Request},
         types::NodeId,
     },
-    serve,
     shared::Shared,
 };
 use crate::Voter;
@@ -115,7 +114,7 @@ pub(crate) fn awaits_vote(shared: &Shared) -> bool {
 
 async fn identify(shared: &Shared, voter: &Voter) -> Option<Identity> {
     if voter.broker == shared.me.broker {
-        return Some(serve::identity(shared, &shared.node()));
+        return Some(shared.identity(&shared.node()));
     }
     let reply = shared.call(voter, &Request::Identify, shared.options.election_timeout).await.ok()?;
     Identity::decode(reply).ok().filter(|identity| identity.broker == voter.broker)

@@ -16,6 +16,7 @@
 
 pub(super) mod codec;
 mod commit;
+mod commit_queue;
 mod contact;
 mod election;
 mod fencing;
@@ -34,6 +35,7 @@ mod serve;
 mod shared;
 pub(super) mod store;
 mod view;
+mod voter_poll;
 
 pub(crate) use codec::position::LogPosition;
 pub(crate) use contact::{diagnose_loss, time_without_contact};

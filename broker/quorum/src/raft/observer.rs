@@ -7,10 +7,10 @@ use super::{
         observer_frames::{FollowRequest, Frame},
         types::next_index,
     },
-    fencing::{self, generation_of},
+    fencing,
     node::lease,
     shared::{Shared, random_up_to},
-    store::applier::AppliedState,
+    store::{applier::AppliedState, fence_file::generation_of},
     view,
 };
 use crate::{

@@ -2,17 +2,16 @@
 //! heartbeat. Calls to the metadata store are short on this thread; work that blocks on the disk runs elsewhere.
 
 use super::{
-    commit::{self, Submissions},
-    election,
-    fencing::{self, Fencing},
-    formation, forwarder,
+    commit,
+    commit_queue::{self, Submissions},
+    election, formation, forwarder,
     network::Network,
     node::{Node, NodeParts},
     observer,
     proposals::Limits,
     shared::Shared,
-    store::{applier::StatePublisher, flushes::Flushes, open},
-    view,
+    store::{applier::StatePublisher, fence_file::Fencing, flushes::Flushes, open},
+    view, voter_poll,
 };
 use crate::{MetadataError, MetadataSetup, QuorumView, Voter};
 use cairn_metadata::{MetadataFailure, ProposeError};
@@ -90,7 +89,7 @@ async fn open(
     let fencing = Fencing::new(&setup, opened.cluster);
     let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, is_single_voter };
     let me = Voter { broker: setup.broker, address: setup.address };
-    let (queue, submissions) = commit::queue();
+    let (queue, submissions) = commit_queue::queue();
     // The network resolves addresses through `Shared`, which can be built only after the Raft core has started.
     let shared_slot: Arc<std::sync::OnceLock<std::sync::Weak<Shared>>> = Arc::default();
     let network = network(setup.transport, Arc::clone(&shared_slot), setup.options.election_timeout);
@@ -135,7 +134,7 @@ fn spawn_tasks(shared: &Arc<Shared>, submissions: Submissions, incarnation: u64)
     if shared.network.transport.is_none() {
         return;
     }
-    shared.spawn(fencing::run(Arc::clone(shared)));
+    shared.spawn(voter_poll::run(Arc::clone(shared)));
     shared.spawn(election::run(Arc::clone(shared)));
     shared.spawn(observer::run(Arc::clone(shared)));
     // Runs on unlisted brokers too: the metadata determines the voters, and any voter may have lost its disk.

@@ -2,10 +2,10 @@
 
 use super::{
     codec::{
-        messages::{self, ForwardedProposals, Identity, LeaderReply, Request, SnapshotPart},
+        messages::{self, ForwardedProposals, LeaderReply, Request, SnapshotPart},
         types::{NodeId, Snapshot, SnapshotMeta, Types, Vote},
     },
-    commit::Queue,
+    commit_queue::Queue,
     membership,
     node::Node,
     reachability,
@@ -79,7 +79,7 @@ pub(crate) async fn handle_request(
             check_target_and_vote(&node, to, &part.vote)?;
             install(shared, &node, part).await.map(|reply| messages::encode_vote_reply(&reply))
         }
-        Request::Identify => Ok(identity(shared, &node).encode()),
+        Request::Identify => Ok(shared.identity(&node).encode()),
         Request::Propose(forwarded) => Ok(propose(&node, &shared.queue, accepted, forwarded).encode()),
         Request::Join(id, voter) => Ok(join(shared, &node, id, voter).await.encode()),
         Request::CallBack(id, caller) => {
@@ -152,17 +152,6 @@ async fn install(shared: &Shared, node: &Node, part: SnapshotPart) -> Result<Vot
     let snapshot = Snapshot { meta, snapshot: Box::new(state) };
     let reply = node.raft.install_full_snapshot(vote, snapshot).await.map_err(|error| error.to_string())?;
     Ok(VoteResponse { vote: reply.vote, vote_granted: true, last_log_id: None })
-}
-
-pub(super) fn identity(shared: &Shared, node: &Node) -> Identity {
-    Identity {
-        broker: shared.me.broker,
-        node: node.id,
-        knows_cluster: node.knows_cluster(),
-        is_leader: node.is_leader(),
-        opposes_election: node.opposes_election(shared.now(), shared.options.election_timeout),
-        configured_voters: shared.configured_voters.iter().map(|voter| voter.broker).collect(),
-    }
 }
 
 fn propose(

@@ -2,11 +2,10 @@
 
 use super::{
     codec::messages::{Identity, LeaderReply, Request},
-    commit::Queue,
-    fencing::Fencing,
+    commit_queue::Queue,
     network::Network,
     node::Node,
-    store::{applier::StatePublisher, flushes::Flushes},
+    store::{applier::StatePublisher, fence_file::Fencing, flushes::Flushes},
 };
 use crate::{MetadataOptions, QuorumView, TransportError, Voter};
 use bytes::Bytes;
@@ -78,6 +77,18 @@ impl Shared {
         timeout: Duration,
     ) -> Result<Bytes, TransportError> {
         self.network.call(voter, request, timeout).await
+    }
+
+    /// This broker's response to [`Request::Identify`].
+    pub(super) fn identity(&self, node: &Node) -> Identity {
+        Identity {
+            broker: self.me.broker,
+            node: node.id,
+            knows_cluster: node.knows_cluster(),
+            is_leader: node.is_leader(),
+            opposes_election: node.opposes_election(self.now(), self.options.election_timeout),
+            configured_voters: self.configured_voters.iter().map(|voter| voter.broker).collect(),
+        }
     }
 
     /// Requests the identity of the broker at a voter's address. Returns `None` if no valid response arrives in time.

@@ -26,6 +26,8 @@ const MEMBERSHIP: u8 = 1;
 const GROUP: u8 = 2;
 /// Bytes of framing for each command in a group.
 pub(in crate::raft) const PROPOSED_HEADER_BYTES: usize = 20;
+/// Maximum size of an entry, over all its commands.
+pub(in crate::raft) const ENTRY_BYTES_MAX: usize = (2 << 20) + PROPOSED_HEADER_BYTES;
 
 /// Encodes an entry's payload as a record value.
 pub(in crate::raft) fn encode(payload: &EntryPayload<super::types::Types>) -> Bytes {

@@ -3,13 +3,11 @@
 
 use super::{
     entry,
+    ids::{read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
     types::{Entry, LogId, NodeId, ProposalId, Proposed, Types, Vote, log_id},
     wire::{Malformed, Reader, Writer},
 };
-use crate::{
-    Voter,
-    raft::store::voter_file::{read_index, read_log_id, read_term, read_vote, write_log_id, write_vote},
-};
+use crate::Voter;
 use bytes::Bytes;
 use cairn_base::ids::BrokerId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};

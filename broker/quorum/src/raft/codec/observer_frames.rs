@@ -2,14 +2,12 @@
 //! entries in order.
 
 use super::{
+    ids::{read_log_id, read_term, write_log_id},
     messages::{read_entry, read_voter, write_entry, write_voter},
     types::{Entry, LogId},
     wire::{Malformed, Reader, Writer},
 };
-use crate::{
-    QuorumView,
-    raft::store::voter_file::{read_log_id, read_term, write_log_id},
-};
+use crate::QuorumView;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, ClusterId};
 

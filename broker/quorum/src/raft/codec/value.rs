@@ -1,6 +1,6 @@
 //! Extracts the single record value from a batch of the metadata log.
 
-use crate::raft::store::log_store::ENTRY_BYTES_MAX;
+use super::entry::ENTRY_BYTES_MAX;
 use bytes::Bytes;
 use cairn_record::{Batch, DecompressLimit};
 

@@ -8,7 +8,7 @@ mod purge;
 
 use super::{flushes::Flushes, maintenance::MaintenanceThread, voter_file::VoterRecord};
 use crate::raft::codec::{
-    entry::{self, PROPOSED_HEADER_BYTES},
+    entry,
     messages::BATCH_BYTES,
     types::{Entry, LogId, StorageError, Types, Vote, log_id, next_index},
 };
@@ -33,8 +33,6 @@ use std::{
     time::Duration,
 };
 
-/// Maximum size of an entry, over all its commands.
-pub(crate) const ENTRY_BYTES_MAX: usize = (2 << 20) + PROPOSED_HEADER_BYTES;
 /// The retry interval while waiting for disk space.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 

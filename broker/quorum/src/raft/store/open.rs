@@ -4,26 +4,22 @@
 
 use super::{
     applier::{AppliedState, StatePublisher},
+    engine::{log_options, open_store},
+    fence_file,
     flushes::Flushes,
     log_store::{LogParts, LogStore, offset_of},
-    reset,
+    reset_file,
     state_machine::StateMachine,
     voter_file::VoterRecord,
 };
 use crate::{
     MetadataError, MetadataSetup, Voter,
-    raft::{
-        codec::types::{Entry, LogId, Membership, NodeId, Vote, log_id, next_index},
-        fencing,
-    },
+    raft::codec::types::{Entry, LogId, Membership, NodeId, Vote, log_id, next_index},
     snapshot,
 };
 use cairn_base::ids::{ClusterId, LogId as StoreLogId, Offset};
 use cairn_disk::DiskErrorKind;
-use cairn_storage::{
-    JournalOptions, Log, LogOptions, RecoveryReport, ScrubOptions, Store, StoreOptions, StoreSetup,
-    WriteBufferOptions,
-};
+use cairn_storage::{Log, RecoveryReport, Store};
 use openraft::EntryPayload;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,40 +43,6 @@ pub(crate) struct Opened {
     pub(crate) cluster: Option<ClusterId>,
 }
 
-fn store_options(scrub: ScrubOptions) -> StoreOptions {
-    StoreOptions {
-        write_buffer: WriteBufferOptions::none(),
-        journal: JournalOptions {
-            ring_bytes_max: 64 << 20,
-            file_bytes_first: 1 << 20,
-            file_bytes_max: 8 << 20,
-            group_bytes_max: 4 << 20,
-            queue_bytes_max: 8 << 20,
-            ..JournalOptions::default()
-        },
-        checkpoint_after_bytes: 8 << 20,
-        allocate_bytes_max: 1 << 20,
-        open_segments_max: 16,
-        reserve_bytes: 1 << 20,
-        reserve_for_appends: true,
-        scrub,
-        ..StoreOptions::default()
-    }
-}
-
-pub(in crate::raft) fn log_options() -> LogOptions {
-    LogOptions {
-        segment_bytes: 4 << 20,
-        segment_ms: None,
-        retention_bytes: None,
-        retention_ms: None,
-        compaction: None,
-        batch_bytes_max: super::log_store::ENTRY_BYTES_MAX + 4096,
-        stamp_append_time: false,
-        syncs_immediately: false,
-    }
-}
-
 /// The content of the directory.
 pub(in crate::raft) struct StoredState {
     pub(in crate::raft) log: LogStore,
@@ -97,7 +59,7 @@ pub(crate) fn open(
     publisher: &Arc<StatePublisher>,
 ) -> Result<Opened, MetadataError> {
     let StoredState { log, snapshotted, mut replayed, has_record } = load(setup, flushes)?;
-    fencing::check_not_fenced(setup, replayed.last)?;
+    fence_file::check_not_fenced(setup, replayed.last)?;
     let cluster = replayed.state.cluster;
     let damaged = |detail: &str| damaged(&setup.path, detail.into());
     let members = replayed.members.membership();
@@ -127,8 +89,8 @@ pub(crate) fn open(
         log.set_record(VoterRecord { node: id, vote, ..record }, !has_record)?;
     }
     let applied = if is_single_voter { replayed } else { snapshotted.clone().unwrap_or_default() };
-    let location = (Arc::clone(&setup.disk), setup.path.clone());
-    let machine = StateMachine::new(applied, snapshotted, Arc::clone(publisher), log.clone(), location);
+    let (disk, path) = (Arc::clone(&setup.disk), setup.path.clone());
+    let machine = StateMachine::new(applied, snapshotted, Arc::clone(publisher), log.clone(), disk, path);
     Ok(Opened { id, log, machine, is_single_voter, cluster })
 }
 
@@ -184,27 +146,13 @@ fn damaged(path: &Path, detail: String) -> MetadataError {
     MetadataError::Damaged { file: path.to_path_buf(), detail }
 }
 
-pub(in crate::raft) fn open_store(
-    setup: &MetadataSetup,
-    flushes: &Arc<Flushes>,
-) -> Result<(Store, RecoveryReport), MetadataError> {
-    Ok(Store::open(StoreSetup {
-        disk: Arc::clone(&setup.disk),
-        path: setup.path.clone(),
-        options: store_options(setup.options.scrub.clone()),
-        clock: Arc::clone(&setup.clock),
-        driver: setup.driver,
-        listener: Arc::clone(flushes) as Arc<dyn cairn_storage::StoreListener>,
-    })?)
-}
-
 pub(in crate::raft) fn load(
     setup: &MetadataSetup,
     flushes: &Arc<Flushes>,
 ) -> Result<StoredState, MetadataError> {
     let (disk, path) = (&setup.disk, &setup.path);
     disk.create_dir(path)?;
-    reset::finish(setup, flushes)?;
+    reset_file::finish(setup, flushes)?;
     let copies = snapshot::read(&**disk, path)?;
     let record = VoterRecord::read(&**disk, path)?;
     let (store, report) = open_store(setup, flushes)?;

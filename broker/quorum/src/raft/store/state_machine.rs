@@ -47,7 +47,8 @@ impl StateMachine {
         snapshotted: Option<AppliedState>,
         publisher: Arc<StatePublisher>,
         log: LogStore,
-        (disk, path): (SharedDisk, PathBuf),
+        disk: SharedDisk,
+        path: PathBuf,
     ) -> Self {
         publisher.publish(&machine.state);
         let applied = watch::Sender::new(next_index(machine.last.as_ref()));

@@ -45,9 +45,14 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
         let flushes = Arc::new(Flushes::new(watch::Sender::new(None)));
         let publisher = Arc::new(StatePublisher::new(1, Limits { proposals_max: 10, bytes_max: 1000 }));
         let stored = open::load(&setup, &flushes).expect("an empty directory opens");
-        let location = (setup.disk, setup.path);
-        let machine =
-            StateMachine::new(AppliedState::default(), None, publisher, stored.log.clone(), location);
+        let machine = StateMachine::new(
+            AppliedState::default(),
+            None,
+            publisher,
+            stored.log.clone(),
+            setup.disk,
+            setup.path,
+        );
         Ok((directory, stored.log, machine))
     }
 }
