@@ -42,3 +42,7 @@ pub mod internal_v1 {
 
 /// The encoded `FileDescriptorSet` of all services, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/cairn_descriptors.bin"));
+
+/// A header of the `Status` request. It makes the broker contact every voter before it responds, instead of reporting the last
+/// known leader.
+pub const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";

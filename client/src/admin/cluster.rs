@@ -20,8 +20,6 @@ use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 /// How long to wait for each remaining broker after the first has responded.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Makes the broker contact every voter before it responds, instead of reporting the last known leader.
-const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
 
 impl Admin {
     /// Returns the cluster's status.
@@ -191,7 +189,7 @@ pub(super) fn no_grpc_message(subject: &str) -> String {
 
 fn quorum_check_request() -> Request<StatusRequest> {
     let mut request = Request::new(StatusRequest {});
-    request.metadata_mut().insert(CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
+    request.metadata_mut().insert(cairn_proto::CHECK_QUORUM_HEADER, MetadataValue::from_static("1"));
     request
 }
 
