@@ -7,6 +7,7 @@ use super::{
 
 message! {
     /// A request for the served APIs, from version 5 on. It names both the cluster and the broker, or neither (KIP-1242).
+    #[non_exhaustive]
     pub struct ApiVersionsRequest {
         /// Name of the client's library.
         client_software_name: String,
