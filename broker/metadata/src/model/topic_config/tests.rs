@@ -180,7 +180,7 @@ fn no_name_belongs_to_two_settings() {
 
 #[test]
 fn manual_lists_every_setting() {
-    let page = include_str!("../../../../../docs/topic-settings.md");
+    let page = include_str!("../../../../../docs/reference/topic-settings.md");
     let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
     for Setting { name, broker_name, default, documentation, .. } in SETTINGS {
         let (default, broker_name) = (code(default), code(broker_name.unwrap_or_default()));
