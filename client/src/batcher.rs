@@ -83,7 +83,8 @@ impl Batcher {
     pub(crate) fn append(
         &mut self,
         record: &Record,
-        (timestamp_ms, reserved_bytes): (i64, usize),
+        timestamp_ms: i64,
+        reserved_bytes: usize,
         limits: &BatchLimits,
         open: impl FnOnce() -> (u64, Instant),
     ) -> Result<BatchPosition, ProduceError> {

@@ -15,7 +15,8 @@ impl StickyPartitioner {
     /// switching.
     pub(crate) fn next(
         &mut self,
-        (record_bytes, switch_bytes): (usize, usize),
+        record_bytes: usize,
+        switch_bytes: usize,
         partitions: u32,
         available: impl Fn(u32) -> bool,
         random: impl FnOnce() -> u32,

@@ -162,8 +162,10 @@ impl Groups {
     pub(crate) fn on_written(
         &mut self,
         group: &str,
-        (generation, is_durable): (i32, bool),
-        (now, now_ms): (Monotonic, i64),
+        generation: i32,
+        is_durable: bool,
+        now: Monotonic,
+        now_ms: i64,
     ) -> Vec<Effect> {
         let effects = self.with_group(group, |entry| {
             entry.update_empty_since(now_ms);

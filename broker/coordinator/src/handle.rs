@@ -247,7 +247,7 @@ impl Coordinator {
             let (in_use, mut deleted): (Vec<PartitionKey>, Vec<PartitionKey>) =
                 keys.into_iter().partition(|(topic, _)| is_subscribed(topic));
             deleted.retain(|key| state.groups.offset(group, key).is_some());
-            let receivers = shard.delete_offsets(&state, context, (group, &deleted));
+            let receivers = shard.delete_offsets(&state, context, group, &deleted);
             (DeletedOffsets { deleted, in_use }, receivers)
         };
         await_all(receivers).await?;

@@ -17,7 +17,7 @@
 //! metadata and assignment each have a 4-byte length. The topic id is the only tagged field: field count 1, tag 0, size
 //! 16. Kafka has no absences, and earlier releases of Cairn ignore them.
 
-use crate::group::{Absences, Assignor, DescribedMember, Description, GroupKind, Member};
+use crate::group::{Absences, Assignor, DescribedMember, Description, GroupKind, Member, MemberIdentity};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use cairn_base::{clock::Monotonic, ids::TopicId};
 use std::time::Duration;
@@ -225,9 +225,11 @@ fn take_member(bytes: &mut Bytes, protocol: &str) -> Result<DescribedMember, Rec
     let (metadata, assignment) = (take_bytes(bytes)?, take_bytes(bytes)?);
     let assignors = vec![Assignor { name: protocol.to_string(), metadata }];
     let member = Member::restored(
-        (instance_id, client_id, client_host),
-        (session_timeout, rebalance_timeout),
-        (assignors, assignment),
+        MemberIdentity { instance_id, client_id, client_host },
+        session_timeout,
+        rebalance_timeout,
+        assignors,
+        assignment,
         Monotonic::default(),
     );
     Ok(DescribedMember { id, member })
@@ -329,9 +331,15 @@ mod tests {
     fn group() -> Description {
         let assignors = vec![Assignor { name: "range".into(), metadata: Bytes::from("wants t") }];
         let member = Member::restored(
-            (Some("one".into()), "client".into(), "/127.0.0.1".into()),
-            (Duration::from_secs(10), Duration::from_secs(60)),
-            (assignors, Bytes::from("t 0")),
+            MemberIdentity {
+                instance_id: Some("one".into()),
+                client_id: "client".into(),
+                client_host: "/127.0.0.1".into(),
+            },
+            Duration::from_secs(10),
+            Duration::from_secs(60),
+            assignors,
+            Bytes::from("t 0"),
             Monotonic::default(),
         );
         Description {

@@ -165,7 +165,8 @@ impl Shard {
         self: &Arc<Self>,
         state: &ShardState,
         context: &ShardContext,
-        (group, keys): (&str, &[PartitionKey]),
+        group: &str,
+        keys: &[PartitionKey],
     ) -> Vec<ResponseReceiver<()>> {
         let mut receivers = Vec::new();
         for keys in keys.chunks(TOMBSTONES_PER_BATCH) {

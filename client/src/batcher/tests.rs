@@ -29,7 +29,7 @@ impl Fixture {
 
     fn append(&mut self, value: &'static [u8]) -> Result<BatchPosition, ProduceError> {
         let (now, opened) = (self.now, &mut self.opened);
-        self.batcher.append(&Record::to("t").value(value), (5, 10), &self.limits, || {
+        self.batcher.append(&Record::to("t").value(value), 5, 10, &self.limits, || {
             *opened += 1;
             (*opened, now)
         })

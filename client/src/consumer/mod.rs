@@ -232,7 +232,7 @@ impl Consumer {
                             progress.record_batch(header.base_offset, header.leader_epoch)
                         });
                     }
-                    let run = RecordRun::new((topic, partition), index, batches, aborted, offsets);
+                    let run = RecordRun::new(topic, partition, index, batches, aborted, offsets);
                     return Poll::Ready(Some(Ok(run)));
                 }
             }

@@ -53,7 +53,8 @@ pub struct RecordRun {
 
 impl RecordRun {
     pub(super) fn new(
-        (topic, partition): (Arc<str>, u32),
+        topic: Arc<str>,
+        partition: u32,
         index: usize,
         mut batches: Vec<Batch>,
         aborted: Vec<AbortedTransaction>,

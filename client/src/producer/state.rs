@@ -133,7 +133,7 @@ impl State {
         let Some(slot) = self.slots.get_mut(index) else { return Ok(None) };
         let next_number = &mut self.next_number;
         let now = &mut None;
-        let placed = slot.batcher.append(record, (timestamp_ms, reserved_bytes), &slot.limits, || {
+        let placed = slot.batcher.append(record, timestamp_ms, reserved_bytes, &slot.limits, || {
             *next_number += 1;
             (*next_number, *now.insert(clock::now()))
         })?;

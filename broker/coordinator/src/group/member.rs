@@ -40,6 +40,13 @@ pub struct Member {
     pub(super) expires: Monotonic,
 }
 
+/// The fields of a [`Member`] that identify its client.
+pub(crate) struct MemberIdentity {
+    pub(crate) instance_id: Option<String>,
+    pub(crate) client_id: String,
+    pub(crate) client_host: String,
+}
+
 impl Member {
     pub(super) fn new(request: &JoinRequest, now: Monotonic) -> Self {
         let mut member = Self {
@@ -62,11 +69,14 @@ impl Member {
 
     /// Restores a stored member from its identity, timeouts, assignors and assignment.
     pub(crate) fn restored(
-        (instance_id, client_id, client_host): (Option<String>, String, String),
-        (session_timeout, rebalance_timeout): (Duration, Duration),
-        (assignors, assignment): (Vec<Assignor>, Bytes),
+        identity: MemberIdentity,
+        session_timeout: Duration,
+        rebalance_timeout: Duration,
+        assignors: Vec<Assignor>,
+        assignment: Bytes,
         expires: Monotonic,
     ) -> Self {
+        let MemberIdentity { instance_id, client_id, client_host } = identity;
         Self {
             instance_id,
             client_id,

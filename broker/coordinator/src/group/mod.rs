@@ -30,6 +30,7 @@ pub use describe::{DescribedMember, Description, GroupKind};
 pub use join::{JoinRequest, Joined, JoinedMember};
 pub use leave::LeavingMember;
 pub use member::Member;
+pub(crate) use member::MemberIdentity;
 pub use sync::{SyncRequest, Synced};
 
 use absences::Stored;

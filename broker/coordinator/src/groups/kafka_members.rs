@@ -12,7 +12,8 @@ impl Groups {
     pub(crate) fn consumer_heartbeat(
         &mut self,
         group: &str,
-        (waiter, heartbeat): (Waiter, &ConsumerHeartbeat),
+        waiter: Waiter,
+        heartbeat: &ConsumerHeartbeat,
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
@@ -22,8 +23,8 @@ impl Groups {
         } else if !is_joining && !self.groups.contains_key(group) {
             Err(NativeError::GroupNotFound)
         } else {
-            self.with_native(group, (&heartbeat.member_id, is_joining), (cluster, now), |native| {
-                native.consumer_heartbeat((waiter, heartbeat), cluster, now)
+            self.with_native(group, &heartbeat.member_id, is_joining, cluster, now, |native| {
+                native.consumer_heartbeat(waiter, heartbeat, cluster, now)
             })
         };
         result.unwrap_or_else(|error| vec![NativeEffect::Consumer(waiter, Err(error))])

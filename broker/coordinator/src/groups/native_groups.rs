@@ -45,9 +45,11 @@ impl Groups {
         now: Monotonic,
     ) -> Vec<NativeEffect> {
         let (waiter, id) = (heartbeat.waiter, heartbeat.member_id.clone());
-        let sender = (id.as_str(), heartbeat.epoch == 0);
-        self.with_native(group, sender, (cluster, now), |native| native.heartbeat(heartbeat, cluster, now))
-            .unwrap_or_else(|error| vec![NativeEffect::Respond(waiter, Err(error))])
+        let is_joining = heartbeat.epoch == 0;
+        self.with_native(group, &id, is_joining, cluster, now, |native| {
+            native.heartbeat(heartbeat, cluster, now)
+        })
+        .unwrap_or_else(|error| vec![NativeEffect::Respond(waiter, Err(error))])
     }
 
     /// Runs the heartbeat of member `id`. If that member joins a classic group, converts the group, unless the heartbeat
@@ -55,8 +57,10 @@ impl Groups {
     pub(super) fn with_native(
         &mut self,
         group: &str,
-        (id, is_joining): (&str, bool),
-        (cluster, now): (&Cluster<'_>, Monotonic),
+        id: &str,
+        is_joining: bool,
+        cluster: &Cluster<'_>,
+        now: Monotonic,
         heartbeat: impl FnOnce(&mut NativeGroup) -> Vec<NativeEffect>,
     ) -> Result<Vec<NativeEffect>, NativeError> {
         let options = self.options.clone();

@@ -70,7 +70,7 @@ fn with_member(groups: &mut Groups) -> Vec<Record> {
     };
     assert_eq!(groups.sync("g", request, at(3)), [Effect::Write(1)]);
     let record = groups.group_record("g", 0).expect("a record");
-    let effects = groups.on_written("g", (1, true), (at(3), 0));
+    let effects = groups.on_written("g", 1, true, at(3), 0);
     assert!(matches!(&effects[..], [Effect::Synced(Waiter(2), Ok(_))]), "{effects:?}");
     vec![record]
 }
@@ -220,7 +220,7 @@ fn retention_of_replayed_group_starts_when_its_last_member_leaves() {
     let mut reloaded = replayed(&records);
     let leaving = LeavingMember { member_id: "member-1".into(), instance_id: None };
     assert_eq!(reloaded.leave("g", &[leaving], at(51)).1, [Effect::Write(2)]);
-    reloaded.on_written("g", (2, true), (at(51), 8 * DAY_MS));
+    reloaded.on_written("g", 2, true, at(51), 8 * DAY_MS);
     let week = Duration::from_secs(7 * 86_400);
     assert_eq!(reloaded.expired(week, aged(9 * DAY_MS)), Vec::<String>::new());
     assert_eq!(reloaded.expired(week, aged(15 * DAY_MS)), ["g"]);
@@ -291,7 +291,7 @@ fn static_member_with_zero_rebalance_timeout_does_not_spin_the_timer() {
         assignments: Vec::new(),
     };
     assert_eq!(groups.sync("g", request, at(3)), [Effect::Write(1)]);
-    groups.on_written("g", (1, true), (at(3), 0));
+    groups.on_written("g", 1, true, at(3), 0);
     // Another member joins and leaves. The static member is silent and stays until its session expires.
     groups.join("g", JoinRequest { rebalance_timeout: Duration::ZERO, ..join(3) }, at(4));
     groups.leave("g", &[LeavingMember { member_id: "member-3".into(), instance_id: None }], at(4));

@@ -50,7 +50,8 @@ impl Groups {
     pub(crate) fn on_transactional_write(
         &mut self,
         group: &str,
-        (producer_id, offsets): (i64, CommittedOffsets),
+        producer_id: i64,
+        offsets: CommittedOffsets,
         position: Option<Offset>,
     ) {
         for (partition, committed) in offsets {

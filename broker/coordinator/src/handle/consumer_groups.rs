@@ -19,7 +19,7 @@ impl Coordinator {
     ) -> Result<ConsumerUpdate, CoordinatorError> {
         let receiver = self.with_shard(group, |state, cluster, now| {
             let (waiter, receiver) = state.register_consumer_heartbeat();
-            (receiver, state.groups.consumer_heartbeat(group, (waiter, &heartbeat), cluster, now))
+            (receiver, state.groups.consumer_heartbeat(group, waiter, &heartbeat, cluster, now))
         })?;
         await_response(receiver).await
     }

@@ -52,7 +52,7 @@ impl Coordinator {
                 is_internal: true,
             };
             let action = AfterWrite::Pending { group: group.to_string(), producer_id, offsets, responder };
-            shard.write_as(&self.context, (options, Some(writer)), &records, action);
+            shard.write_as(&self.context, options, Some(writer), &records, action);
         }
         await_response(receiver).await
     }

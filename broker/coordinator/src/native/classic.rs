@@ -61,7 +61,7 @@ impl NativeGroup {
         {
             owned.entry(topic).or_default().extend(indexes);
         }
-        let generation = self.step_joined((id, &owned), subscription_changed, cluster, now);
+        let generation = self.step_joined(id, &owned, subscription_changed, cluster, now);
         let joined = Joined {
             member_id: id.to_string(),
             generation: generation.ok_or(GroupError::UnknownMember)?,
@@ -122,7 +122,8 @@ impl NativeGroup {
     /// member need not have confirmed the previous assignment, because each join reports all that it owns.
     fn step_joined(
         &mut self,
-        (id, owned): (&str, &Reported),
+        id: &str,
+        owned: &Reported,
         subscription_changed: bool,
         cluster: &Cluster<'_>,
         now: Monotonic,

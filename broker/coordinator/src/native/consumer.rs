@@ -118,7 +118,8 @@ impl NativeGroup {
     /// Handles a heartbeat. The response is always an effect, from this call or a later one.
     pub(crate) fn consumer_heartbeat(
         &mut self,
-        (waiter, heartbeat): (Waiter, &ConsumerHeartbeat),
+        waiter: Waiter,
+        heartbeat: &ConsumerHeartbeat,
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {

@@ -2,7 +2,7 @@
 
 use super::{ConsumerHeartbeat, NativeGroup, NativeMember, Profile, ServerAssignor, reconcile::by_member};
 use crate::{
-    group::{Assignor, DescribedMember, Description, GroupKind, Member},
+    group::{Assignor, DescribedMember, Description, GroupKind, Member, MemberIdentity},
     subscription::{CONSUMER_PROTOCOL, encode_assignment, encode_subscription},
 };
 use bytes::Bytes;
@@ -56,12 +56,15 @@ impl NativeGroup {
             let profile = member.profile.clone();
             let metadata = encode_subscription(&member.topics().cloned().collect());
             let member = Member::restored(
-                (profile.instance_id, profile.client_id, profile.client_host),
-                (profile.session_timeout, profile.rebalance_timeout),
-                (
-                    vec![Assignor { name: assignor.to_owned(), metadata }],
-                    self.encode_partitions(member.owned()),
-                ),
+                MemberIdentity {
+                    instance_id: profile.instance_id,
+                    client_id: profile.client_id,
+                    client_host: profile.client_host,
+                },
+                profile.session_timeout,
+                profile.rebalance_timeout,
+                vec![Assignor { name: assignor.to_owned(), metadata }],
+                self.encode_partitions(member.owned()),
                 member.expires,
             );
             DescribedMember { id: id.clone(), member }

@@ -215,18 +215,19 @@ impl<M: Machine> Shard<M> {
 
     /// Submits records as one batch. The result reaches [`Machine::on_written`]. The caller holds the lock.
     pub(crate) fn write(self: &Arc<Self>, context: &Context<M>, records: &[Record], action: M::AfterWrite) {
-        self.write_as(context, (BatchOptions::default(), None), records, action);
+        self.write_as(context, BatchOptions::default(), None, records, action);
     }
 
     /// Like [`Shard::write`], for a batch that may belong to a transaction.
     pub(crate) fn write_as(
         self: &Arc<Self>,
         context: &Context<M>,
-        (options, writer): (BatchOptions, Option<TransactionalWriter>),
+        options: BatchOptions,
+        writer: Option<TransactionalWriter>,
         records: &[Record],
         action: M::AfterWrite,
     ) {
-        self.submit(context, (options, records), action, |request, done| {
+        self.submit(context, options, records, action, |request, done| {
             context.host.replicas.produce_observed(request, writer, None, done);
         });
     }
@@ -238,7 +239,7 @@ impl<M: Machine> Shard<M> {
         records: &[Record],
         action: M::AfterWrite,
     ) {
-        self.submit(context, (BatchOptions::default(), records), action, |request, done| {
+        self.submit(context, BatchOptions::default(), records, action, |request, done| {
             context.host.replicas.produce_decision(request, done);
         });
     }
@@ -246,7 +247,8 @@ impl<M: Machine> Shard<M> {
     fn submit(
         self: &Arc<Self>,
         context: &Context<M>,
-        (options, records): (BatchOptions, &[Record]),
+        options: BatchOptions,
+        records: &[Record],
         action: M::AfterWrite,
         produce: impl FnOnce(ProduceRequest, OnProduced),
     ) {

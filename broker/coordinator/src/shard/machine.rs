@@ -62,7 +62,7 @@ impl Machine for ShardState {
         match action {
             AfterWrite::Group { group, generation } => {
                 warn_if_too_large(&group, &result);
-                let effects = self.groups.on_written(&group, (generation, result.is_ok()), (now, now_ms));
+                let effects = self.groups.on_written(&group, generation, result.is_ok(), now, now_ms);
                 shard.perform(self, context, effects.into_iter().map(|effect| (group.clone(), effect)));
             }
             AfterWrite::Replaced { group, waiter } => {
@@ -90,7 +90,7 @@ impl Machine for ShardState {
                 let position = result.as_ref().ok().map(|produced| produced.base_offset);
                 // After an unknown outcome the offsets stay unstable, until the shard has been loaded again.
                 if result.as_ref().err().is_none_or(ProduceError::nothing_appended) {
-                    self.groups.on_transactional_write(&group, (producer_id, offsets), position);
+                    self.groups.on_transactional_write(&group, producer_id, offsets, position);
                 }
                 respond(responder);
             }
@@ -128,7 +128,7 @@ impl Machine for ShardState {
         let image = Arc::clone(&context.host.images.borrow());
         for (group, keys) in self.groups.offsets_without_topic(|topic| image.topic_by_name(topic).is_some()) {
             tracing::debug!(group, count = keys.len(), "removing committed offsets of deleted topics");
-            let _ = shard.delete_offsets(self, context, (&group, &keys));
+            let _ = shard.delete_offsets(self, context, &group, &keys);
         }
         let Some(age_ms) = context.ages() else { return };
         for group in self.groups.expired(context.options.retention, age_ms) {

@@ -109,7 +109,7 @@ impl TransactionCoordinator {
         let fresh = allocated.map(|allocated| allocated.for_transactions(shard.partition.partition));
         self.update(&shard, true, |state, time| {
             let waiter = state.register(Responder::Client(sender));
-            state.ids.request((waiter, id.into()), (request, fresh), time);
+            state.ids.request(waiter, id.into(), request, fresh, time);
         })?;
         receiver.await.unwrap_or(Err(TransactionError::NotCoordinator))
     }

@@ -220,7 +220,7 @@ impl Ids {
         let Some(Entry { state, durably_decided, .. }) = self.entries.get_mut(id) else { return };
         *durably_decided = decided.unwrap_or(0).max(*durably_decided);
         for (producer_id, partition) in state.unmarked(*durably_decided).collect::<BTreeSet<_>>() {
-            let marks = state.marks((producer_id, partition), *durably_decided, self.coordinator_epoch);
+            let marks = state.marks(producer_id, partition, *durably_decided, self.coordinator_epoch);
             if decided.is_none() || decided == marks.last().map(|last| last.number) {
                 let call = PeerCall { partition, producer_id, kind: CallKind::Mark(marks) };
                 self.effects.push(Effect::Mark(Arc::clone(id), call));
@@ -235,7 +235,7 @@ impl Ids {
         self.update(id, |entry| {
             if !is_marked {
                 entry.resend_at.get_or_insert(Monotonic(now.0 + entry.resend_after));
-            } else if entry.state.on_marked((call.producer_id, call.partition), number_max) {
+            } else if entry.state.on_marked(call.producer_id, call.partition, number_max) {
                 entry.record_at.get_or_insert(Monotonic(now.0 + RECORD_MARKERS_AFTER));
                 entry.resend_after = RESEND_AFTER.0;
             }

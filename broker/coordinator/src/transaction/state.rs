@@ -66,7 +66,8 @@ impl State {
     /// Starts a new instance, or a new epoch of the `current` one. Returns whether the state changed.
     pub(super) fn init(
         &mut self,
-        (current, timeout): (Option<Identity>, Duration),
+        current: Option<Identity>,
+        timeout: Duration,
         fresh: Option<ProducerId>,
     ) -> Result<bool, Rejection> {
         if current.is_some() && current == self.previous {
@@ -123,7 +124,8 @@ impl State {
     pub(super) fn end(
         &mut self,
         producer: Identity,
-        (commits, bumps): (bool, bool),
+        commits: bool,
+        bumps: bool,
         fresh: Option<ProducerId>,
     ) -> Result<(Identity, bool), Rejection> {
         // An abort in version 2 bumps the epoch even if nothing is open, because a batch may still be on its way.
@@ -202,7 +204,8 @@ impl State {
     /// Returns the producer's markers that a partition may lack, in order, up to transaction `number_max`.
     pub(super) fn marks(
         &self,
-        (producer_id, partition): (ProducerId, TopicPartition),
+        producer_id: ProducerId,
+        partition: TopicPartition,
         number_max: i64,
         coordinator_epoch: i32,
     ) -> Vec<Mark> {
@@ -224,7 +227,8 @@ impl State {
     /// Records that a partition has committed the producer's markers up to `number_max`. Returns whether that is new.
     pub(super) fn on_marked(
         &mut self,
-        (producer_id, partition): (ProducerId, TopicPartition),
+        producer_id: ProducerId,
+        partition: TopicPartition,
         number_max: i64,
     ) -> bool {
         let mut is_new = false;

@@ -185,7 +185,7 @@ impl Liveness {
     /// Records the links that arrived with a heartbeat, after [`Liveness::record_heartbeat`]. Returns whether they changed.
     pub fn record_links(&mut self, heartbeat: &Heartbeat, links: InboundLinks, now: Monotonic) -> bool {
         let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
-        self.session(broker, epoch).is_some() && self.reachability.record((broker, epoch), links, now)
+        self.session(broker, epoch).is_some() && self.reachability.record(broker, epoch, links, now)
     }
 
     /// Whether the controller and the voters that send it heartbeats form a majority of `voters`.

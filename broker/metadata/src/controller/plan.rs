@@ -70,7 +70,7 @@ pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -
     }
     if commands.is_empty() && liveness.reachability.has_outage(state) {
         let handovers =
-            partitions(state).filter_map(|(id, record, _)| plan_handover(state, liveness, (id, record), now));
+            partitions(state).filter_map(|(id, record, _)| plan_handover(state, liveness, id, record, now));
         commands.extend(handovers.take(HANDOVERS_MAX));
     }
     commands
@@ -111,7 +111,8 @@ fn plan_leader_moves(state: &ClusterState, liveness: &Liveness, now: Monotonic) 
                     && !liveness.preferred_elections.is_backing_off(
                         partition,
                         record.leader_epoch,
-                        (preferred, connected_for),
+                        preferred,
+                        connected_for,
                         now,
                     )
             })

@@ -35,7 +35,8 @@ impl PreferredElections {
         &self,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
-        (preferred, connected_for): (BrokerId, Duration),
+        preferred: BrokerId,
+        connected_for: Duration,
         now: Monotonic,
     ) -> bool {
         let Some((broker, before, at)) = self.0.get(&partition) else { return false };

@@ -43,7 +43,8 @@ impl Reachability {
     /// Records a report, and returns whether it differs from the previous one.
     pub(crate) fn record(
         &mut self,
-        (broker, epoch): (BrokerId, BrokerEpoch),
+        broker: BrokerId,
+        epoch: BrokerEpoch,
         links: InboundLinks,
         now: Monotonic,
     ) -> bool {
@@ -88,7 +89,8 @@ impl Reachability {
 pub(super) fn plan_handover(
     state: &ClusterState,
     liveness: &Liveness,
-    (partition, record): (TopicPartition, &PartitionRecord),
+    partition: TopicPartition,
+    record: &PartitionRecord,
     now: Monotonic,
 ) -> Option<Command> {
     let leader = record.leader.filter(|_| !is_planted!(state, UnreachableLeaderKept))?;

@@ -39,7 +39,7 @@ impl Partition {
     pub(super) fn append_accepted(self: &Arc<Self>, accepted: Accepted, may_resume: bool) {
         match self.try_append(&accepted, may_resume) {
             Ok((appended, epoch, log)) => {
-                self.ack_or_park(&appended, (epoch, log), accepted.observer, (accepted.acks, accepted.done));
+                self.ack_or_park(&appended, epoch, log, accepted.observer, accepted.acks, accepted.done);
             }
             // A successor may have the missing batches, and this error makes a producer stop or restart its sequence.
             Err(error @ ProduceError::OutOfOrderSequence { .. }) if accepted.acks == Acks::All => {
@@ -74,7 +74,7 @@ impl Partition {
             if *is_decision { log.append_decision(batch, epoch) } else { log.append(batch, epoch) };
         let appended = match appended {
             Err(AppendError::OutOfOrderSequence { is_known: false, .. }) => {
-                self.resume(log, batch, (epoch, may_resume))?
+                self.resume(log, batch, epoch, may_resume)?
             }
             result => result.map_err(produce_error)?,
         };
@@ -105,9 +105,11 @@ impl Partition {
     pub(super) fn ack_or_park(
         self: &Arc<Self>,
         appended: &Appended,
-        (epoch, log): (LeaderEpoch, &Log),
+        epoch: LeaderEpoch,
+        log: &Log,
         observer: Option<Arc<dyn ProduceObserver>>,
-        (acks, done): (Acks, OnProduced),
+        acks: Acks,
+        done: OnProduced,
     ) {
         let produced = Produced {
             base_offset: appended.base_offset,

@@ -200,7 +200,7 @@ impl Partition {
             }
             Push::Diverging { epoch, end, .. } => {
                 let truncation =
-                    follower.find_truncation((epoch, end), log.start(), |epoch| log.end_offset_for(epoch));
+                    follower.find_truncation(epoch, end, log.start(), |epoch| log.end_offset_for(epoch));
                 if let Some(end) = self.truncation_offset(log, &follower, truncation, effects) {
                     self.after_truncation(log, end, log.truncate(end), effects);
                 }

@@ -114,7 +114,7 @@ impl Partition {
             leading.state.update_metadata(metadata, ends, now);
             self.watch_for_joiners(leading);
         } else {
-            self.become_leader((&mut state, &mut effects), metadata, (ends, log.start()), now);
+            self.become_leader(&mut state, &mut effects, metadata, ends, log.start(), now);
         }
         if update == MetadataUpdate::NewEpoch {
             log.limit_cleaning_to_end();
@@ -135,9 +135,11 @@ impl Partition {
 
     fn become_leader(
         &self,
-        (state, effects): (&mut State, &mut Effects),
+        state: &mut State,
+        effects: &mut Effects,
         metadata: PartitionMetadata,
-        (ends, start): (LeaderOffsets, Offset),
+        ends: LeaderOffsets,
+        start: Offset,
         now: Monotonic,
     ) {
         leave_role(state, Role::Idle, effects, "the partition's leadership changed");
@@ -220,11 +222,11 @@ impl Partition {
         match leading.is_current_stream(sender, position) {
             Some(false) => {}
             Some(true) => {
-                self.record_position(&mut state, (sender, position), now, effects);
+                self.record_position(&mut state, sender, position, now, effects);
             }
             None => {
                 drop(state);
-                self.begin_stream(log, (sender, position), now, effects);
+                self.begin_stream(log, sender, position, now, effects);
             }
         }
     }
@@ -234,7 +236,8 @@ impl Partition {
     fn begin_stream(
         self: &Arc<Self>,
         log: &Log,
-        (sender, position): (&Arc<SenderQueue>, &Position),
+        sender: &Arc<SenderQueue>,
+        position: &Position,
         now: Monotonic,
         effects: &mut Effects,
     ) {
@@ -254,7 +257,7 @@ impl Partition {
         }
         if is_planted!(self.shared, StateBeforeDivergence) {
             leading.begin(sender, position);
-            self.record_position(&mut state, (sender, position), now, effects);
+            self.record_position(&mut state, sender, position, now, effects);
         }
         if let Err(response) = checked {
             drop(state);
@@ -267,7 +270,7 @@ impl Partition {
         if is_sent && sender.push(self.queue_entry(&position.stream_id), leading.priority(sender.follower)) {
             effects.senders.push(Arc::clone(sender));
         }
-        self.record_position(&mut state, (sender, position), now, effects);
+        self.record_position(&mut state, sender, position, now, effects);
     }
 
     /// Checks that the leader can send from a position: both its offset and its last epoch must match this log.
@@ -299,7 +302,8 @@ impl Partition {
     fn record_position(
         self: &Arc<Self>,
         state: &mut State,
-        (sender, position): (&Arc<SenderQueue>, &Position),
+        sender: &Arc<SenderQueue>,
+        position: &Position,
         now: Monotonic,
         effects: &mut Effects,
     ) {

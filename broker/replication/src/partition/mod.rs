@@ -139,7 +139,7 @@ impl Partition {
         shared: Arc<SharedState>,
     ) -> Self {
         log.set_options(settings.log.clone());
-        Self::with_role(id, (log.id(), Some(log)), settings, (shared, Role::Idle))
+        Self::with_role(id, log.id(), Some(log), settings, shared, Role::Idle)
     }
 
     /// Creates a partition without a log. Every request fails with `reason`.
@@ -158,14 +158,16 @@ impl Partition {
             timestamp_before_max_ms: None,
             earlier_producers_below: ProducerId(0),
         };
-        Self::with_role(id, (log_id, None), Arc::new(settings), (shared, Role::Offline(reason)))
+        Self::with_role(id, log_id, None, Arc::new(settings), shared, Role::Offline(reason))
     }
 
     fn with_role(
         id: TopicPartition,
-        (log_id, log): (LogId, Option<Log>),
+        log_id: LogId,
+        log: Option<Log>,
         settings: Arc<Settings>,
-        (shared, role): (Arc<SharedState>, Role),
+        shared: Arc<SharedState>,
+        role: Role,
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
@@ -315,7 +317,7 @@ impl Partition {
             _ => false,
         };
         if waits {
-            state.fetches.push((offset, isolation), waker, token);
+            state.fetches.push(offset, isolation, waker, token);
         }
         waits
     }

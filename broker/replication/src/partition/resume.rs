@@ -15,7 +15,8 @@ impl Partition {
         &self,
         log: &Log,
         batch: &Batch,
-        (epoch, may_resume): (LeaderEpoch, bool),
+        epoch: LeaderEpoch,
+        may_resume: bool,
     ) -> Result<Appended, ProduceError> {
         let header = batch.header();
         let BatchHeader { producer_id, producer_epoch, base_sequence: sequence, .. } = *header;

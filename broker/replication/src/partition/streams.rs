@@ -133,7 +133,7 @@ impl Partition {
         };
         // Read outside the state lock, because the read checks the bytes.
         match log.read(from, log.end(), bytes_max, residency) {
-            Ok(run) => self.build_push(log, sender, (stream_id, from, residency), run),
+            Ok(run) => self.build_push(log, sender, stream_id, from, residency, run),
             // Building a rejection would also need the log's lock.
             Err(_) if residency == Residency::Required && log.is_blocked() => SendOutcome::Blocked,
             Err(ReadError::WouldBlock) => SendOutcome::Cold,
@@ -145,7 +145,9 @@ impl Partition {
         &self,
         log: &Log,
         sender: &SenderQueue,
-        (stream_id, from, residency): (StreamId, Offset, Residency),
+        stream_id: StreamId,
+        from: Offset,
+        residency: Residency,
         run: ReadRun,
     ) -> SendOutcome {
         let ReadRun { bytes: batches, next_offset } = run;

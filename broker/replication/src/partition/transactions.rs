@@ -84,7 +84,7 @@ impl Partition {
             (Arc::clone(&writer.transactional_id), accepted.batch.header().producer_epoch)
         };
         let Some(requester) = waiting.front().map(identity) else { return };
-        let number = self.prepare_grant(&mut grants, (producer_id, requester.1), result);
+        let number = self.prepare_grant(&mut grants, producer_id, requester.1, result);
         if let Ok(number) = number {
             let (transactional_id, epoch) = requester.clone();
             grants.granted.insert(producer_id, Grant { transactional_id, epoch, number });
@@ -101,7 +101,8 @@ impl Partition {
     fn prepare_grant(
         self: &Arc<Self>,
         grants: &mut Grants,
-        (producer_id, epoch): (i64, i16),
+        producer_id: i64,
+        epoch: i16,
         result: PeerResult,
     ) -> Result<i64, ProduceError> {
         let (number, marks) = match result {
@@ -129,7 +130,7 @@ impl Partition {
                 let is_skipped = log.end() == before && is_planted!(self.shared, RepeatedMarkerNotAwaited);
                 let end_offset = if is_skipped { log.start() } else { log.end() };
                 let end = Appended { base_offset: before, end_offset, append_time_ms: None, duplicate: true };
-                self.ack_or_park(&end, (epoch, log), None, (Acks::All, done));
+                self.ack_or_park(&end, epoch, log, None, Acks::All, done);
             }
             Err(error) => {
                 let known = self.log.as_ref().map(|log| log.transactional_producer(producer_id));
@@ -160,7 +161,7 @@ impl Partition {
             if self.lacks_marker(&leader.0.transactional_producer(producer_id), mark) {
                 self.abort_older(leader, producer_id, data_epoch)?;
                 let marker = Marker { commits, coordinator_epoch, number };
-                self.append_marker(leader, (producer_id, marker_epoch), marker)?;
+                self.append_marker(leader, producer_id, marker_epoch, marker)?;
             }
             let has_ended = grants.granted.get(&producer_id).is_some_and(|grant| grant.number <= number);
             if has_ended {
@@ -202,7 +203,7 @@ impl Partition {
     ) -> Result<(), ProduceError> {
         let epoch = leader.0.transactional_producer(open.producer_id).epoch.unwrap_or(open.epoch);
         let marker = Marker { commits: false, coordinator_epoch: -1, number: 0 };
-        self.append_marker(leader, (open.producer_id, epoch), marker)?;
+        self.append_marker(leader, open.producer_id, epoch, marker)?;
         tracing::warn!(
             event = "transaction_resolved",
             topic_id = %self.id.topic,
@@ -217,7 +218,8 @@ impl Partition {
     fn append_marker(
         self: &Arc<Self>,
         (log, epoch): (&Log, LeaderEpoch),
-        (producer_id, producer_epoch): (i64, i16),
+        producer_id: i64,
+        producer_epoch: i16,
         marker: Marker,
     ) -> Result<(), ProduceError> {
         let batch = marker.to_batch(producer_id, producer_epoch, self.shared.clock.wall_ms());
@@ -232,7 +234,7 @@ impl Partition {
                 watcher(committed);
             }
         };
-        self.ack_or_park(&appended, (epoch, log), None, (Acks::All, Box::new(done)));
+        self.ack_or_park(&appended, epoch, log, None, Acks::All, Box::new(done));
         Ok(())
     }
 

@@ -158,7 +158,8 @@ impl FetchWaiters {
     /// Parks a fetch, replacing any with the same waker and token.
     pub(crate) fn push(
         &mut self,
-        (offset, isolation): (Offset, Isolation),
+        offset: Offset,
+        isolation: Isolation,
         waker: &Arc<dyn FetchWaker>,
         token: u64,
     ) {

@@ -76,7 +76,8 @@ impl FollowerState {
     /// `last_epoch`. In the leader's log, `epoch` ends at `end`. `own` looks up the end of an epoch in the local log.
     pub(crate) fn find_truncation(
         &self,
-        (epoch, end): (LeaderEpoch, Offset),
+        epoch: LeaderEpoch,
+        end: Offset,
         log_start: Offset,
         own: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> Truncation {

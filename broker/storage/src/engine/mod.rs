@@ -326,7 +326,8 @@ impl Engine {
         &self,
         log: LogId,
         state: &mut LogState,
-        (body, location): (FrameBody, BatchLocation),
+        body: FrameBody,
+        location: BatchLocation,
     ) -> Result<u64, StoreFailure> {
         self.work.schedule_write_back(log, state);
         // A marker's outcome is in its record, and replay reads no segment.

@@ -108,9 +108,11 @@ impl Committer {
             if ring.space(is_append(&first.frame)) >= first_bytes && !ring.wants_next_generation() {
                 let bytes = take_group(
                     &mut self.group,
-                    (&mut queue.frames, &self.in_place),
+                    &mut queue.frames,
+                    &self.in_place,
                     &ring,
-                    (shared.options.group_bytes_max, shared.block_bytes),
+                    shared.options.group_bytes_max,
+                    shared.block_bytes,
                 );
                 queue.queued_bytes -= bytes.bytes;
                 queue.last_group_frames = self.group.len();
@@ -149,13 +151,13 @@ impl Committer {
                 AlignedBuffer::new(padded.max(shared.options.group_bytes_max.next_multiple_of(block)))?;
         }
         let synced = shared.queue.lock().synced;
-        let chain = self.encode_group((end, synced), group_bytes, padded);
+        let chain = self.encode_group(end, synced, group_bytes, padded);
         let sequence = end.sequence + self.group.len() as u64;
         self.collect_ends(end.sequence);
         let bytes = self.staging.as_slice().get(..padded).unwrap_or_default();
         shared.timer.write(&*shared.clock, || file.write_at(end.position, &[bytes]))?;
         let mut ring = shared.ring.lock();
-        ring.advance((padded as u64, (group.bytes - group.written) as u64), sequence, chain);
+        ring.advance(padded as u64, (group.bytes - group.written) as u64, sequence, chain);
         shared.publish(&ring);
         drop(ring);
         let may_defer =
@@ -185,12 +187,7 @@ impl Committer {
 
     /// Encodes the frames consecutively into the staging buffer and pads it with zeros. Returns the last frame's
     /// checksum.
-    fn encode_group(
-        &mut self,
-        (end, synced): (GenerationEnd, u64),
-        group_bytes: usize,
-        padded: usize,
-    ) -> u32 {
+    fn encode_group(&mut self, end: GenerationEnd, synced: u64, group_bytes: usize, padded: usize) -> u32 {
         let (mut at, mut chain, count) = (0, end.chain, self.group.len());
         for (index, (frame, sequence)) in self.group.iter().zip(end.sequence..).enumerate() {
             let (first, last) = (index == 0, index + 1 == count);
@@ -235,9 +232,11 @@ fn is_append(frame: &Frame) -> bool {
 /// Moves frames from the queue to the group, and returns their size. The caller has checked that the first one fits.
 fn take_group(
     group: &mut Vec<Frame>,
-    (frames, in_place): (&mut VecDeque<Queued>, &InPlace),
+    frames: &mut VecDeque<Queued>,
+    in_place: &InPlace,
     ring: &Ring,
-    (group_bytes_max, block): (usize, u64),
+    group_bytes_max: usize,
+    block: u64,
 ) -> GroupBytes {
     let (mut taken, mut has_appends) = (GroupBytes::default(), false);
     while let Some(queued) = frames.front() {

@@ -57,7 +57,7 @@ impl Journal {
             Some(file) => begin_generation(file, scan).map(Some)?,
             None => {
                 next_number += 1;
-                match create_first_file(&*disk, &directory, (next_number - 1, start_bytes), scan) {
+                match create_first_file(&*disk, &directory, next_number - 1, start_bytes, scan) {
                     Err(error) if error.kind == DiskErrorKind::NoSpace && !scan.live.is_empty() => None,
                     created => created.map(Some)?,
                 }
@@ -124,7 +124,7 @@ impl Journal {
             None => {
                 let number = preparation.next_number;
                 let bytes = shared.options.file_bytes_at_start;
-                let created = create_first_file(&*shared.disk, &shared.directory, (number, bytes), scan)?;
+                let created = create_first_file(&*shared.disk, &shared.directory, number, bytes, scan)?;
                 preparation.next_number = number + 1;
                 created
             }
@@ -160,10 +160,11 @@ fn first_header(scan: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHeade
 fn create_first_file(
     disk: &dyn Disk,
     directory: &Path,
-    (number, bytes): (u32, u64),
+    number: u32,
+    bytes: u64,
     scan: &Scan,
 ) -> DiskResult<(RingFile, FileHeader)> {
-    let created = create_file(disk, directory, (number, bytes), scan);
+    let created = create_file(disk, directory, number, bytes, scan);
     if created.is_err() {
         UnfinishedFile::discard(disk, directory, number);
     }
@@ -173,7 +174,8 @@ fn create_first_file(
 fn create_file(
     disk: &dyn Disk,
     directory: &Path,
-    (number, bytes): (u32, u64),
+    number: u32,
+    bytes: u64,
     scan: &Scan,
 ) -> DiskResult<(RingFile, FileHeader)> {
     let mut unfinished = UnfinishedFile::create(disk, directory, number, bytes)?;

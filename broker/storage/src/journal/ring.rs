@@ -167,7 +167,7 @@ impl Ring {
     }
 
     /// Records a written group, and the bytes that it left in place in the segments.
-    pub(super) fn advance(&mut self, (group_bytes, in_place_bytes): (u64, u64), sequence: u64, chain: u32) {
+    pub(super) fn advance(&mut self, group_bytes: u64, in_place_bytes: u64, sequence: u64, chain: u32) {
         self.bytes_written += group_bytes + in_place_bytes / IN_PLACE_WEIGHT;
         self.end = GenerationEnd { position: self.end.position + group_bytes, sequence, chain, ..self.end };
         assert!(self.end.position <= self.current.bytes, "a group was written beyond its journal file");

@@ -253,8 +253,7 @@ impl Scan {
             return;
         }
         let (block, end) = (entry.header.block_bytes as usize, bytes.len());
-        let mut later =
-            search(bytes, entry.header.generation, block, (walked.position, end), walked.sequence);
+        let mut later = search(bytes, entry.header.generation, block, walked.position, end, walked.sequence);
         walked.spans.append(&mut later.spans);
         let detail =
             format!("an earlier startup found corruption among frames {} to {}", walked.sequence, next - 1);
@@ -365,5 +364,5 @@ fn damage_at(path: &Path, walked: &WalkResult, detail: String, is_known: bool) -
 fn all_groups(bytes: &mut FileBytes, entry: &FileWithHeader) -> LaterGroups {
     let (block, end) = (entry.header.block_bytes as usize, bytes.len());
     let start = usize::try_from(entry.header.data_start()).unwrap_or(usize::MAX);
-    search(bytes, entry.header.generation, block, (start, end), 0)
+    search(bytes, entry.header.generation, block, start, end, 0)
 }

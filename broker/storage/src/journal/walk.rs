@@ -198,7 +198,7 @@ impl Walker<'_> {
     fn handle_missing(&mut self, reason: &'static str) -> bool {
         let (position, sequence) = (self.result.position, self.result.sequence);
         let end = self.limits.bound.map_or(self.bytes.len(), |(end, _, _)| end);
-        let mut later = search(self.bytes, self.generation, self.block, (position, end), sequence);
+        let mut later = search(self.bytes, self.generation, self.block, position, end, sequence);
         let truncated_at = self.truncated_at();
         let detail = match (self.bytes.unreadable_from(position), truncated_at) {
             (Some(error), _) => format!("frame {sequence}: {reason} ({error})"),
@@ -246,23 +246,24 @@ impl Walker<'_> {
     }
 }
 
-/// Searches `[range.0, range.1)` for intact groups of this generation whose frames have a sequence of at least
+/// Searches `[start, limit)` for intact groups of this generation whose frames have a sequence of at least
 /// `missing`. If a corrupt frame's length leads to the next frame, the rest of its group is searched too.
 pub(super) fn search(
     bytes: &mut FileBytes,
     generation: u64,
     block: usize,
-    range: (usize, usize),
+    start: usize,
+    limit: usize,
     missing: u64,
 ) -> LaterGroups {
     let mut later = LaterGroups::default();
-    let mut position = range.0;
+    let mut position = start;
     if let Some(next) = position_after_broken(bytes, generation, position, missing) {
         position =
             collect_group(bytes, generation, next, Expected::After(missing), &mut later).unwrap_or(position);
     }
     position = position.next_multiple_of(block);
-    while position < range.1 {
+    while position < limit {
         let group = collect_group(bytes, generation, position, Expected::Group { from: missing }, &mut later);
         position = group.map_or(position + block, |end| end.next_multiple_of(block));
     }

@@ -104,7 +104,7 @@ impl Log {
         let mut state = self.core.state.lock();
         check_open(&self.engine, &state)?;
         let end = state.end;
-        self.reserve_position(&mut state, (end, bytes as u64), None, now_ms)?;
+        self.reserve_position(&mut state, end, bytes as u64, None, now_ms)?;
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl Log {
         let engine = &self.engine;
         let base = Offset(batch.header().base_offset);
         let bytes = batch.total_bytes() as u64;
-        let (open, position) = self.reserve_position(locked, (base, bytes), claim, now_ms)?;
+        let (open, position) = self.reserve_position(locked, base, bytes, claim, now_ms)?;
         let may_bypass = engine.options.write_buffer.for_leaders;
         let lease = may_bypass.then(|| self.buffer_lease(locked, &open, bytes)).flatten();
         let padded = locked.segments.last_mut().filter(|_| lease.is_none());
@@ -190,7 +190,8 @@ impl Log {
         self.engine.enqueue_append(
             self.core.id,
             state,
-            (FrameBody::Append { segment_base, position, batch }, location),
+            FrameBody::Append { segment_base, position, batch },
+            location,
         )?;
         Ok(())
     }
@@ -208,12 +209,13 @@ impl Log {
     pub(super) fn reserve_position(
         &self,
         state: &mut LogState,
-        (base, bytes): (Offset, u64),
+        base: Offset,
+        bytes: u64,
         claim: Option<Claim>,
         now_ms: i64,
     ) -> Result<(Arc<OpenSegment>, u64), AppendError> {
         let engine = &self.engine;
-        let mut allocate = |on_reserve| self.allocate_position(state, (base, bytes), on_reserve, now_ms);
+        let mut allocate = |on_reserve| self.allocate_position(state, base, bytes, on_reserve, now_ms);
         let mut allocated = match engine.options.reserve_for_appends {
             true => engine.reserve.with_space(|| allocate(false)),
             false => allocate(false),
@@ -231,7 +233,8 @@ impl Log {
     fn allocate_position(
         &self,
         state: &mut LogState,
-        (base, bytes): (Offset, u64),
+        base: Offset,
+        bytes: u64,
         on_reserve: bool,
         now_ms: i64,
     ) -> DiskResult<(Arc<OpenSegment>, u64)> {

@@ -108,7 +108,8 @@ impl Log {
     /// request.
     pub(super) fn scan_from<'a, T>(
         &self,
-        (plan, wanted): (&ReadPlan, Offset),
+        plan: &ReadPlan,
+        wanted: Offset,
         mut walk: Walk<'a>,
         mut visit: impl FnMut(&mut Walk<'a>) -> Result<T, WalkError>,
     ) -> Result<T, WalkError> {

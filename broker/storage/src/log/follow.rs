@@ -105,7 +105,7 @@ impl Log {
             [batch] => marker_claim(state, batch.header()),
             _ => None,
         };
-        let (open, position) = self.reserve_position(state, (base, bytes as u64), claim, now_ms)?;
+        let (open, position) = self.reserve_position(state, base, bytes as u64, claim, now_ms)?;
         let is_large = bytes >= engine.options.journal.in_place_bytes_min / BACKLOG_SYNC_DIVISOR;
         let syncs = urgency == Urgency::Backlog && is_large && state.reused_by.is_none();
         let lease = self.buffer_lease(state, &open, bytes as u64);

@@ -125,7 +125,7 @@ impl Log {
         let open = self.open(plan)?;
         let byte_range = self.resolve_range(plan, &open, |index| index.lookup(request.offset))?;
         let walk = Walk::new(&*open.file, byte_range);
-        self.scan_from((plan, request.offset), walk, |walk| self.collect_run(plan, request, &open, walk))
+        self.scan_from(plan, request.offset, walk, |walk| self.collect_run(plan, request, &open, walk))
     }
 
     fn collect_run(

@@ -18,7 +18,8 @@ pub(crate) fn rebuild_producers(
     files: &SegmentFiles,
     log: LogId,
     state: &mut LogState,
-    (end, now_ms): (Offset, i64),
+    end: Offset,
+    now_ms: i64,
 ) -> DiskResult<Producers> {
     let (mut producers, from) = newest_snapshot(files, log, state, end);
     let first_stored = state.segments.first().map_or(state.start, |first| first.base);

@@ -66,7 +66,7 @@ impl Log {
         let open = self.open(plan)?;
         let byte_range =
             self.resolve_range(plan, &open, |index| index.lookup_timestamp(search.timestamp_ms))?;
-        self.scan_from((plan, search.start), Walk::new(&*open.file, byte_range), |walk| {
+        self.scan_from(plan, search.start, Walk::new(&*open.file, byte_range), |walk| {
             while let Some(header) = walk.peek()?.filter(|header| header.base_offset < search.bound.get()) {
                 let is_new = header.max_timestamp_ms >= search.timestamp_ms;
                 if is_new && header.next_offset() > search.start.get() {
@@ -109,7 +109,7 @@ impl Log {
     fn greatest_in(&self, plan: &ReadPlan, start: Offset, bound: Offset) -> Result<i64, WalkError> {
         let open = self.open(plan)?;
         let mut greatest = -1;
-        self.scan_from((plan, start), Walk::new(&*open.file, plan.full_range()), |walk| {
+        self.scan_from(plan, start, Walk::new(&*open.file, plan.full_range()), |walk| {
             greatest = greatest.max(greatest_of(walk, start, bound)?);
             Ok(greatest)
         })

@@ -120,7 +120,7 @@ impl Log {
             return Ok(None);
         }
         let (files, now_ms) = (&self.engine.files, self.engine.clock.wall_ms());
-        rebuild_producers(files, self.core.id, state, (end, now_ms)).map(Some)
+        rebuild_producers(files, self.core.id, state, end, now_ms).map(Some)
     }
 
     /// Copies the retained prefix of the segment that contains the new end, if any. Rejected on a full disk.

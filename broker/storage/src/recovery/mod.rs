@@ -192,7 +192,7 @@ pub(crate) fn recover(
     report.problems.extend(damaged_copy.map(|damage| describe_damaged_copy(&files.path, &damage)));
     let mut logs = BTreeMap::new();
     for (log, entry) in &checkpoint.logs {
-        let state = read_entry(files, (*log, entry), now_ms, &mut report)?;
+        let state = read_entry(files, *log, entry, now_ms, &mut report)?;
         logs.insert(*log, state);
     }
     let scan = Scan::read(&*files.disk, &files.path.join(JOURNAL_DIRECTORY), checkpoint.covers)?;
@@ -298,7 +298,8 @@ fn describe_journal(scan: &Scan, missing: &MissingFrames, report: &mut RecoveryR
 /// Loads one log from the checkpoint, with its producer state.
 fn read_entry(
     files: &SegmentFiles,
-    (log, entry): (LogId, &[u8]),
+    log: LogId,
+    entry: &[u8],
     now_ms: i64,
     report: &mut RecoveryReport,
 ) -> Result<LogState, OpenError> {
@@ -336,7 +337,7 @@ fn read_entry(
             state.snapshot_base = None;
             state.producers = {
                 let end = state.end;
-                rebuild_at_startup(files, log, &mut state, (end, now_ms))?
+                rebuild_at_startup(files, log, &mut state, end, now_ms)?
             };
             state.dirty = true;
         }

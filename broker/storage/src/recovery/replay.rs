@@ -96,7 +96,7 @@ impl Replay<'_> {
         body: FrameBody,
     ) -> Result<(), OpenError> {
         if self.missing.any() {
-            self.salvage_before((log, sequence), state, &body)?;
+            self.salvage_before(log, sequence, state, &body)?;
         }
         if state.may_reuse_positions_after(&body) {
             state.reused_by = Some(sequence);
@@ -104,12 +104,12 @@ impl Replay<'_> {
         match body {
             FrameBody::Truncate { end, .. } if self.removals.is_undone(log, sequence, end) => {}
             FrameBody::Append { segment_base, position, batch } => {
-                if self.check_continues((log, sequence), state, (segment_base, position), batch.header()) {
+                if self.check_continues(log, sequence, state, (segment_base, position), batch.header()) {
                     self.append(log, state, segment_base, &batch)?;
                 }
             }
             FrameBody::InPlace { segment_base, position, header } => {
-                if self.check_continues((log, sequence), state, (segment_base, position), &header) {
+                if self.check_continues(log, sequence, state, (segment_base, position), &header) {
                     self.record_in_place(state, segment_base, &header, None);
                 }
             }
@@ -122,8 +122,7 @@ impl Replay<'_> {
                     return Ok(());
                 }
                 let snapshot = Some(producers).filter(|producers| !producers.is_empty());
-                let snapshot =
-                    snapshot.map(|producers| self.decode_producers(producers, (log, sequence), end));
+                let snapshot = snapshot.map(|producers| self.decode_producers(producers, log, sequence, end));
                 // If frames are missing, the segment may not be the one that was truncated.
                 let is_certain = !self.missing.any();
                 let location =
@@ -134,7 +133,7 @@ impl Replay<'_> {
                 state.raise_start(start);
             }
             FrameBody::Reset { start, producers, .. } => {
-                state.reset(start, self.decode_producers(producers, (log, sequence), start));
+                state.reset(start, self.decode_producers(producers, log, sequence, start));
             }
             FrameBody::Epoch { epoch, start } => {
                 state.epochs.assign(epoch, start);
@@ -148,7 +147,8 @@ impl Replay<'_> {
     /// anyway.
     fn check_continues(
         &mut self,
-        (log, sequence): (LogId, u64),
+        log: LogId,
+        sequence: u64,
         state: &LogState,
         location: (Offset, u64),
         header: &BatchHeader,
@@ -164,7 +164,7 @@ impl Replay<'_> {
     }
 
     /// Decodes the producer snapshot in a frame.
-    fn decode_producers(&mut self, producers: Bytes, (log, sequence): (LogId, u64), at: Offset) -> Producers {
+    fn decode_producers(&mut self, producers: Bytes, log: LogId, sequence: u64, at: Offset) -> Producers {
         Producers::decode_snapshot(&producers, at).unwrap_or_else(|problem| {
             self.problems.push(format!("journal frame {sequence} of log {log}: {problem}"));
             Producers::lost()
@@ -304,7 +304,7 @@ impl Replay<'_> {
             (segment.trim_due, segment.allocated) = (true, 0);
         }
         if snapshot.is_some() || state.producers.reaches_beyond(end) {
-            let rebuild = || rebuild_at_startup(self.files, log, state, (end, self.now_ms));
+            let rebuild = || rebuild_at_startup(self.files, log, state, end, self.now_ms);
             let producers = snapshot.map_or_else(rebuild, Ok)?;
             state.replace_producers(producers);
         }
@@ -318,10 +318,11 @@ pub(crate) fn rebuild_at_startup(
     files: &SegmentFiles,
     log: LogId,
     state: &mut LogState,
-    (end, now_ms): (Offset, i64),
+    end: Offset,
+    now_ms: i64,
 ) -> DiskResult<Producers> {
     state.snapshots = files.snapshots(log)?;
-    rebuild_producers(files, log, state, (end, now_ms))
+    rebuild_producers(files, log, state, end, now_ms)
 }
 
 /// Returns the reason why a batch does not continue its log, if it does not.

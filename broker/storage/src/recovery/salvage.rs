@@ -49,18 +49,19 @@ impl Replay<'_> {
     /// Recovers what is missing before a frame that follows a gap in the journal. Runs before the frame is applied.
     pub(crate) fn salvage_before(
         &mut self,
-        (log, sequence): (LogId, u64),
+        log: LogId,
+        sequence: u64,
         state: &mut LogState,
         body: &FrameBody,
     ) -> Result<(), OpenError> {
         match body {
             FrameBody::Append { segment_base, position, batch } => {
                 let target = RecoveryTarget::new(*segment_base, *position, batch.header());
-                self.salvage_up_to((log, sequence), state, (target, batch.header()))
+                self.salvage_up_to(log, sequence, state, target, batch.header())
             }
             FrameBody::InPlace { segment_base, position, header } => {
                 let target = RecoveryTarget::new(*segment_base, *position, header);
-                self.salvage_up_to((log, sequence), state, (target, header))
+                self.salvage_up_to(log, sequence, state, target, header)
             }
             FrameBody::Truncate { end: offset, .. }
             | FrameBody::LogStart { start: offset, .. }
@@ -76,9 +77,11 @@ impl Replay<'_> {
 
     fn salvage_up_to(
         &mut self,
-        (log, sequence): (LogId, u64),
+        log: LogId,
+        sequence: u64,
         state: &mut LogState,
-        (target, header): (RecoveryTarget, &BatchHeader),
+        target: RecoveryTarget,
+        header: &BatchHeader,
     ) -> Result<(), OpenError> {
         let end = Offset(header.next_offset());
         if self.removals.is_undone(log, sequence, target.base) || self.removals.is_below_start(log, end) {
@@ -154,7 +157,7 @@ impl Replay<'_> {
             let position = state.segments.last().map_or(0, |last| last.bytes);
             let segment = state.segments.last().map_or(target.segment, |last| last.base);
             let hole = Hole { from: state.end, to: target.segment, segment, position };
-            self.record_hole((log, state), hole);
+            self.record_hole(log, state, hole);
             if target.position > 0 {
                 state.segments.push(self.new_salvaged_segment(target.segment));
                 self.salvage_segment(log, state, Some(target))?;
@@ -167,12 +170,12 @@ impl Replay<'_> {
             // Trust nothing before this position: reads there must verify the bytes.
             last.fresh_from = target.position;
             last.index.force_entry(target.base, target.position);
-            self.record_hole((log, state), hole);
+            self.record_hole(log, state, hole);
         }
         Ok(())
     }
 
-    fn record_hole(&mut self, (log, state): (LogId, &mut LogState), hole: Hole) {
+    fn record_hole(&mut self, log: LogId, state: &mut LogState, hole: Hole) {
         if hole.from >= hole.to {
             return;
         }

@@ -39,7 +39,9 @@ impl SegmentCheck<'_> {
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 self.report_damage(
                     verification,
-                    (0, self.segment.base, self.segment.end),
+                    0,
+                    self.segment.base,
+                    self.segment.end,
                     "the segment is missing",
                 );
                 return Ok(());
@@ -56,7 +58,9 @@ impl SegmentCheck<'_> {
     fn report_damage(
         &self,
         verification: &mut Verification<'_>,
-        (position, from, to): (u64, Offset, Offset),
+        position: u64,
+        from: Offset,
+        to: Offset,
         detail: &str,
     ) {
         verification.report.damage.push(VerifyDamage {
@@ -96,7 +100,7 @@ impl SegmentCheck<'_> {
                     let full_range = self.byte_range(0, self.segment.base);
                     let indexed = |position| self.segment.index.first_after(position);
                     let (offset, position) = find_next_readable(file, full_range, &bad, indexed);
-                    self.report_damage(verification, (bad.position, bad.offset, offset), &bad.detail);
+                    self.report_damage(verification, bad.position, bad.offset, offset, &bad.detail);
                     walk = Walk::new(file, self.byte_range(position, offset));
                 }
             }

@@ -87,7 +87,7 @@ pub(super) fn verify(verification: &mut Verification<'_>, store: &Path) -> Resul
                     verification.damage(&file, 0, message);
                     verification.report.suspect_stores.insert(store.to_path_buf());
                 }
-                verify_log(verification, store, *log, (state, changes))?;
+                verify_log(verification, store, *log, state, changes)?;
             }
             Err(error) => verification.damage(&file, 0, format!("the entry of log {log}: {error}")),
         }
@@ -152,7 +152,8 @@ fn verify_log(
     verification: &mut Verification<'_>,
     store: &Path,
     log: LogId,
-    (mut state, changes): (LogState, JournalChanges),
+    mut state: LogState,
+    changes: JournalChanges,
 ) -> Result<(), OpenError> {
     state.raise_start(changes.start);
     let active = state.segments.last().map(|segment| segment.base);

@@ -303,7 +303,7 @@ impl GroupConsumer {
                 self.committed.insert(key.clone(), (assignment, position));
             }
             let returned = self.returned(&key);
-            self.shared.reads.lock().assign(key.clone(), assignment, (position, is_committed), returned);
+            self.shared.reads.lock().assign(key.clone(), assignment, position, is_committed, returned);
             partitions.push(key.partition.clone());
             self.installed.insert(key, assignment);
         }

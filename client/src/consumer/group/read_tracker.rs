@@ -45,7 +45,8 @@ impl ReadTracker {
         &mut self,
         key: PartitionKey,
         assignment: AssignmentId,
-        (position, is_committed): (Position, bool),
+        position: Position,
+        is_committed: bool,
         returned: u64,
     ) {
         self.baselines.insert(key, Baseline { assignment, position, is_committed, returned });
@@ -87,7 +88,7 @@ impl ReadTracker {
     pub(super) fn on_commit(&mut self, points: Vec<ReadPoint>) {
         for ReadPoint { key, assignment, position, returned } in points {
             if self.baselines.get(&key).is_some_and(|baseline| baseline.assignment == assignment) {
-                self.assign(key, assignment, (position, true), returned);
+                self.assign(key, assignment, position, true, returned);
             }
         }
     }
@@ -135,8 +136,8 @@ mod tests {
     /// Partition 0 starts at the committed offset 10, and partition 1 at offset 5 without a committed offset.
     fn tracker() -> ReadTracker {
         let mut tracker = ReadTracker::default();
-        tracker.assign(key(0), AssignmentId::of_epoch(1), (at(10), true), 0);
-        tracker.assign(key(1), AssignmentId::of_epoch(1), (at(5), false), 0);
+        tracker.assign(key(0), AssignmentId::of_epoch(1), at(10), true, 0);
+        tracker.assign(key(1), AssignmentId::of_epoch(1), at(5), false, 0);
         tracker
     }
 
@@ -155,7 +156,7 @@ mod tests {
     fn release_with_uncommitted_records_blocks_commits_until_a_rewind() {
         let mut tracker = tracker();
         tracker.release(&key(0), 1);
-        tracker.assign(key(0), AssignmentId::of_epoch(3), (at(20), true), 1);
+        tracker.assign(key(0), AssignmentId::of_epoch(3), at(20), true, 1);
         tracker.on_commit(vec![point(0, 11, 1)]);
         assert_eq!(tracker.uncommitted(vec![]), Err(key(0).partition), "although it was regained");
         assert_eq!(tracker.rewind(&key(0), None, 1), Some(at(20)), "the stale commit was ignored");
@@ -168,7 +169,7 @@ mod tests {
         let mut tracker = tracker();
         assert_eq!(tracker.rewind(&key(0), Some(at(11)), 4), Some(at(11)));
         assert_eq!(tracker.rewind(&key(1), None, 4), Some(at(5)));
-        tracker.assign(key(2), AssignmentId::of_epoch(1), (Position::UNSET, false), 0);
+        tracker.assign(key(2), AssignmentId::of_epoch(1), Position::UNSET, false, 0);
         assert_eq!(tracker.rewind(&key(2), None, 0), None);
         [7, 9].into_iter().for_each(|offset| tracker.on_seek("t", 2, at(offset)));
         assert_eq!(tracker.rewind(&key(2), None, 3), Some(at(7)));

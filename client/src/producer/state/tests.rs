@@ -85,7 +85,7 @@ fn first_batch_after_long_idle_is_sent_alone() {
         for _ in 0..3 {
             batches += 1;
             let opened = || (batches, started + Duration::from_secs(seconds));
-            slot.batcher.append(&Record::to("a").value("v"), (0, 1), &slot.limits, opened).expect("it fits");
+            slot.batcher.append(&Record::to("a").value("v"), 0, 1, &slot.limits, opened).expect("it fits");
         }
         for expected in in_flight {
             let first = requests;

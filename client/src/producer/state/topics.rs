@@ -33,7 +33,7 @@ pub(super) fn choose_partition(
             let route = &topic.route;
             let available =
                 |partition| route.partition(partition).is_some_and(|known| known.leader.is_some());
-            topic.sticky.next((record_bytes, switch_bytes), partitions, available, rand::random)
+            topic.sticky.next(record_bytes, switch_bytes, partitions, available, rand::random)
         }
     }
 }

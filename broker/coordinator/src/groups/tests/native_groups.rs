@@ -171,7 +171,7 @@ fn with_classic() -> (Groups, Vec<Record>) {
     };
     assert_eq!(groups.sync("g", request, at(3)), [Effect::Write(1)]);
     let records = groups.group_record("g", 0).into_iter().collect();
-    groups.on_written("g", (1, true), (at(3), 0));
+    groups.on_written("g", 1, true, at(3), 0);
     (groups, records)
 }
 
@@ -204,7 +204,7 @@ fn first_level_rejects_consumers_and_writes_the_released_format() {
         records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.starts_with(&[0, 1])))
     );
     let consumer = crate::native::ConsumerHeartbeat { member_id: "a".into(), ..Default::default() };
-    let effects = groups.consumer_heartbeat("g", (Waiter(7), &consumer), &first_level(), at(1));
+    let effects = groups.consumer_heartbeat("g", Waiter(7), &consumer, &first_level(), at(1));
     assert_eq!(effects, [NativeEffect::Consumer(Waiter(7), Err(NativeError::NeedsLevel))]);
     let effects = groups.route_join("g", join(8), &first_level(), at(1));
     assert_eq!(effects, [NativeEffect::Classic(Effect::Joined(Waiter(8), Err(GroupError::OtherKind)))]);

@@ -5,7 +5,9 @@ mod consumer;
 
 use super::{super::*, REBALANCE, SESSION, at, cluster, topic};
 use crate::{
-    group::{Assignor, DescribedMember, Description, GroupKind, JoinRequest, Member, SyncRequest},
+    group::{
+        Assignor, DescribedMember, Description, GroupKind, JoinRequest, Member, MemberIdentity, SyncRequest,
+    },
     groups::MemberRef,
     native_record::{decode_native, encode_native},
     subscription::{encode_assignment, encode_subscription},
@@ -93,9 +95,10 @@ pub(super) fn classic_member(
     owned: &BTreeSet<TopicPartition>,
     assignment: Bytes,
 ) -> DescribedMember {
-    let identity = (None, "client".into(), String::new());
+    let identity =
+        MemberIdentity { instance_id: None, client_id: "client".into(), client_host: String::new() };
     let member =
-        Member::restored(identity, (SESSION, REBALANCE), (subscription(topics, owned), assignment), at(0));
+        Member::restored(identity, SESSION, REBALANCE, subscription(topics, owned), assignment, at(0));
     DescribedMember { id: id.into(), member }
 }
 
@@ -144,8 +147,7 @@ impl Fixture {
     }
 
     fn send(&mut self, heartbeat: ConsumerHeartbeat) -> Result<ConsumerUpdate, NativeError> {
-        match &self.run(|group, cluster, now| group.consumer_heartbeat((Waiter(0), &heartbeat), cluster, now))
-            [..]
+        match &self.run(|group, cluster, now| group.consumer_heartbeat(Waiter(0), &heartbeat, cluster, now))[..]
         {
             [NativeEffect::Consumer(_, response)] => response.clone(),
             other => panic!("{other:?}"),

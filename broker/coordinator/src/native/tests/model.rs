@@ -183,7 +183,7 @@ impl World {
         match request {
             Request::Native(heartbeat) => group.heartbeat(heartbeat, cluster, now),
             Request::Consumer(heartbeat) => {
-                group.consumer_heartbeat((Waiter(waiter), &heartbeat), cluster, now)
+                group.consumer_heartbeat(Waiter(waiter), &heartbeat, cluster, now)
             }
             Request::Join(request) => group.classic_join(&request, cluster, now),
             Request::Sync(request) => group.classic_sync(&request, cluster, now),
@@ -194,7 +194,7 @@ impl World {
             }
             Request::Leave(Kind::Native, id) => group.leave(&id, now).unwrap_or_default(),
             Request::Leave(Kind::Consumer, id) => {
-                group.consumer_heartbeat((Waiter(waiter), &echo(&id, ConsumerHeartbeat::LEAVE)), cluster, now)
+                group.consumer_heartbeat(Waiter(waiter), &echo(&id, ConsumerHeartbeat::LEAVE), cluster, now)
             }
             Request::Leave(_, member_id) => {
                 group.classic_leave(&[LeavingMember { member_id, instance_id: None }], now).1

@@ -41,7 +41,7 @@ impl Crowd {
                 if let Some(heartbeat) = crowd.next[number].take() {
                     crowd.heartbeats += 1;
                     let effects =
-                        crowd.group.consumer_heartbeat((Waiter(number as u64), &heartbeat), cluster, at(0));
+                        crowd.group.consumer_heartbeat(Waiter(number as u64), &heartbeat, cluster, at(0));
                     crowd.perform(effects, id);
                 }
                 if let Some(version) = crowd.writing.take_if(|_| number % per_write == 0) {
@@ -75,7 +75,7 @@ impl Crowd {
     /// Sends one heartbeat per member, and checks that each gets an immediate response and causes no write.
     fn steady_round(&mut self, cluster: &Cluster<'_>, now: Monotonic) {
         for heartbeat in self.next.iter().flatten() {
-            let effects = self.group.consumer_heartbeat((Waiter(0), heartbeat), cluster, now);
+            let effects = self.group.consumer_heartbeat(Waiter(0), heartbeat, cluster, now);
             assert!(matches!(
                 effects[..],
                 [NativeEffect::Consumer(_, Ok(ConsumerUpdate { assigned: None, .. }))]

@@ -24,21 +24,23 @@ impl Ids {
     /// Handles a request. `fresh` is an unused producer id of this shard. The response is an effect.
     pub(in crate::transaction) fn request(
         &mut self,
-        (waiter, id): (Waiter, Arc<str>),
-        (request, fresh): (Request, Option<ProducerId>),
+        waiter: Waiter,
+        id: Arc<str>,
+        request: Request,
+        fresh: Option<ProducerId>,
         (now, now_ms): (Monotonic, i64),
     ) {
         let (result, awaited) = match request {
             Request::Init { timeout, current } => {
-                (self.init(&id, (current, timeout), fresh, now_ms), Some(None))
+                (self.init(&id, current, timeout, fresh, now_ms), Some(None))
             }
             // A leader may still hold the previous transaction's grant, which has the same epoch. Only the marker ends it.
             Request::Register { producer, partitions, connection } => {
-                let registered = self.register(&id, (producer, connection), &partitions, (now, now_ms));
+                let registered = self.register(&id, producer, connection, &partitions, (now, now_ms));
                 (registered.map(|()| producer), Some(Some(partitions)))
             }
             Request::End { producer, commits, connection } => {
-                (self.end(&id, (producer, connection), commits, fresh), None)
+                (self.end(&id, producer, connection, commits, fresh), None)
             }
             Request::Abort => (self.abort(&id), None),
         };
@@ -62,13 +64,14 @@ impl Ids {
     fn init(
         &mut self,
         id: &Arc<str>,
-        (current, timeout): (Option<Identity>, Duration),
+        current: Option<Identity>,
+        timeout: Duration,
         fresh: Option<ProducerId>,
         now_ms: i64,
     ) -> Result<Identity, Rejection> {
         let initialized = self.update(id, |Entry { state, .. }| {
             let was_open = state.open.is_some();
-            state.init((current, timeout), fresh).map(|is_changed| (state.identity, is_changed, was_open))
+            state.init(current, timeout, fresh).map(|is_changed| (state.identity, is_changed, was_open))
         });
         let Some((identity, is_changed, was_open)) = initialized.transpose()? else {
             let state = State::new(fresh.ok_or((TransactionError::NeedsProducerId, false))?, timeout);
@@ -88,7 +91,8 @@ impl Ids {
     fn register(
         &mut self,
         id: &Arc<str>,
-        (producer, connection): (Identity, u64),
+        producer: Identity,
+        connection: u64,
         partitions: &BTreeSet<TopicPartition>,
         (now, now_ms): (Monotonic, i64),
     ) -> Result<(), Rejection> {
@@ -109,7 +113,8 @@ impl Ids {
     fn end(
         &mut self,
         id: &Arc<str>,
-        (producer, connection): (Identity, Option<u64>),
+        producer: Identity,
+        connection: Option<u64>,
         commits: bool,
         fresh: Option<ProducerId>,
     ) -> Result<Identity, Rejection> {
@@ -119,7 +124,7 @@ impl Ids {
             if is_open && connection.is_some_and(|connection| connection < *opened_on) {
                 return Err((TransactionError::StaleConnection, false));
             }
-            let (next, is_changed) = state.end(producer, (commits, connection.is_none()), fresh)?;
+            let (next, is_changed) = state.end(producer, commits, connection.is_none(), fresh)?;
             Ok((if tells_current { state.identity } else { next }, is_changed))
         });
         let (next, is_changed) = ended.unwrap_or(Err(UNKNOWN_ID))?;
@@ -151,7 +156,7 @@ impl Ids {
         let (id, (result, needs_proof)) = match &call.kind {
             CallKind::Grant { transactional_id: id, epoch, registers } => {
                 let producer = Identity { producer_id, epoch: *epoch };
-                (Some(Arc::clone(id)), self.grant(id, (producer, partition), *registers, (now, now_ms)))
+                (Some(Arc::clone(id)), self.grant(id, producer, partition, *registers, (now, now_ms)))
             }
             CallKind::Resolve { epoch } => {
                 let id = self.by_producer.get(&producer_id).cloned();
@@ -179,18 +184,19 @@ impl Ids {
     fn grant(
         &mut self,
         id: &Arc<str>,
-        (producer, partition): (Identity, TopicPartition),
+        producer: Identity,
+        partition: TopicPartition,
         registers: bool,
         time: (Monotonic, i64),
     ) -> (PeerResult, bool) {
         let partitions = registers.then_some(partition).into_iter().collect();
-        let checked = self.register(id, (producer, 0), &partitions, time);
+        let checked = self.register(id, producer, 0, &partitions, time);
         let state =
             self.entries.get(id).map(|entry| &entry.state).filter(|state| state.is_registered(partition));
         match (checked, state) {
             (Ok(()), Some(state)) => {
                 let marks =
-                    state.marks((producer.producer_id, partition), state.number, self.coordinator_epoch);
+                    state.marks(producer.producer_id, partition, state.number, self.coordinator_epoch);
                 (PeerResult::Granted { number: state.number, marks }, false)
             }
             (Ok(()), None) => (PeerResult::NotRegistered, true),

@@ -69,7 +69,7 @@ impl Shard {
     fn send(&mut self, request: Request) {
         self.allocated += 1;
         let fresh = ProducerId(self.allocated).for_transactions(PartitionIndex(0));
-        self.ids.request((Waiter(0), ID.into()), (request, Some(fresh)), self.time());
+        self.ids.request(Waiter(0), ID.into(), request, Some(fresh), self.time());
         self.collect();
     }
 

@@ -28,7 +28,7 @@ pub(super) fn read_with_aborted(
 ) -> Result<(ReadRun, Vec<AbortedTransaction>), ReadError> {
     loop {
         let version = log.aborted_version();
-        let run = read_records(log, (request.offset, bound), request.bytes_max, residency)?;
+        let run = read_records(log, request.offset, bound, request.bytes_max, residency)?;
         let is_committed = request.isolation == Isolation::ReadCommitted;
         let Some(first) = is_committed.then(|| BatchHeader::parse(&run.bytes).ok()).flatten() else {
             return Ok((run, Vec::new()));
@@ -45,7 +45,8 @@ pub(super) fn read_with_aborted(
 /// See [`ReadError`]. The error may concern offsets after `offset`, if no new record precedes them.
 fn read_records(
     log: &Log,
-    (offset, bound): (Offset, Offset),
+    offset: Offset,
+    bound: Offset,
     bytes_max: usize,
     residency: Residency,
 ) -> Result<ReadRun, ReadError> {

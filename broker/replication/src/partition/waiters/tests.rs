@@ -54,7 +54,7 @@ fn fetch_is_woken_once_and_only_when_its_offset_is_readable() {
     let waker: Arc<dyn FetchWaker> = Arc::clone(&woken) as _;
     let mut waiters = FetchWaiters::default();
     for (offset, token) in [(5, 1), (6, 2), (5, 3), (7, 4), (5, 3)] {
-        waiters.push((Offset(offset), Isolation::ReadUncommitted), &waker, token);
+        waiters.push(Offset(offset), Isolation::ReadUncommitted, &waker, token);
     }
     waiters.remove(&waker, 1);
     let mut wakes = Vec::new();

@@ -29,7 +29,7 @@ fn own_epoch_end(epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
 }
 
 fn truncation(epoch: i32, end: i64) -> Truncation {
-    follower(&[]).find_truncation((LeaderEpoch(epoch), Offset(end)), Offset::ZERO, own_epoch_end)
+    follower(&[]).find_truncation(LeaderEpoch(epoch), Offset(end), Offset::ZERO, own_epoch_end)
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn unknown_leader_epoch_truncates_to_the_end_of_the_preceding_epoch() {
 fn committed_records_are_truncated_only_after_a_recorded_loss() {
     assert_eq!(truncation(3, 4), Truncation::Forbidden(Offset(4)));
     let after = |losses: &[i32]| {
-        follower(losses).find_truncation((LeaderEpoch(3), Offset(4)), Offset::ZERO, own_epoch_end)
+        follower(losses).find_truncation(LeaderEpoch(3), Offset(4), Offset::ZERO, own_epoch_end)
     };
     assert_eq!(after(&[5]), Truncation::To(Offset(4)));
     assert_eq!(after(&[6]), Truncation::To(Offset(4)), "this leader's own epoch");
@@ -59,7 +59,7 @@ fn committed_records_are_truncated_only_after_a_recorded_loss() {
 #[test]
 fn log_is_recreated_when_no_record_survives_a_recorded_loss() {
     let truncation = |losses: &[i32], log_start| {
-        follower(losses).find_truncation((LeaderEpoch(3), Offset(4)), Offset(log_start), own_epoch_end)
+        follower(losses).find_truncation(LeaderEpoch(3), Offset(4), Offset(log_start), own_epoch_end)
     };
     assert_eq!(truncation(&[5], 3), Truncation::To(Offset(4)));
     assert_eq!((truncation(&[5], 4), truncation(&[5], 5)), (Truncation::Everything, Truncation::Everything));

@@ -75,7 +75,7 @@ impl SegmentCopier {
             return Ok(None);
         }
         let damage = match self.open(log)? {
-            Some(open) => self.copy_from((&open, &source), log, outputs, epochs)?,
+            Some(open) => self.copy_from(&open, &source, log, outputs, epochs)?,
             None => Some((self.offset, source.end, source.bytes)),
         };
         let Some((from, to, position)) = damage else { return Ok(None) };
@@ -103,7 +103,8 @@ impl SegmentCopier {
     /// resumes.
     fn copy_from(
         &mut self,
-        (open, source): (&OpenSegment, &Source),
+        open: &OpenSegment,
+        source: &Source,
         log: &Log,
         outputs: &mut Outputs,
         epochs: &EpochCache,

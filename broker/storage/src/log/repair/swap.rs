@@ -159,7 +159,7 @@ impl Log {
             files.remove(log, LogFile::Producers(snapshot))?;
         }
         let end = state.end;
-        let producers = rebuild_producers(files, log, state, (end, self.engine.clock.wall_ms()))?;
+        let producers = rebuild_producers(files, log, state, end, self.engine.clock.wall_ms())?;
         state.replace_producers(producers);
         state.dir_changes += 1;
         self.core.transactions.publish(state);

@@ -55,7 +55,7 @@ impl ScrubReader {
         let (base, end) = (segment.base, segment.end);
         let is_in_segment = |range: &&DamagedRange| range.from >= base && range.to <= end;
         let known = state.damaged.iter().filter(is_in_segment).cloned().collect();
-        Some((Self::begin(engine, core, state, (at, known))?, end))
+        Some((Self::begin(engine, core, state, at, known)?, end))
     }
 
     /// Starts reading a known corrupt range at its first batch. Returns `None` if no segment holds the range, or if a
@@ -78,7 +78,7 @@ impl ScrubReader {
             return None;
         }
         let (offset, position, range_end) = (range.from, range.position, Some(range.to));
-        let reader = Self::begin(engine, core, state, (at, vec![range]))?;
+        let reader = Self::begin(engine, core, state, at, vec![range])?;
         Some(Self { offset, position, range_end, ..reader })
     }
 
@@ -88,7 +88,8 @@ impl ScrubReader {
         engine: &Engine,
         core: &Arc<LogCore>,
         state: MutexGuard<'_, LogState>,
-        (at, known): (usize, Vec<DamagedRange>),
+        at: usize,
+        known: Vec<DamagedRange>,
     ) -> Option<Self> {
         let segment = state.segments.get(at)?;
         let (source, base) = (Source::of(segment), segment.base);

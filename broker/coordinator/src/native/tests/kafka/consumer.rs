@@ -50,7 +50,7 @@ fn confirmation_is_acknowledged_once_durable_and_survives_a_reload() {
     let (mut fixture, [_, a, b]) = releasing();
     let lookup = |name: &str| fixture.topics.get(name).copied();
     let effects =
-        fixture.group.consumer_heartbeat((Waiter(1), &report("a", a, &[0, 1])), &cluster(&lookup), at(0));
+        fixture.group.consumer_heartbeat(Waiter(1), &report("a", a, &[0, 1]), &cluster(&lookup), at(0));
     let [NativeEffect::Write(version)] = effects[..] else { panic!("{effects:?}") };
     let failed = fixture.group.on_written(version, Err("full".into()));
     assert_eq!(failed, [NativeEffect::Consumer(Waiter(1), Err(NativeError::NotWritten("full".into())))]);

@@ -9,7 +9,7 @@ impl Fixture {
         self.heartbeat_from(&[1, 2, 3], ms);
         for (broker, down) in (1..).zip(down) {
             let links = InboundLinks { unproven: set(down), down: set(down) };
-            self.liveness.reachability.record((BrokerId(broker), self.cluster.epoch(broker)), links, at(ms));
+            self.liveness.reachability.record(BrokerId(broker), self.cluster.epoch(broker), links, at(ms));
         }
         self.converge(ms);
         self.cluster.record(1, 0).leader.expect("led").get()
