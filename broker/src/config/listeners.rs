@@ -71,7 +71,7 @@ fn parse_entry(text: &str) -> Result<Entry, String> {
         kind.ok_or("each listener starts with kafka://, grpc:// or http://, and TLS is the option tls=on")?;
     let (address, options) = rest.split_once('?').unwrap_or((rest, ""));
     let address =
-        addresses::listener(address.trim_end_matches('/'), addresses::default_port(listen_key(kind)))
+        addresses::listener(address.trim_end_matches('/'), addresses::default_port(kind.listen_key()))
             .map_err(reason)?;
     let mut entry = Entry {
         kind,
@@ -137,14 +137,6 @@ fn parse_methods(text: &str, kind: ListenerKind) -> Result<AuthMethods, String> 
     Ok(methods)
 }
 
-fn listen_key(kind: ListenerKind) -> &'static str {
-    match kind {
-        ListenerKind::Grpc => "listen-grpc",
-        ListenerKind::Kafka => "listen-kafka",
-        ListenerKind::Http => "listen-http",
-    }
-}
-
 impl Config {
     pub(crate) fn has_security_dir(&self) -> bool {
         !self.security_dir.as_os_str().is_empty()
@@ -164,7 +156,7 @@ impl Config {
             |(kind, listen, advertised)| {
                 let (name, address, advertised) =
                     (DEFAULT_LISTENER.into(), listen.clone().into(), advertised.into());
-                (Entry { kind, name, address, advertised, tls: None, auth: None }, listen_key(kind))
+                (Entry { kind, name, address, advertised, tls: None, auth: None }, kind.listen_key())
             },
         );
         let entries =
@@ -176,13 +168,14 @@ impl Config {
     fn complete(&self, entry: Entry, key: &'static str) -> Result<ClientListener, String> {
         let (Entry { kind, name, address, advertised, tls, auth }, is_secure) =
             (entry, self.has_security_dir());
-        let auth = auth.unwrap_or(AuthMethods {
-            scram: is_secure && kind == ListenerKind::Kafka,
-            plain: is_secure,
-            oauth: is_secure && !self.oauth_jwks.is_empty(),
-            mtls: false,
+        let auth = auth.unwrap_or_else(|| {
+            let mut methods = AuthMethods::default();
+            methods.scram = is_secure && kind == ListenerKind::Kafka;
+            methods.plain = is_secure;
+            methods.oauth = is_secure && !self.oauth_jwks.is_empty();
+            methods
         });
-        let policy = ListenerPolicy { kind, name, address, tls: tls.unwrap_or(is_secure), auth };
+        let policy = ListenerPolicy::new(kind, name, address, tls.unwrap_or(is_secure), auth);
         if auth.mtls && !policy.tls {
             return Err(format!("the listener {policy} has auth=mtls, which needs tls=on"));
         }

@@ -10,10 +10,13 @@ mod listeners;
 mod machine;
 mod sources;
 mod topic_defaults;
+mod types;
 mod values;
 
 pub use error::{ConfigError, Origin};
-pub use keys::{KEYS, Key, Kind};
+pub use keys::{Config, KEYS, Key, Kind};
+pub use types::{CacheBypass, Listen, LogFormat};
+pub use values::Value;
 pub(crate) use {
     keys::sections,
     listeners::{ClientListener, KEY as LISTENERS_KEY},
@@ -22,161 +25,7 @@ pub(crate) use {
     values::Unit,
 };
 
-use figment::{Figment, providers::Serialized, value::Dict};
-use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
-
-/// Where a listener listens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub enum Listen {
-    /// The listener is disabled.
-    Off,
-    /// `HOST:PORT`.
-    At(String),
-}
-
-impl From<String> for Listen {
-    fn from(text: String) -> Self {
-        if text == "off" { Self::Off } else { Self::At(text) }
-    }
-}
-
-impl From<Listen> for String {
-    fn from(listen: Listen) -> Self {
-        match listen {
-            Listen::Off => "off".into(),
-            Listen::At(address) => address,
-        }
-    }
-}
-
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable text.
-    Text,
-    /// One JSON object per line.
-    Json,
-}
-
-/// Which replicas bypass the page cache while they have a high write rate and no readers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum CacheBypass {
-    /// Follower replicas.
-    Followers,
-    /// Leader replicas too. A consumer that starts later reads from disk.
-    Unread,
-    /// No replica.
-    Off,
-}
-
-/// All configuration values. [`KEYS`] gives the purpose, default and range of each, under the same name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[expect(missing_docs, reason = "the key table documents each field")]
-pub struct Config {
-    pub data_dir: PathBuf,
-    pub extra_data_dirs: String,
-    pub broker_id: u32,
-    pub listen_grpc: Listen,
-    pub listen_kafka: Listen,
-    pub listen_internal: Listen,
-    pub listen_http: Listen,
-    pub advertise_grpc: String,
-    pub advertise_kafka: String,
-    pub advertise_internal: String,
-    pub listeners: String,
-    pub api: String,
-    pub http_hosts: String,
-    pub http_origins: String,
-    pub insecure: bool,
-    pub security_dir: PathBuf,
-    pub tls_cert: PathBuf,
-    pub tls_key: PathBuf,
-    pub tls_client_ca: PathBuf,
-    pub internal_tls: String,
-    pub internal_tls_cert: PathBuf,
-    pub internal_tls_key: PathBuf,
-    pub internal_tls_ca: PathBuf,
-    pub super_users: String,
-    pub audit_log: PathBuf,
-    pub oauth_issuer: String,
-    pub oauth_audience: String,
-    pub oauth_jwks: String,
-    pub auth_session_ms_max: u64,
-    pub stop_with_stdin: bool,
-    pub quorum: String,
-    pub rack: String,
-    pub feature_level_max: u32,
-    pub log_format: LogFormat,
-    pub log_level: String,
-    pub default_partitions: u32,
-    pub default_replication_factor: u32,
-    pub topic_defaults: String,
-    pub partitions_per_topic_max: u32,
-    pub partitions_max: u32,
-    pub auto_create_topics: bool,
-    pub offsets_topic_partitions: u32,
-    pub offsets_retention_ms: u64,
-    pub group_initial_rebalance_delay_ms: u64,
-    pub group_session_timeout_min_ms: u64,
-    pub group_session_timeout_max_ms: u64,
-    pub group_members_max: usize,
-    pub connections_max: usize,
-    pub kafka_idle_timeout_ms: u64,
-    pub streams_per_connection_max: u32,
-    pub stream_window_bytes: u32,
-    pub connection_window_bytes: u32,
-    pub request_bytes_max: usize,
-    pub kafka_request_bytes_max: usize,
-    pub decompressed_bytes_max: usize,
-    pub request_memory_bytes_max: usize,
-    pub produce_stream_bytes_max: usize,
-    pub produce_stream_requests_max: usize,
-    pub subscriptions_per_stream_max: usize,
-    pub fetch_response_bytes: usize,
-    pub fetch_response_bytes_max: usize,
-    pub offset_queries_max: usize,
-    pub watch_topics_max: usize,
-    pub cold_reads_max: usize,
-    pub request_timeout_ms: u64,
-    pub keepalive_interval_ms: u64,
-    pub keepalive_timeout_ms: u64,
-    pub handshake_timeout_ms: u64,
-    pub shutdown_timeout_ms: u64,
-    pub safe_stop_timeout_ms: u64,
-    pub election_timeout_ms: u64,
-    pub session_timeout_ms: u64,
-    pub reconnect_grace_ms: u64,
-    pub preferred_leader_delay_ms: u64,
-    pub slow_broker_timeout_ms: u64,
-    pub rebuild_after_ms: u64,
-    pub replica_lag_time_ms: u64,
-    pub replica_window_bytes: u64,
-    pub catch_up_bytes_per_second: u64,
-    pub async_threads: usize,
-    pub blocking_threads_max: usize,
-    pub append_lanes: usize,
-    pub segment_open_max: usize,
-    pub journal_ring_bytes_max: u64,
-    pub journal_file_bytes_max: u64,
-    pub journal_group_bytes_max: usize,
-    pub journal_in_place_bytes_min: usize,
-    pub journal_queue_bytes_max: usize,
-    pub cache_bypass: CacheBypass,
-    pub checkpoint_after_bytes: u64,
-    pub index_interval_bytes: u64,
-    pub reserve_bytes: u64,
-    pub compaction_memory_bytes: usize,
-    pub compaction_bytes_per_second: u64,
-    pub compaction_interval_ms: u64,
-    pub scrub_bytes_per_second: u64,
-    pub scrub_interval_ms: u64,
-    pub producer_expiry_ms: i64,
-}
 
 /// The inputs of a configuration.
 #[derive(Debug, Default)]
@@ -216,18 +65,14 @@ impl Resolved {
         }
         layers.push(sources::from_environment(&sources.environment)?);
         layers.push(from_flags(&sources.flags)?);
-        let mut figment = Figment::new();
-        let mut origins = BTreeMap::new();
-        for layer in layers {
-            let mut values = Dict::new();
-            for setting in layer {
-                values.insert(setting.key.name.to_owned(), setting.value);
-                origins.insert(setting.key.name, setting.origin);
-            }
-            figment = figment.merge(Serialized::defaults(values));
+        let (mut values, mut origins) = (BTreeMap::new(), BTreeMap::new());
+        for setting in layers.into_iter().flatten() {
+            values.insert(setting.key.name, setting.value);
+            origins.insert(setting.key.name, setting.origin);
         }
-        let mut config: Config =
-            figment.extract().map_err(|error| ConfigError::Conflict(format!("configuration: {error}")))?;
+        let mut config: Config = serde_json::to_value(values)
+            .and_then(serde_json::from_value)
+            .map_err(|error| ConfigError::Conflict(format!("configuration: {error}")))?;
         addresses::complete_advertised(&mut config.advertise_grpc, &config.listen_grpc);
         addresses::complete_advertised(&mut config.advertise_kafka, &config.listen_kafka);
         addresses::complete_advertised(&mut config.advertise_internal, &config.listen_internal);

@@ -5,9 +5,8 @@ use super::{
     error::{ConfigError, Origin, nearest},
     keys::{KEYS, Key, Kind},
     listeners, topic_defaults,
-    values::Rejection,
+    values::{Rejection, Value},
 };
-use figment::value::Value;
 use toml::de::{DeTable, DeValue};
 
 /// A checked value.

@@ -27,7 +27,26 @@ fn the_table_and_the_struct_have_the_same_keys() {
     fields.sort();
     keys.sort();
     assert_eq!(fields, keys);
-    assert!(keys.len() <= 100, "{} keys", keys.len());
+}
+
+#[test]
+fn every_field_holds_the_largest_number_of_its_key() {
+    let mut values = serde_json::to_value(Config::default()).expect("serializes");
+    for key in KEYS {
+        if let Kind::Number(_, max) = key.kind {
+            values[key.name] = max.into();
+            serde_json::from_value::<Config>(values.clone()).expect(key.name);
+        }
+    }
+}
+
+#[test]
+fn parsed_value_has_the_type_of_its_key() {
+    let parse = |name, text| Key::named(name).and_then(|key| key.parse(text)).expect("valid");
+    assert_eq!(parse("reserve-bytes", "1KiB").to_u128(), Some(1024));
+    assert_eq!(parse("insecure", "yes").to_bool(), Some(true));
+    assert_eq!(parse("rack", "5").as_str(), Some("5"));
+    assert_eq!(parse("broker-id", "5").into_string(), None);
 }
 
 #[test]

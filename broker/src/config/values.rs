@@ -6,8 +6,67 @@ use super::{
     listeners, topic_defaults,
 };
 use crate::telemetry::filter;
-use figment::value::Value;
+use serde::Serialize;
 use std::time::Duration;
+
+/// The validated value of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum Value {
+    /// Text, a path, an address or a fixed word.
+    Text(String),
+    /// The value of a [`Kind::Switch`].
+    Switch(bool),
+    /// The value of a [`Kind::Number`]. Sizes are in bytes and durations in milliseconds.
+    Number(u64),
+}
+
+impl Value {
+    /// Returns the text, or `None` for another variant.
+    pub fn as_str(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    /// Returns the text, or `None` for another variant.
+    pub fn into_string(self) -> Option<String> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    /// Returns the switch, or `None` for another variant.
+    pub fn to_bool(&self) -> Option<bool> {
+        if let Self::Switch(switch) = self { Some(*switch) } else { None }
+    }
+
+    /// Returns the number, or `None` for another variant.
+    pub fn to_u128(&self) -> Option<u128> {
+        if let Self::Number(number) = self { Some(u128::from(*number)) } else { None }
+    }
+}
+
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+impl From<bool> for Value {
+    fn from(switch: bool) -> Self {
+        Self::Switch(switch)
+    }
+}
+
+impl From<u64> for Value {
+    fn from(number: u64) -> Self {
+        Self::Number(number)
+    }
+}
 
 /// Why a key does not allow a value.
 #[derive(Debug)]
@@ -149,7 +208,7 @@ impl Key {
             Kind::Number(..)
                 if self.name == host_name::KEY && trimmed.eq_ignore_ascii_case(host_name::VALUE) =>
             {
-                Some(host_name::broker_id().map_err(Rejection::Because)?.into())
+                Some(Value::Number(host_name::broker_id().map_err(Rejection::Because)?.into()))
             }
             Kind::Number(min, max) => {
                 let amount = trimmed.strip_suffix("/s").filter(|_| self.name.ends_with("-per-second"));
