@@ -5,6 +5,7 @@ use cairn_tests::{
     fixture::{Fixture, stop_cleanly},
     process::BrokerCommand,
 };
+use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities, set_no_new_privs};
 use std::{
     fs::{self, Permissions},
     io::Write as _,
@@ -123,13 +124,27 @@ fn hidden_and_platform_entries_are_left_alone() -> Result<()> {
     fixture.verify_clean()
 }
 
-/// The mode restricts the broker only when the tests run without root's capabilities.
+/// Subjects this thread and its child processes to file permissions, even under root. Other threads keep their capabilities.
+fn drop_capabilities() -> Result<()> {
+    // Without this flag, a child of root regains every capability in `exec`.
+    set_no_new_privs(true)?;
+    let none = CapabilitySet::empty();
+    Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
+}
+
 #[test]
 fn parent_needs_only_search_permission() -> Result<()> {
     let fixture = fixture()?;
     fs::create_dir(fixture.data())?;
     fs::set_permissions(fixture.path(), Permissions::from_mode(0o100))?;
-    let outcome = fixture.broker().start().and_then(stop_cleanly);
+    let (broker, parent) = (fixture.broker(), fixture.path().to_owned());
+    let unprivileged = std::thread::spawn(move || {
+        drop_capabilities()?;
+        let listing = Command::new("ls").arg(parent).output()?;
+        ensure!(!listing.status.success(), "a child process can still read the parent");
+        stop_cleanly(broker.start()?)
+    });
+    let outcome = unprivileged.join();
     fs::set_permissions(fixture.path(), Permissions::from_mode(0o700))?;
-    outcome
+    outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
