@@ -3,13 +3,10 @@
 
 use cairn_base::ids::{BrokerId, DirectoryId};
 use cairn_disk::{
-    Caching, DataDirectory, DirectoryEntry, DirectoryError, DirectoryLock, Disk, DiskError, DiskErrorKind,
-    DiskFile, DiskResult, OpenMode, SharedDisk,
+    DataDirectory, DirectoryEntry, DirectoryError, Disk, DiskError, DiskErrorKind, DiskResult, Interceptor,
+    SharedDisk, intercept,
 };
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::path::{Path, PathBuf};
 
 /// Visible entries that file servers and desktops add to an otherwise empty directory.
 const PLATFORM_ENTRIES: &[&str] = &[
@@ -29,7 +26,7 @@ pub(super) fn open(
     broker: BrokerId,
     identity: DirectoryId,
 ) -> Result<DataDirectory, DirectoryError> {
-    let disk = Arc::new(TolerantDisk { inner: disk, data_directory: path.to_owned() });
+    let disk = intercept(disk, TolerantDisk { data_directory: path.to_owned() });
     create_parents(&*disk, path)?;
     DataDirectory::open_or_create(disk, path, broker, identity)
 }
@@ -68,20 +65,19 @@ fn is_shell_syntax(path: &Path) -> bool {
 /// The disk as [`DataDirectory`] sees it. Listings omit hidden and platform entries, which Cairn never creates or
 /// changes, and a parent that the broker may not read is not synced.
 struct TolerantDisk {
-    inner: SharedDisk,
     data_directory: PathBuf,
 }
 
-impl Disk for TolerantDisk {
-    fn read_dir(&self, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        let mut entries = self.inner.read_dir(path)?;
+impl Interceptor for TolerantDisk {
+    fn read_dir(&self, disk: &dyn Disk, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
+        let mut entries = disk.read_dir(path)?;
         entries
             .retain(|entry| !entry.name.starts_with('.') && !PLATFORM_ENTRIES.contains(&entry.name.as_str()));
         Ok(entries)
     }
 
-    fn sync_dir(&self, path: &Path) -> DiskResult<()> {
-        match self.inner.sync_dir(path) {
+    fn sync_dir(&self, disk: &dyn Disk, path: &Path) -> DiskResult<()> {
+        match disk.sync_dir(path) {
             // `Denied` comes from opening the directory; a failed sync has another kind and is still an error.
             Err(error) if error.kind == DiskErrorKind::Denied && path != self.data_directory => {
                 tracing::info!("not syncing a parent of the data directory: {error}");
@@ -89,45 +85,5 @@ impl Disk for TolerantDisk {
             }
             result => result,
         }
-    }
-
-    fn create_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.create_dir(path)
-    }
-
-    fn exists(&self, path: &Path) -> DiskResult<bool> {
-        self.inner.exists(path)
-    }
-
-    fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
-        self.inner.open(path, mode, caching)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        self.inner.rename(from, to)
-    }
-
-    fn remove_file(&self, path: &Path) -> DiskResult<()> {
-        self.inner.remove_file(path)
-    }
-
-    fn remove_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.remove_dir(path)
-    }
-
-    fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.free_bytes(path)
-    }
-
-    fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.total_bytes(path)
-    }
-
-    fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
-        self.inner.lock_dir(path)
-    }
-
-    fn boot_id(&self) -> Option<String> {
-        self.inner.boot_id()
     }
 }
