@@ -4,8 +4,6 @@
 //! Invariants: open connections never exceed the limit. A connection that does not complete its handshake in time is
 //! closed. Every accepted socket has `TCP_NODELAY`.
 
-mod accept;
-pub mod grpc;
-pub mod kafka;
-
-pub use accept::{Acceptor, ConnectionLimits, ConnectionSlot};
+pub use cairn_grpc::listener as grpc;
+pub use cairn_kafka as kafka;
+pub use cairn_service::accept::{Acceptor, ConnectionLimits, ConnectionSlot};

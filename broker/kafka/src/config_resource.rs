@@ -1,20 +1,15 @@
 //! Parses config resources and maps settings to the protocol's codes, for the handlers that describe or alter settings.
 
-use crate::{
-    listener::kafka::names::broker_number,
-    service::{ConfigSource, ConfigType},
-};
+use crate::{error_code::ApiError, names::broker_number};
 use cairn_base::ids::BrokerId;
 use cairn_metadata::is_topic_name;
 use cairn_proto::kafka::ErrorCode;
+use cairn_service::{ConfigSource, ConfigType};
 
 /// The protocol's resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-
-/// An error code with a human-readable message.
-pub(super) type ApiError = (ErrorCode, String);
 
 /// A resource that has settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,20 +3,19 @@
 
 use super::{
     Shared,
-    dispatch::{Body, DispatchError, Reply, Request, Throttle},
+    call::{Body, DispatchError},
+    dispatch::{Reply, Request, Throttle},
     frame_reader::{FrameError, FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
-};
-use crate::{
-    service::{
-        AdmissionError, Principal, Session,
-        security::{Client, LoginError, SessionEnd},
-    },
-    socket::{Socket, accept_client},
 };
 use bytes::{BufMut as _, BytesMut};
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::ExtendedRequest;
+use cairn_service::{
+    AdmissionError, Principal, Session,
+    security::{Client, LoginError, SessionEnd},
+    socket::{Socket, accept_client},
+};
 use std::{collections::VecDeque, future::pending, io, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -274,7 +273,7 @@ impl Connection {
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }
-        match request.start(&self.shared, (principal, self.number)).await? {
+        match request.start(&self.shared, principal, self.number).await? {
             (Reply::Pending(produce), throttle) => {
                 self.pending.push_back(produce);
                 self.apply_throttle(throttle).await;

@@ -4,23 +4,21 @@
 
 use super::{
     Shared,
+    call::{Body, Call, DispatchError, ReplyHeader, throttle_time_ms},
     frame_reader::ReceivedFrame,
     handlers::{
         self,
         produce::{self, PendingProduce},
     },
 };
-use crate::service::{
-    Access, AdmissionError, Context, Denial, ListenerKind, MemoryPermit, Principal, admin::audit::Caller,
-    security::ClusterView,
-};
 use bytes::Bytes;
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
-    ApiKey, DecodeError, EncodeError, ExtendedApi, ExtendedRequest, ExtendedResponse, Frame, Reader,
-    RequestBody, RequestHeader, ResponseBody, api_versions::ApiVersionsResponse, response_frame,
+    ApiKey, ExtendedApi, ExtendedRequest, Frame, Reader, RequestBody, RequestHeader,
+    api_versions::ApiVersionsResponse, response_frame,
 };
+use cairn_service::{Context, ListenerKind, MemoryPermit, Principal, admin::audit::Caller};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -41,23 +39,6 @@ const FETCH_PAUSES_SINCE: i16 = 8;
 /// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
 
-/// Why a request gets no response. The connection must close.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum DispatchError {
-    #[error("API {api} version {version} is not supported")]
-    Unsupported { api: i16, version: i16 },
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
-    #[error("cannot encode the response: {0}")]
-    Encode(#[from] EncodeError),
-    #[error("a batch with acks=0 was rejected")]
-    NoAckRejected,
-    #[error("an EndTxn request came on an older connection than its transaction")]
-    StaleConnection,
-    #[error(transparent)]
-    Rejected(#[from] AdmissionError),
-}
-
 /// Repairs librdkafka's `Metadata` request for all topics. It encodes the topic count as four zero bytes instead of a
 /// one-byte varint, followed by two or three flags depending on the version (seen in 2.12 and 2.16). Apache Kafka
 /// ignores trailing bytes. Cairn rejects them, so it needs this exception.
@@ -68,36 +49,6 @@ fn fix_librdkafka_all_topics(version: i16, body: &Bytes) -> Option<Bytes> {
         _ => false,
     };
     is_match.then(|| body.slice(3..))
-}
-
-/// The body of a request.
-pub(super) enum Body {
-    Original(RequestBody),
-    Extended(ExtendedRequest),
-    /// `ApiVersions` in a version that this broker does not know.
-    UnknownApiVersions,
-}
-
-/// The body of a response.
-pub(super) enum Response {
-    Original(ResponseBody),
-    Extended(ExtendedResponse),
-}
-
-impl Response {
-    pub(super) fn frame(&self, header: ReplyHeader) -> Result<Frame, EncodeError> {
-        match self {
-            Self::Original(body) => body.frame(header.correlation_id, header.version),
-            Self::Extended(body) => body.frame(header.correlation_id, header.version),
-        }
-    }
-}
-
-/// Identifies the request that a response belongs to.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ReplyHeader {
-    pub(super) correlation_id: i32,
-    pub(super) version: i16,
 }
 
 /// A decoded request.
@@ -131,11 +82,6 @@ impl Throttle {
         let end = shared.broker.security().pause_for(delay)?;
         Some(Box::new(Self { context: context.clone(), end, delays_response }))
     }
-}
-
-/// The value of `throttle_time_ms`.
-pub(super) fn throttle_time_ms(delay: Duration) -> i32 {
-    i32::try_from(delay.as_millis()).unwrap_or(i32::MAX)
 }
 
 impl Request {
@@ -197,7 +143,8 @@ impl Request {
     pub(super) async fn start(
         self,
         shared: &Arc<Shared>,
-        (principal, connection): (Principal, u64),
+        principal: Principal,
+        connection: u64,
     ) -> Result<(Reply, Option<Box<Throttle>>), DispatchError> {
         let Self { header, body, api, client_id, bytes, memory } = self;
         let (context, security) = (context(client_id, principal), shared.broker.security());
@@ -216,7 +163,7 @@ impl Request {
             return Ok((Reply::Deferred(call, body), None));
         };
         let (pending, delay) = security
-            .run_metered(&context, async { produce::start(&shared.broker, (&context, header), request) })
+            .run_metered(&context, async { produce::start(&shared.broker, &context, header, request) })
             .await;
         let delay = delay.max(security.charge_bytes(&context, QuotaKey::ProducerByteRate, bytes));
         let throttle = Throttle::new(shared, &context, delay, header.version < PRODUCE_PAUSES_SINCE);
@@ -224,55 +171,7 @@ impl Request {
     }
 }
 
-/// The context that a handler needs.
-pub(super) struct Call {
-    pub(super) shared: Arc<Shared>,
-    pub(super) context: Context,
-    pub(super) version: i16,
-    /// A number that is higher for each new connection.
-    pub(super) connection: u64,
-    correlation_id: i32,
-    api: i16,
-    /// The request's memory permit, unless a handler has taken it.
-    memory: Mutex<Option<MemoryPermit>>,
-    is_stale: AtomicBool,
-}
-
 impl Call {
-    /// The cluster as the client may see it.
-    pub(super) fn view(&self) -> Result<ClusterView<'_>, AdmissionError> {
-        self.shared.broker.view(&self.context)
-    }
-
-    /// The client's address as Kafka's tools display it for a group member.
-    pub(super) fn client_host(&self) -> String {
-        let address = self.context.principal.address();
-        address.map(|peer| format!("/{}", peer.ip().to_canonical())).unwrap_or_default()
-    }
-
-    /// Checks a permission of the client.
-    pub(super) fn authorize(&self, access: Access<'_>) -> Result<(), Box<Denial>> {
-        self.shared.broker.security().permissions(&self.context.principal).check(access)
-    }
-
-    /// The call's context with the client's timeout as its deadline. A timeout of 0 or less sets no deadline.
-    pub(super) fn context_with_timeout(&self, timeout_ms: i32) -> Context {
-        let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
-        let end =
-            |timeout_ms| self.shared.broker.clock().now().0.saturating_add(Duration::from_millis(timeout_ms));
-        Context { deadline: timeout.map(|timeout_ms| Monotonic(end(timeout_ms))), ..self.context.clone() }
-    }
-
-    /// Takes the request's memory permit, for a handler that passes it on with the request.
-    pub(super) fn take_memory(&self) -> Option<MemoryPermit> {
-        self.memory.lock().take()
-    }
-
-    /// Closes the connection instead of responding. A client that still uses it repeats the request on a new one.
-    pub(super) fn close_connection(&self) {
-        self.is_stale.store(true, Ordering::Relaxed);
-    }
-
     /// Runs the handler, encodes its response and counts the request.
     pub(super) async fn respond(self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
         let started = self.shared.broker.clock().now();

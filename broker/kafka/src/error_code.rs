@@ -1,18 +1,18 @@
 //! Maps the broker's errors to Kafka error codes. Where Kafka has no exact code, the mapping uses the closest one that
 //! makes clients retry if and only if a retry can help.
 
-use super::config_resource::ApiError;
-use crate::service::{
-    AdmissionError, BrokerConfigError, ConfigChangeError, DeleteError, Denial, GroupCallError,
-    InitProducerError, ListOffsetsError, TopicError, admin::security::SecurityError,
-    security::TopicAccessError,
-};
 use cairn_access::ResourceType;
 use cairn_coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError};
-use cairn_metadata::ProposeError;
-use cairn_metadata::Rejection;
+use cairn_metadata::{ProposeError, Rejection};
 use cairn_proto::{kafka::ErrorCode, record::BatchError};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
+use cairn_service::{
+    AdmissionError, BrokerConfigError, ConfigChangeError, DeleteError, Denial, GroupCallError,
+    InitProducerError, ListOffsetsError, TopicAccessError, TopicError, admin::security::SecurityError,
+};
+
+/// An error code with a human-readable message.
+pub(super) type ApiError = (ErrorCode, String);
 
 /// An error that has a Kafka error code.
 pub(super) trait ToErrorCode {

@@ -2,12 +2,12 @@
 //! allocation of exactly its length, after it passes the size limit and admission. Timeouts apply before the first
 //! frame, within a frame and between frames.
 
-use crate::{
-    service::{Admission, AdmissionError, MemoryPermit, MemoryPool},
-    socket::{Socket, poll_readable},
-};
 use bytes::{Buf as _, Bytes, BytesMut};
 use cairn_proto::kafka::ApiKey;
+use cairn_service::{
+    Admission, AdmissionError, MemoryPermit, MemoryPool,
+    socket::{Socket, poll_readable},
+};
 use std::{
     future::poll_fn,
     io,

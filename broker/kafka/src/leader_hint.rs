@@ -5,12 +5,12 @@ use super::{
     error_code::ToErrorCode,
     names::{NONE, broker_number, host_and_port},
 };
-use crate::service::{Broker, CurrentLeader, NotLeader};
 use cairn_base::ids::TopicPartition;
 use cairn_proto::kafka::{
     ErrorCode,
     leader::{LeaderIdAndEpoch, NodeEndpoint},
 };
+use cairn_service::{Broker, CurrentLeader, NotLeader};
 
 /// The distinct endpoints of the leaders that one response names.
 #[derive(Debug)]

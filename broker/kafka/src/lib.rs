@@ -1,5 +1,5 @@
 //! The Kafka protocol listener: decodes request frames, calls [`Broker`] and encodes the responses. Kafka wire types do
-//! not leave this module.
+//! not leave this crate.
 //!
 //! ```text
 //! accept ─► TLS, login ─► FrameReader: limits, memory ─► decode ─► Produce: queued at once, responses sent in order
@@ -9,6 +9,7 @@
 //! Invariants: responses are sent in request order. No memory is allocated for a declared length until it passes the
 //! size limit and admission. Malformed input closes its own connection and affects no other.
 
+mod call;
 mod config_resource;
 mod connection;
 mod dispatch;
@@ -21,11 +22,15 @@ mod login;
 mod metering;
 mod names;
 
-use super::{ConnectionLimits, accept::accept_clients};
-use crate::{service::Broker, socket::BoundListener};
 use cairn_base::clock::Monotonic;
+use cairn_service::{
+    Broker,
+    accept::{ConnectionLimits, accept_clients},
+    socket::BoundListener,
+};
 use connection::Connection;
 use fetch_sessions::FetchSessions;
+use futures_util::future::BoxFuture;
 use metering::ApiMeters;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -76,7 +81,17 @@ impl Shared {
 ///
 /// # Errors
 /// Never fails: the failure of a single connection is not an error.
-pub async fn serve(
+pub fn serve(
+    listeners: Vec<BoundListener>,
+    broker: Broker,
+    options: KafkaOptions,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), String>> {
+    // Boxed, so that the handlers are compiled in this crate and not in each caller.
+    Box::pin(run_server(listeners, broker, options, stop))
+}
+
+async fn run_server(
     listeners: Vec<BoundListener>,
     broker: Broker,
     options: KafkaOptions,

@@ -2,10 +2,9 @@
 //! sent to the client before the connection closes, because clients otherwise retry indefinitely.
 
 use super::{
+    call::{Body, DispatchError, ReplyHeader},
     connection::{CloseReason, Connection},
-    dispatch::{Body, DispatchError, ReplyHeader},
 };
-use crate::service::security::{LoginError, SaslExchange, SaslStep};
 use bytes::{Buf as _, Bytes};
 use cairn_proto::{
     access::NOT_AUTHENTICATED,
@@ -14,6 +13,7 @@ use cairn_proto::{
         sasl::{SaslAuthenticateResponse, SaslHandshakeResponse},
     },
 };
+use cairn_service::security::{LoginError, SaslExchange, SaslStep};
 use tokio::time::timeout;
 
 impl Connection {

@@ -1,8 +1,9 @@
 //! Counts the requests of the Kafka listener by API. `Produce` is counted where its response is built.
 
 use super::handlers::{SERVED, SERVED_EXTENDED};
-use crate::{service::Broker, telemetry::metrics::ApiMeter};
 use cairn_proto::kafka::Frame;
+use cairn_service::Broker;
+use cairn_telemetry::metrics::ApiMeter;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The meters of the served APIs, indexed by API key.

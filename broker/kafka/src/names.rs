@@ -2,15 +2,12 @@
 //! representation.
 
 use super::error_code::ToErrorCode as _;
-use crate::service::{
-    Broker,
-    security::{ClusterView, TopicAccessError},
-};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::{BrokerRecord, TOPIC_NAME_LENGTH_MAX, Topic};
 use cairn_proto::kafka::ErrorCode;
 use cairn_replication::Isolation;
+use cairn_service::{Broker, ClusterView, TopicAccessError};
 use std::sync::Arc;
 use uuid::Uuid;
 

@@ -2,7 +2,8 @@
 //! that cannot open its files fails permanently. An excess connection is closed immediately, so its client does not
 //! wait for a timeout. A failed `accept` is retried after a pause.
 
-use crate::{service::security::Client, socket::BoundListener, telemetry::metrics::Metrics};
+use crate::{security::Client, socket::BoundListener};
+use cairn_telemetry::metrics::Metrics;
 use futures_util::{StreamExt as _, stream::select_all};
 use prometheus_client::metrics::gauge::Gauge;
 use std::{
@@ -82,7 +83,8 @@ impl Acceptor {
 }
 
 /// Accepts from all of `listeners`. Each has its own connection limit.
-pub(super) fn accept_clients(
+#[doc(hidden)]
+pub fn accept_clients(
     listeners: Vec<BoundListener>,
     limits: &ConnectionLimits,
     rejection: &[u8],

@@ -2,80 +2,12 @@
 //! and rejects new calls at shutdown. An admitted request holds a memory permit, and the permits never add up to more than the limit (I43).
 //! Large requests have a separate limit, so that large and small requests do not block each other.
 
-use super::security::{ANONYMOUS, Access, Denial, Security, Session};
+use super::security::{Access, Context, Denial, Security};
 use bytes::Bytes;
-use cairn_base::clock::{Monotonic, SharedClock};
-use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
+use cairn_base::clock::SharedClock;
+use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;
-
-/// The caller's identity.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Principal {
-    /// A call from within the process. ACLs treat it as `User:ANONYMOUS`.
-    Anonymous,
-    /// A client of a listener. On a listener without authentication its name is `User:ANONYMOUS`.
-    Session(Arc<Session>),
-}
-
-impl Principal {
-    pub(crate) fn session(&self) -> Option<&Arc<Session>> {
-        match self {
-            Self::Anonymous => None,
-            Self::Session(session) => Some(session),
-        }
-    }
-
-    /// The name in ACLs.
-    pub(crate) fn name(&self) -> &str {
-        self.session().map_or(ANONYMOUS, |session| &session.principal)
-    }
-
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
-        self.session()?.origin.as_ref().map(|(_, address)| *address)
-    }
-
-    pub(crate) fn listener_name(&self) -> &str {
-        let origin = self.session().and_then(|session| session.origin.as_ref());
-        origin.map_or(cairn_metadata::DEFAULT_LISTENER, |(listener, _)| &listener.name)
-    }
-}
-
-/// The listener that received a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum ListenerKind {
-    /// The gRPC listener for clients.
-    Grpc,
-    /// The listener for clients of the Kafka protocol.
-    Kafka,
-    /// The listener for probes, metrics, the HTTP API and the console.
-    Http,
-}
-
-impl ListenerKind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Grpc => "grpc",
-            Self::Kafka => "kafka",
-            Self::Http => "http",
-        }
-    }
-}
-
-/// Per-call information that does not depend on the request type.
-#[derive(Clone, Debug)]
-pub struct Context {
-    /// The caller's identity.
-    pub principal: Principal,
-    /// The client's self-reported name, for display only.
-    pub client_id: Arc<str>,
-    /// The listener that received the call.
-    pub listener: ListenerKind,
-    /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
-    pub deadline: Option<Monotonic>,
-}
 
 /// Limits of the service layer. Each has a configuration key of the same name, which defines its default and range.
 #[derive(Clone, Debug)]
@@ -205,7 +137,8 @@ impl Admission {
         &self.limits
     }
 
-    pub(crate) fn security(&self) -> &Security {
+    #[doc(hidden)]
+    pub fn security(&self) -> &Security {
         &self.security
     }
 
@@ -258,7 +191,8 @@ impl Admission {
     }
 
     /// Larger produce requests draw from the pool for large requests.
-    pub(crate) fn small_request_bytes_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn small_request_bytes_max(&self) -> usize {
         self.limits.request_memory_bytes_max / 2
     }
 

@@ -4,9 +4,11 @@
 //! same name. A request that waits for other members releases its request memory, which their requests may need. By
 //! then the group holds its data, under the group's own limit.
 
-use super::admin::audit::Audit;
-use super::{AdmissionError, Broker, Context, MemoryPermit, TopicError, offsets_topic, with_timeout};
-use crate::service::Access;
+use super::{
+    AdmissionError, Broker, Context, MemoryPermit, TopicError, admin::audit::Audit, offsets_topic,
+    with_timeout,
+};
+use crate::Access;
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
@@ -68,7 +70,8 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        (request, memory): (JoinRequest, Option<MemoryPermit>),
+        request: JoinRequest,
+        memory: Option<MemoryPermit>,
     ) -> Result<Joined, GroupCallError> {
         self.prepare_group(context, group, Operation::Read).await?;
         self.coordinator().prove(group).await?;
@@ -85,7 +88,8 @@ impl Broker {
         &self,
         context: &Context,
         group: &str,
-        (request, memory): (SyncRequest, Option<MemoryPermit>),
+        request: SyncRequest,
+        memory: Option<MemoryPermit>,
     ) -> Result<Synced, GroupCallError> {
         self.admission().admit(context, Access::group(Operation::Read, group))?;
         self.coordinator().prove(group).await?;
@@ -130,7 +134,8 @@ impl Broker {
     pub async fn commit_offsets(
         &self,
         context: &Context,
-        (group, member): (&str, &MemberRef),
+        group: &str,
+        member: &MemberRef,
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         let timeout = self.prepare_group(context, group, Operation::Read).await?;
@@ -305,7 +310,8 @@ impl Broker {
     }
 
     /// Fails unless the caller may perform `operation` on all of these topics.
-    pub(crate) fn admit_topics<'a>(
+    #[doc(hidden)]
+    pub fn admit_topics<'a>(
         &self,
         context: &Context,
         operation: Operation,
@@ -376,8 +382,8 @@ impl Broker {
 
     /// Creates the internal offsets topic unless it exists.
     pub(super) async fn ensure_offsets_topic(&self, timeout: Duration) -> Result<(), TopicError> {
-        let topic = (OFFSETS_TOPIC, self.limits().offsets_topic_partitions, offsets_topic::configs());
-        self.ensure_internal_topic(topic, timeout).await
+        let partitions = self.limits().offsets_topic_partitions;
+        self.ensure_internal_topic(OFFSETS_TOPIC, partitions, offsets_topic::configs(), timeout).await
     }
 }
 

@@ -25,7 +25,7 @@ impl<T: Clone> ImageCache<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::three_brokers;
+    use crate::fixture::three_brokers;
 
     #[test]
     fn value_is_computed_again_only_for_another_image() {

@@ -1,11 +1,14 @@
 //! The protocol-independent service layer. Listeners call a single type, `Broker`. Every call takes a [`Context`] and
 //! passes [`Admission`] first. Nothing here depends on a wire format.
 
-pub(super) mod admin;
+pub mod accept;
+#[doc(hidden)]
+pub mod admin;
 mod admission;
 mod balancer;
 mod consumer_groups;
-pub(crate) mod diagnostics;
+#[doc(hidden)]
+pub mod diagnostics;
 mod fetch;
 #[cfg(test)]
 mod fixture;
@@ -14,33 +17,39 @@ mod groups;
 mod image_cache;
 mod offsets_topic;
 mod produce;
-pub(crate) mod security;
+#[doc(hidden)]
+pub mod security;
+pub mod socket;
 mod status;
-pub(super) mod tasks;
+mod tasks;
 mod topic_patterns;
 mod transactions;
+mod view;
 
-pub use admin::broker_configs::{BrokerConfigError, BrokerSetting, KAFKA_NAMES};
-pub use admin::config_changes::{ConfigChange, ConfigChangeError, ConfigChanges};
-pub use admin::configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
+pub use admin::broker_configs::{BrokerConfigError, KAFKA_NAMES};
+pub use admin::config_changes::{ConfigChange, ConfigChanges};
+pub use admin::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
 pub use admin::elections::{ElectionError, NamedPartition, UncleanElection};
 pub use admin::partitions::{DeleteError, Deletion, DirectorySize, NewPartitions};
 pub use admin::quorum::{QuorumDescription, VoterError};
 pub use admin::reassignments::{DrainProgress, Placement, Reassignment};
 pub use admin::topic_defaults::DescribedDefaults;
-pub use admin::topics::{CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
-pub use admission::{
-    Admission, AdmissionError, Context, Limits, ListenerKind, MemoryPermit, MemoryPool, Principal,
-};
+pub use admin::topics::{ConfigChangeError, CreatedTopic, DescribedTopic, NewTopic, TopicChange, TopicError};
+pub use admission::{Admission, AdmissionError, Limits, MemoryPermit, MemoryPool};
+pub use balancer::Balancer;
 pub use balancer::{BalancerPeers, BalancerProgress, LoadReport};
 pub use fetch::offsets::{EpochEnd, EpochRequest, ListOffsetsError, OffsetRequest};
 pub use fetch::once::FetchOnce;
 pub use fetch::{FetchSession, Push, Subscription};
 pub use groups::GroupCallError;
+pub use produce::BatchPermits;
 pub use produce::once::PendingBatches;
 pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
 pub use produce::{ProduceSession, ReplySlot};
-pub use security::{Access, AuthMethods, Certificates, Denial, ListenerPolicy, Security, Session};
+pub use security::{
+    Access, AuthMethods, Certificates, Context, Denial, ListenerKind, ListenerPolicy, Principal, Security,
+    Session,
+};
 pub use status::directories::{Directories, DirectoryInfo, DirectoryUsage};
 pub use status::group_lag::{GroupStats, LagSource, PartitionLag, UnreadResults};
 pub use status::leadership::{CurrentLeader, NotLeader};
@@ -56,13 +65,10 @@ pub use tasks::isr_changes::IsrProposer;
 pub use tasks::maintenance::{Maintenance, MaintenanceThread};
 pub use tasks::repair::Repair;
 pub use tasks::topic_defaults::DefaultsReporter;
-pub(crate) use transactions::serve_calls;
 pub use transactions::{Exchanged, TransactionCallError, TransactionPeers};
+pub use transactions::{TransactionRef, serve_calls};
+pub use view::{ClusterView, TopicAccessError};
 
-use crate::telemetry::{
-    metrics::{Metrics, PartitionChanges, RequestMeters},
-    spans::Tracer,
-};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerId, MetadataIndex},
@@ -70,6 +76,10 @@ use cairn_base::{
 use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
+use cairn_telemetry::{
+    metrics::{Metrics, PartitionChanges, RequestMeters},
+    spans::Tracer,
+};
 use image_cache::ImageCache;
 use produce::producer_ids::ProducerIds;
 use status::group_lag::LagTracker;
@@ -107,7 +117,7 @@ pub struct BrokerParts {
     /// Queries other brokers for the lag of this broker's groups.
     pub lag_source: Box<dyn LagSource>,
     /// Queries other brokers for the balancer.
-    pub balancer_peers: Box<dyn BalancerPeers>,
+    pub balancer_peers: Arc<dyn BalancerPeers>,
     /// The data directories, for status reports.
     pub directories: Directories,
     /// The effective configuration, for describing it to clients.
@@ -120,8 +130,8 @@ pub struct Broker {
     inner: SharedInner,
 }
 
-/// [`Inner`] behind a trait object, which shortens the build. With a plain `Arc<Inner>`, the compiler proves again for each
-/// gRPC method that every component of the broker is `Send` and `Sync`.
+/// [`Inner`] behind a trait object, which shortens the build. With a plain `Arc<Inner>`, the compiler proves again in each
+/// listener that every component of the broker is `Send` and `Sync`.
 #[derive(Clone)]
 struct SharedInner(Arc<dyn Borrow<Inner> + Send + Sync>);
 
@@ -138,13 +148,11 @@ struct Inner {
     started: Monotonic,
     /// Time from the Unix epoch to the origin of the monotonic clock, which the node creates at startup.
     start_time: Duration,
-    requests: RequestMeters,
+    requests: Arc<RequestMeters>,
     partition_changes: parking_lot::Mutex<PartitionChanges>,
     lag: LagTracker,
-    balancer: balancer::BalancerShared,
+    balancer: Arc<Balancer>,
     partition_summary: ImageCache<PartitionSummary>,
-    /// Why the balancer may not move anything, apart from missing measurements.
-    balancer_pause: ImageCache<Option<cairn_balancer::Pause>>,
     producer_ids: ProducerIds,
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
@@ -166,12 +174,11 @@ impl Broker {
         Self {
             inner: SharedInner(Arc::new(Inner {
                 start_time: wall_time.saturating_sub(started.0),
-                requests: RequestMeters::new(),
+                requests: Arc::default(),
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
-                balancer: balancer::BalancerShared::new(started),
+                balancer: Arc::new(Balancer::new(&parts, started)),
                 partition_summary: ImageCache::default(),
-                balancer_pause: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),
                 parts,
                 started,
@@ -211,16 +218,24 @@ impl Broker {
         &self.inner.parts.metrics
     }
 
-    pub(crate) fn security(&self) -> &Security {
+    #[doc(hidden)]
+    pub fn security(&self) -> &Security {
         self.admission().security()
     }
 
-    pub(crate) fn tracer(&self) -> Option<&Tracer> {
+    #[doc(hidden)]
+    pub fn balancer(&self) -> &Arc<Balancer> {
+        &self.inner.balancer
+    }
+
+    #[doc(hidden)]
+    pub fn tracer(&self) -> Option<&Tracer> {
         self.inner.parts.tracer.as_ref()
     }
 
     /// The id of the cluster that this broker has joined.
-    pub(crate) fn cluster_id(&self) -> Option<cairn_base::ids::ClusterId> {
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> Option<cairn_base::ids::ClusterId> {
         self.metadata().image().cluster
     }
 

@@ -38,7 +38,9 @@ impl Broker {
     /// Creates an internal topic with this name, partition count and settings, unless it exists.
     pub(super) async fn ensure_internal_topic(
         &self,
-        (name, partitions, configs): (&str, u32, BTreeMap<String, String>),
+        name: &str,
+        partitions: u32,
+        configs: BTreeMap<String, String>,
         timeout: Duration,
     ) -> Result<(), TopicError> {
         if self.image().topic_by_name(name).is_some() {

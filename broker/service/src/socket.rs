@@ -1,6 +1,6 @@
 //! Sockets that may use TLS. A handshake runs in its connection's task, so a slow client never delays another one.
 
-use crate::service::{
+use crate::{
     Certificates, ListenerPolicy, Security,
     security::{Client, InternalTls},
 };
@@ -34,17 +34,20 @@ pub struct BoundListener {
 }
 
 /// An accepted connection, in plain text or with TLS.
-pub(crate) type Socket<S> = Either<S, Box<TlsStream<S>>>;
+#[doc(hidden)]
+pub type Socket<S> = Either<S, Box<TlsStream<S>>>;
 
 /// A byte stream that a handshake can run on.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+#[doc(hidden)]
+pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Transport for S {}
 
 async fn handshake<S: Transport>(
     stream: S,
     config: Option<Arc<ServerConfig>>,
-    (listener, peer): (&str, SocketAddr),
+    listener: &str,
+    peer: SocketAddr,
 ) -> io::Result<Box<TlsStream<S>>> {
     let config = config.ok_or_else(|| io::Error::other("the listener has no certificate"))?;
     let accepted = TlsAcceptor::from(config).accept(stream).await.inspect_err(|error| {
@@ -57,7 +60,8 @@ async fn handshake<S: Transport>(
 }
 
 /// Runs the TLS handshake if the client's listener has one, and records the principal of the client's certificate.
-pub(crate) async fn accept_tls<S: Transport>(
+#[doc(hidden)]
+pub async fn accept_tls<S: Transport>(
     stream: S,
     client: &Client,
     certificates: &Certificates,
@@ -66,7 +70,7 @@ pub(crate) async fn accept_tls<S: Transport>(
         return Ok(Either::Left(stream));
     }
     let config = certificates.server_config(&client.listener);
-    let stream = handshake(stream, config, (&client.listener.to_string(), client.address)).await?;
+    let stream = handshake(stream, config, &client.listener.to_string(), client.address).await?;
     if let Some(subject) =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(tls::subject)
     {
@@ -76,7 +80,8 @@ pub(crate) async fn accept_tls<S: Transport>(
 }
 
 /// Applies the connection quotas, runs the handshake, and logs the client in if it needs no credentials.
-pub(crate) async fn accept_client<S: Transport>(
+#[doc(hidden)]
+pub async fn accept_client<S: Transport>(
     stream: S,
     client: &Client,
     security: &Security,
@@ -91,7 +96,8 @@ pub(crate) async fn accept_client<S: Transport>(
 }
 
 /// Accepts another broker's connection as `internal-tls` demands. `wrap` receives the socket before any byte is read.
-pub(crate) async fn accept_broker<S: Transport>(
+#[doc(hidden)]
+pub async fn accept_broker<S: Transport>(
     stream: TcpStream,
     wrap: impl FnOnce(TcpStream) -> S,
     certificates: &Certificates,
@@ -109,7 +115,7 @@ pub(crate) async fn accept_broker<S: Transport>(
         return Ok(Either::Left(wrap(stream)));
     }
     let peer = stream.peer_addr()?;
-    let stream = handshake(wrap(stream), certificates.internal_server_config(), ("internal", peer)).await?;
+    let stream = handshake(wrap(stream), certificates.internal_server_config(), "internal", peer).await?;
     if !stream.get_ref().1.peer_certificates().and_then(<[_]>::first).is_some_and(tls::is_broker) {
         tracing::warn!(client_address = %peer, "closing an internal connection: its certificate lacks the name {}", tls::BROKER_NAME);
         return Err(io::ErrorKind::PermissionDenied.into());
@@ -118,7 +124,8 @@ pub(crate) async fn accept_broker<S: Transport>(
 }
 
 /// Polls until a read may return without waiting. TLS can hold decrypted bytes while the socket is silent.
-pub(crate) fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+#[doc(hidden)]
+pub fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     match socket {
         Either::Left(stream) => stream.poll_read_ready(context),
         Either::Right(stream) if stream.get_ref().1.wants_read() => {
@@ -129,18 +136,19 @@ pub(crate) fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_
 }
 
 /// A socket whose first read or write runs the handshake, for HTTP servers that expect a ready connection.
-pub(crate) struct LazySocket<S> {
+#[doc(hidden)]
+pub struct LazySocket<S> {
     opening: Option<BoxFuture<'static, io::Result<Socket<S>>>>,
     open: Option<Socket<S>>,
     /// The connection fails when this completes.
     overdue: Option<BoxFuture<'static, ()>>,
     /// `None` for another broker.
-    pub(crate) client: Option<Arc<Client>>,
+    pub client: Option<Arc<Client>>,
 }
 
 impl<S: Transport> LazySocket<S> {
     /// The connection fails if `opening` takes longer than `timeout`.
-    pub(crate) fn new(
+    pub fn new(
         opening: impl Future<Output = io::Result<Socket<S>>> + Send + 'static,
         timeout: Duration,
     ) -> Self {
@@ -149,7 +157,7 @@ impl<S: Transport> LazySocket<S> {
     }
 
     /// A client's connection, which fails unless the client logs in within `timeout`.
-    pub(crate) fn of_client(stream: S, client: Arc<Client>, security: Security, timeout: Duration) -> Self {
+    pub fn of_client(stream: S, client: Arc<Client>, security: Security, timeout: Duration) -> Self {
         let (opener, watched) = (Arc::clone(&client), Arc::clone(&client));
         Self {
             overdue: Some(Box::pin(async move { watched.login_overdue(timeout).await })),

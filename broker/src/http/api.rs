@@ -3,11 +3,6 @@
 //! Invariant: every call runs with the caller's own permissions.
 
 use super::{HttpState, connection::Origin};
-use crate::{
-    listener::grpc::{self, DelegatedServices},
-    peers::Delegator,
-    service::{Context, ListenerKind, Principal, Readiness, security::Client},
-};
 use axum::{
     extract::{ConnectInfo, Request},
     http::{HeaderMap, StatusCode, header::AUTHORIZATION},
@@ -17,8 +12,13 @@ use axum::{
 use bytes::Bytes;
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_console::{Backend, Call, Connection, Console, Login, Site, Ticket, Topology};
+use cairn_grpc::{
+    listener::{self as grpc, DelegatedServices, login_status},
+    peers::Delegator,
+};
 use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
 use cairn_quorum::PeerAddress;
+use cairn_service::{Context, ListenerKind, Principal, Readiness, security::Client};
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -87,7 +87,7 @@ impl Connection for ClientConnection {
         };
         let (session, ticket) = match redeemed {
             Some(session) => (session, ticket.map(str::to_owned)),
-            None => (security.authenticate_request(&client, credentials).await?, None),
+            None => (security.authenticate_request(&client, credentials).await.map_err(login_status)?, None),
         };
         let context =
             Context { listener: ListenerKind::Http, ..grpc::context(headers, Principal::Session(session)) };
@@ -98,9 +98,11 @@ impl Connection for ClientConnection {
         let security = self.services()?.local.broker.security();
         let (text, lifetime) = match &login {
             Login::Password { user, password } => {
-                security.ticket_for_password(&self.client, (user, password)).await?
+                security.ticket_for_password(&self.client, user, password).await.map_err(login_status)?
             }
-            Login::Token(token) => security.ticket_for_token(&self.client, token).await?,
+            Login::Token(token) => {
+                security.ticket_for_token(&self.client, token).await.map_err(login_status)?
+            }
         };
         Ok(Ticket { text, lifetime })
     }
@@ -176,7 +178,7 @@ impl Backend for Caller {
         self.check_login().await?;
         let ApiServices { local, peers } = &self.services;
         let Some(remote) = broker.map(BrokerId).filter(|broker| *broker != local.broker.id()) else {
-            return local.call(self.context.clone(), (method, request), timeout).await;
+            return local.call(self.context.clone(), method, request, timeout).await;
         };
         let call = DelegatedCall {
             principal: self.principal().to_owned(),

@@ -1,10 +1,6 @@
 //! Admits a limited number of HTTP connections. When all slots are taken, a new connection evicts the one that has been idle
 //! longest, so idle or stalled clients cannot keep a probe waiting. A connection whose request is being handled is never evicted.
 
-use crate::{
-    service::{Certificates, ListenerPolicy, security::Client},
-    socket::{LazySocket, accept_tls},
-};
 use axum::{
     extract::{ConnectInfo, Request, connect_info::Connected},
     middleware::Next,
@@ -12,6 +8,11 @@ use axum::{
     serve::IncomingStream,
 };
 use cairn_base::clock::{Monotonic, SharedClock};
+use cairn_service::{
+    Certificates, ListenerPolicy,
+    security::Client,
+    socket::{LazySocket, accept_tls},
+};
 use parking_lot::Mutex;
 use std::{
     fmt, io,
@@ -48,8 +49,10 @@ pub(super) struct LimitedListener {
 impl LimitedListener {
     /// Serves `connections_max` connections at a time. One more may be accepted and wait for a slot.
     pub(super) fn new(
-        (listener, connections_max): (TcpListener, usize),
-        (policy, certificates): (Arc<ListenerPolicy>, Certificates),
+        listener: TcpListener,
+        connections_max: usize,
+        policy: Arc<ListenerPolicy>,
+        certificates: Certificates,
         clock: SharedClock,
     ) -> Self {
         Self {

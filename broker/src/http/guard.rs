@@ -1,7 +1,6 @@
 //! Authenticates and authorizes the requests of the routes that are not probes.
 
 use super::{HttpState, connection::Origin};
-use crate::service::{Access, Principal, security::LoginError};
 use axum::{
     extract::{ConnectInfo, Request, State},
     http::{
@@ -13,6 +12,7 @@ use axum::{
 };
 use cairn_access::Operation;
 use cairn_proto::access::NOT_AUTHENTICATED;
+use cairn_service::{Access, Principal, security::LoginError};
 
 /// Middleware that demands Describe on the cluster.
 pub(super) async fn require_describe(

@@ -7,10 +7,6 @@ mod guard;
 
 pub(crate) use api::ApiServices;
 
-use crate::{
-    service::{Broker, Certificates, ListenerPolicy, Readiness},
-    telemetry::metrics::Format,
-};
 use axum::{
     Extension, Router,
     extract::{Query, State},
@@ -23,6 +19,8 @@ use axum::{
     routing::get,
 };
 use cairn_base::clock::SystemClock;
+use cairn_service::{Broker, Certificates, ListenerPolicy, Readiness};
+use cairn_telemetry::metrics::Format;
 use connection::{LimitedListener, Origin, track_request};
 use serde::Deserialize;
 use std::sync::{Arc, OnceLock};
@@ -76,7 +74,7 @@ pub async fn serve(
         .layer(middleware::from_fn(track_request))
         .with_state(state);
     let listener =
-        LimitedListener::new((listener, connections_max), (policy, certificates), SystemClock::shared());
+        LimitedListener::new(listener, connections_max, policy, certificates, SystemClock::shared());
     axum::serve(listener, router.into_make_service_with_connect_info::<Origin>())
         .with_graceful_shutdown(stop.cancelled_owned())
         .await

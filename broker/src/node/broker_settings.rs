@@ -1,9 +1,7 @@
 //! The configuration as reported to clients: every key with its effective value.
 
-use crate::{
-    config::{Config, KEYS, Key, Kind, Machine},
-    service::{BrokerSetting, ConfigType},
-};
+use crate::config::{Config, KEYS, Key, Kind, Machine};
+use cairn_service::{BrokerSetting, ConfigType};
 use std::sync::LazyLock;
 
 /// Returns all keys, in the order of the key table.
@@ -37,7 +35,7 @@ fn config_type(kind: Kind) -> ConfigType {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::KAFKA_NAMES;
+    use cairn_service::KAFKA_NAMES;
 
     #[test]
     fn every_key_is_reported_and_defaults_are_marked() {

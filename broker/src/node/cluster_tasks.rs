@@ -2,23 +2,23 @@
 //! changes that its leaders request. A single broker runs the same tasks, which stay idle.
 
 use super::{descriptors::FileBudget, registration::WAIT_LOG_INTERVAL};
-use crate::{
-    config::{Config, Listen},
-    listener::grpc::{
-        DelegatedServices,
-        internal::{self, ForwardedLog, InternalServices},
-    },
-    peers::{GrpcRangeSource, GrpcTransport, ReplicationStreams},
-    service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair},
-    telemetry::metrics::Metrics,
-};
+use crate::config::{Config, Listen};
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerEpoch, BrokerId},
 };
+use cairn_grpc::{
+    listener::{
+        DelegatedServices,
+        internal::{self, ForwardedLog, InternalServices},
+    },
+    peers::{GrpcRangeSource, GrpcTransport, ReplicationStreams},
+};
 use cairn_metadata::{ClusterState, LivenessOptions};
 use cairn_quorum::{Controller, Handle, Heartbeats, HeartbeatsSetup, PeerTransport};
 use cairn_replication::Replicas;
+use cairn_service::{AppliedImages, Certificates, DiskReporter, IsrProposer, Repair};
+use cairn_telemetry::metrics::Metrics;
 use std::{
     future::Future,
     sync::{Arc, OnceLock},

@@ -1,16 +1,7 @@
 //! Builds each component from the configuration and assigns it to a thread. Contains only wiring.
 
 use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
-use crate::{
-    config::Config,
-    listener::{ConnectionLimits, grpc::GrpcOptions, kafka::KafkaOptions},
-    peers::GrpcTransport,
-    service::{
-        Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
-        MaintenanceThread, Readiness, Security, WaitingBroker,
-    },
-    telemetry::{metrics::Metrics, spans::Tracer},
-};
+use crate::config::Config;
 use cairn_base::{
     clock::SharedClock,
     ids::{DirectoryId, MetadataIndex},
@@ -20,8 +11,15 @@ use cairn_coordinator::{
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
 };
 use cairn_disk::{DataDirectory, SharedDisk, dir::ExtraDirectory};
+use cairn_grpc::{listener::GrpcOptions, peers::GrpcTransport};
+use cairn_kafka::KafkaOptions;
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
+use cairn_service::{
+    Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
+    MaintenanceThread, Readiness, Security, WaitingBroker, accept::ConnectionLimits,
+};
+use cairn_telemetry::{metrics::Metrics, spans::Tracer};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Semaphore, mpsc, watch},
@@ -57,7 +55,8 @@ impl CoordinatorTasks {
         self,
         tasks: &mut JoinSet<()>,
         broker: &Broker,
-        [resign, stop]: [&CancellationToken; 2],
+        resign: &CancellationToken,
+        stop: &CancellationToken,
     ) {
         tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
@@ -104,7 +103,7 @@ pub(super) fn broker(
         metrics: setup.metrics,
         tracer,
         lag_source: Box::new(queries.clone()),
-        balancer_peers: Box::new(queries),
+        balancer_peers: Arc::new(queries),
         directories: setup.directories,
         settings: broker_settings::from_config(setup.config),
     });
@@ -114,7 +113,8 @@ pub(super) fn broker(
 /// Builds the part of the broker that is available before registration.
 pub(super) fn waiting_broker(
     opened: &Stores,
-    (directory, directories): (&DataDirectory, Directories),
+    directory: &DataDirectory,
+    directories: Directories,
     clock: &SharedClock,
     security: Security,
 ) -> WaitingBroker {
@@ -222,7 +222,8 @@ fn grpc_options(config: &Config, connections: ConnectionLimits) -> GrpcOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{AdmissionError, MemoryPool};
+    use cairn_service::{AdmissionError, MemoryPool};
+    use futures_util::FutureExt as _;
 
     #[tokio::test]
     async fn large_requests_wait_only_for_each_other() {
@@ -242,8 +243,7 @@ mod tests {
         assert_eq!(admission.request_memory_used(), 116 << 20);
         assert!(batches(16 << 20).await.is_ok());
         let mut another = Box::pin(batches(17 << 20));
-        let waits = tokio::time::timeout(Duration::from_millis(20), &mut another).await.is_err();
-        assert!(waits, "both do not fit");
+        assert!(another.as_mut().now_or_never().is_none(), "both do not fit");
         drop(large);
         assert!(another.await.is_ok());
         assert!(matches!(batches((100 << 20) + 1).await, Err(AdmissionError::LimitExceeded { .. })));

@@ -2,11 +2,9 @@
 //! upper bounds: a low limit reduces them.
 
 use super::StartError;
-use crate::{
-    config::{Config, Listen},
-    service::ListenerKind,
-};
+use crate::config::{Config, Listen};
 use cairn_replication::WriteBufferOptions;
+use cairn_service::ListenerKind;
 use rustix::process::{Resource, getrlimit};
 
 /// Standard streams, event queues, listening sockets, locks and reserve files.

@@ -1,8 +1,8 @@
 //! Opens the event timeline at startup.
 
 use super::StartError;
-use crate::telemetry::timeline::{Timeline, Writer};
 use cairn_disk::{DataDirectory, SharedDisk};
+use cairn_telemetry::timeline::{Timeline, Writer};
 use std::sync::Arc;
 
 /// Loads the stored events. Returns the task that stores new ones.

@@ -1,12 +1,9 @@
 //! Decides what each HTTP listener serves.
 
 use super::descriptors::FileBudget;
-use crate::{
-    config::Config,
-    http::HttpOptions,
-    service::{Certificates, ListenerPolicy},
-};
+use crate::{config::Config, http::HttpOptions};
 use cairn_console::Site;
+use cairn_service::{Certificates, ListenerPolicy};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 /// Whether a listener serves the API and the console. A port that was opened for metrics must not start to accept anonymous
@@ -21,7 +18,8 @@ fn serves_api(setting: &str, policy: &ListenerPolicy, address: SocketAddr) -> bo
 /// The options of the listener that is bound to `address`.
 pub(super) fn http_options(
     config: &Config,
-    (policy, address): (Arc<ListenerPolicy>, SocketAddr),
+    policy: Arc<ListenerPolicy>,
+    address: SocketAddr,
     certificates: Certificates,
     budget: FileBudget,
 ) -> HttpOptions {
@@ -51,13 +49,14 @@ fn own_addresses(config: &Config) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{AuthMethods, ListenerKind};
+    use cairn_service::{AuthMethods, ListenerKind};
 
     #[test]
     fn open_listener_serves_the_api_only_on_request() {
         let serves = |setting, address: &str, plain| {
-            let (kind, auth) = (ListenerKind::Http, AuthMethods { plain, ..AuthMethods::default() });
-            let policy = ListenerPolicy { kind, name: "a".into(), address: String::new(), tls: false, auth };
+            let mut auth = AuthMethods::default();
+            auth.plain = plain;
+            let policy = ListenerPolicy::new(ListenerKind::Http, "a".into(), String::new(), false, auth);
             serves_api(setting, &policy, address.parse().unwrap())
         };
         assert!(serves("auto", "127.0.0.1:1", false) && serves("auto", "[::1]:1", false));

@@ -3,10 +3,10 @@
 //! A Kafka client learns that its leader or coordinator has moved from the response to its next request, and then moves silently. If it
 //! finds the connection closed instead, some clients (sarama) report an error to the application and rejoin their group.
 
-use crate::service::Broker;
 use cairn_base::ids::BrokerEpoch;
 use cairn_metadata::{BrokerRecord, ClusterState, Command};
 use cairn_quorum::Handle;
+use cairn_service::Broker;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 

@@ -18,33 +18,21 @@ mod linger;
 mod registration;
 mod security;
 mod sockets;
+mod startup;
 mod stores;
 
 pub use error::{NodeFailure, ShutdownError, StartError};
 
-use crate::{
-    config::Config,
-    http::{self, HttpState},
-    listener::{grpc, kafka},
-    service::{
-        Applier, Broker, DefaultsReporter, LevelRecorder, ListenerKind, ListenerPolicy, MaintenanceThread,
-        Phase, Security, WaitingBroker, diagnostics::Monitor,
-    },
-    socket::BoundListener,
-    telemetry::metrics::Metrics,
-};
-use cairn_base::{clock::SystemClock, ids::BrokerEpoch};
+use crate::config::Config;
+use cairn_base::ids::BrokerEpoch;
 use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk, dir::ExtraDirectory};
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
-use cluster_tasks::{ClusterTasks, Member};
-use descriptors::FileBudget;
+use cairn_service::{Broker, ListenerKind, ListenerPolicy, MaintenanceThread, Phase};
+use cluster_tasks::ClusterTasks;
 use error::{listener_failure, metadata_failure};
-use registration::{Registered, RegistrationSetup};
-use security::Announcement;
-use sockets::{Addresses, Sockets};
-use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc, time::Duration};
-use stores::{Stores, StoresSetup};
+use sockets::Addresses;
+use std::{net::SocketAddr, path::Path, time::Duration};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -91,157 +79,8 @@ impl Node {
     ///
     /// # Errors
     /// See [`StartError`]; everything that was opened is closed again.
-    #[expect(clippy::too_many_lines, reason = "the startup order is easier to check in one function")]
     pub async fn start_on(disk: SharedDisk, config: Config) -> Result<Self, StartError> {
-        let config = Arc::new(config);
-        let topic_defaults = config.parsed_topic_defaults().map_err(StartError::Process)?;
-        let budget = FileBudget::for_process(&config)?;
-        let options = components::listener_options(&config, budget);
-        let (clock, metrics) = (SystemClock::shared(), Metrics::new());
-        let mut sockets = Sockets::from_config(&config).await?;
-        let (mut security_options, bootstrap) = security::load(&config, sockets.policies(), &clock).await?;
-        security_options.open_listeners = std::mem::take(&mut sockets.open_listeners);
-        let certificates = security_options.certificates.clone();
-        let (directory, extra, last_shutdown) =
-            stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
-        let mut bound = sockets.bind().await?;
-        let named_listeners = std::mem::take(&mut bound.endpoints.named);
-        let stop = CancellationToken::new();
-        let state = HttpState::default();
-        let mut listeners = JoinSet::new();
-        let mut console_url = None;
-        for BoundListener { policy, sockets } in bound.http.drain(..) {
-            for socket in sockets {
-                let address = socket.local_addr().map_err(|error| StartError::Address(error.to_string()))?;
-                let listener = (Arc::clone(&policy), address);
-                let options = http_options::http_options(&config, listener, certificates.clone(), budget);
-                console_url = console_url.or_else(|| Some(options.site.as_ref()?.console_url(address)));
-                listeners.spawn(http::serve(socket, options, state.clone(), stop.clone()));
-            }
-        }
-        let (mut tasks, stop_tasks) = (JoinSet::new(), CancellationToken::new());
-        tasks.spawn(certificates.clone().reload_periodically(Arc::clone(&clock), stop_tasks.clone()));
-        state.readiness.set(Phase::Starting("recovering the data directory".into()));
-        let cluster_tasks =
-            ClusterTasks::new(directory.meta().broker, &config, metrics.clone(), certificates);
-        let store_setup = StoresSetup {
-            disk: Arc::clone(&disk),
-            config: &config,
-            budget,
-            clock: Arc::clone(&clock),
-            directory: &directory,
-            extra: &extra,
-            internal_address: bound.endpoints.internal.clone().unwrap_or_default(),
-            transport: cluster_tasks.transport(),
-        };
-        let mut peers = JoinSet::new();
-        let opened = stores::open_stores(store_setup, |metadata| {
-            if let Some(listener) = bound.internal.take() {
-                peers.spawn(cluster_tasks.serve(listener, metadata.clone(), budget));
-            }
-        })
-        .await?;
-        crate::telemetry::tracing::name_topics_from(opened.metadata.watch());
-        cluster_tasks.set_replicas(&opened.replicas);
-        state.readiness.set(Phase::Starting("registering the broker".into()));
-        let security =
-            Security::new(security_options, opened.metadata.watch(), Arc::clone(&clock), metrics.clone());
-        tasks.spawn(security.clone().run(stop_tasks.clone()));
-        cluster_tasks.spawn_controller(&mut tasks, &opened.metadata, &clock, &stop_tasks);
-        let rack = Some(config.rack.clone()).filter(|rack| !rack.is_empty());
-        let directories = components::directories(&directory, &extra, &disk);
-        let waiting =
-            components::waiting_broker(&opened, (&directory, directories.clone()), &clock, security.clone());
-        let session_timeout = Duration::from_millis(config.session_timeout_ms);
-        let setup = RegistrationSetup {
-            directory,
-            extra,
-            last_shutdown,
-            endpoints: bound.endpoints.clone(),
-            rack,
-            session_timeout,
-        };
-        let registered = tokio::select! {
-            registered = registration::register(&opened, setup, &state.readiness) => registered?,
-            never = serve_status_while_waiting(&bound.grpc, waiting, options.0.clone(), &metrics) => match never {},
-        };
-        state.readiness.set(Phase::Starting("waiting for the controller to unfence the broker".into()));
-        let Stores { metadata, replicas, .. } = opened;
-        let Registered { directory, extra, epoch, image } = registered;
-        let level = LevelRecorder::new(directory.meta().broker, epoch, directory.level_file());
-        let defaults = DefaultsReporter::new(directory.meta().broker, epoch, topic_defaults);
-        let (applier, images) =
-            Applier::start(metadata.clone(), replicas.clone(), level, defaults, image).await;
-        tasks.spawn(applier.run(stop_tasks.clone()));
-        let registration = (directory.meta().broker, epoch);
-        let announcement =
-            Announcement { metadata: metadata.clone(), registration, listeners: named_listeners, bootstrap };
-        // Clients need this broker's addresses as soon as it is unfenced.
-        if announcement.is_possible() {
-            announcement.run().await?;
-        }
-        let member =
-            Member { metadata: &metadata, replicas: &replicas, epoch, images: &images, stop: &stop_tasks };
-        let heartbeats = cluster_tasks.start(&mut tasks, member).await;
-        if announcement.bootstrap.is_some() {
-            state.readiness.set(Phase::Starting("storing the first users".into()));
-            announcement.run().await?;
-        } else {
-            let stop = stop_tasks.clone();
-            // It fails only if this process is replaced or its metadata closes, which `Node::failed` reports.
-            tasks.spawn(async move { drop(stop.run_until_cancelled(announcement.run()).await) });
-        }
-        let (broker, maintenance, coordinators) = components::broker(components::BrokerSetup {
-            config: &config,
-            clock,
-            directory: &directory,
-            directories,
-            metadata: metadata.clone(),
-            replicas: replicas.clone(),
-            images,
-            applied_everywhere: heartbeats.applied_everywhere(),
-            security,
-            readiness: state.readiness.clone(),
-            metrics,
-        })?;
-        tasks.spawn(events::open(&disk, &directory).await?.run(stop_tasks.clone()));
-        coordinators.spawn(&mut tasks, &broker, [&stop, &stop_tasks]);
-        tasks.spawn(broker.clone().watch_catch_up(stop_tasks.clone()));
-        tasks.spawn(broker.clone().adapt_catch_up(stop_tasks.clone()));
-        tasks.spawn(broker.clone().run_balancer(stop_tasks.clone()));
-        tasks.spawn(broker.clone().count_partition_changes(stop_tasks.clone()));
-        tasks.spawn(broker.clone().report_disk_load(heartbeats.clone(), stop_tasks.clone()));
-        let monitor = Monitor::new(broker.clone());
-        let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(config.api != "off"));
-        tasks.spawn(async { sampling.await.unwrap_or_default() });
-        let services = grpc::ClientServices::new(broker.clone(), &options.0, monitor);
-        let delegated = grpc::DelegatedServices::from(services.clone());
-        cluster_tasks.set_services(delegated.clone(), &config);
-        serve_clients(&mut listeners, (bound.grpc, bound.kafka), (&broker, services), options, &stop);
-        // This is the only place that sets them.
-        let _ = state.api.set(delegated.into());
-        let _ = state.broker.set(broker.clone());
-        state.readiness.set(Phase::Serving);
-        Ok(Self {
-            broker,
-            metadata,
-            replicas,
-            directory,
-            extra_directories: extra,
-            disk,
-            epoch,
-            addresses: bound.addresses,
-            console_url,
-            maintenance,
-            cluster_tasks,
-            heartbeats,
-            stop,
-            listeners,
-            peers,
-            stop_tasks,
-            tasks,
-            shutdown_timeout: Duration::from_millis(config.shutdown_timeout_ms),
-        })
+        startup::start(disk, config).await
     }
 
     /// Where gRPC clients connect; `None` when that listener is off.
@@ -353,39 +192,6 @@ impl Node {
         let mut peers = self.peers;
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_listeners(&mut peers)).await;
         closed
-    }
-}
-
-/// Serves only cluster status requests while startup waits for a lost quorum.
-async fn serve_status_while_waiting(
-    listeners: &[BoundListener],
-    broker: WaitingBroker,
-    options: grpc::GrpcOptions,
-    metrics: &Metrics,
-) -> Infallible {
-    if !listeners.is_empty() {
-        tokio::time::sleep(registration::WAIT_LOG_INTERVAL).await;
-        broker.await_quorum_loss().await;
-        if let Err(problem) = grpc::serve_waiting(listeners, broker, options, metrics.clone()).await {
-            tracing::warn!("{problem}");
-        }
-    }
-    std::future::pending().await
-}
-
-/// Starts the enabled client listeners.
-fn serve_clients(
-    listeners: &mut JoinSet<Result<(), String>>,
-    (grpc, kafka): (Vec<BoundListener>, Vec<BoundListener>),
-    (broker, services): (&Broker, grpc::ClientServices),
-    (grpc_options, kafka_options): (grpc::GrpcOptions, kafka::KafkaOptions),
-    stop: &CancellationToken,
-) {
-    if !grpc.is_empty() {
-        listeners.spawn(grpc::serve(grpc, services, grpc_options, stop.clone()));
-    }
-    if !kafka.is_empty() {
-        listeners.spawn(kafka::serve(kafka, broker.clone(), kafka_options, stop.clone()));
     }
 }
 

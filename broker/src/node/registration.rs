@@ -3,12 +3,11 @@
 //! quorum and logs why.
 
 use super::{StartError, stores::Stores};
-use crate::service::{Phase, Readiness};
 use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
 use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
-use cairn_metadata::ProposeError;
-use cairn_metadata::{ClusterState, Endpoints, Registration, Rejection};
+use cairn_metadata::{ClusterState, Endpoints, ProposeError, Registration, Rejection};
 use cairn_quorum::{Handle, JoinError, Joined};
+use cairn_service::{Phase, Readiness};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 

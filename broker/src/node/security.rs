@@ -1,13 +1,7 @@
 //! Loads the broker's security settings, and stores its named listeners and the first users in the metadata.
 
 use super::{StartError, registration::WAIT_LOG_INTERVAL};
-use crate::{
-    config::Config,
-    service::{
-        Certificates, ListenerPolicy,
-        security::{AuditLog, InternalTls, SecurityOptions, TlsFiles, Tokens},
-    },
-};
+use crate::config::Config;
 use cairn_access::Bootstrap;
 use cairn_base::{
     clock::SharedClock,
@@ -17,6 +11,10 @@ use cairn_base::{
 use cairn_metadata::{ClusterState, Command, NamedEndpoints, ProposeError, SecurityChange};
 use cairn_quorum::Handle;
 use cairn_security::jwt::Expected;
+use cairn_service::{
+    Certificates, ListenerPolicy,
+    security::{AuditLog, InternalTls, SecurityOptions, TlsFiles, Tokens},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -118,7 +116,7 @@ fn certificates(
             )?),
         }),
     };
-    Certificates::load((public, listeners), (internal, mode), clock)
+    Certificates::load(public, listeners, internal, mode, clock)
 }
 
 async fn tokens(config: &Config) -> Result<Option<Tokens>, String> {

@@ -2,12 +2,9 @@
 //! last.
 
 use super::{StartError, security};
-use crate::{
-    config::{ClientListener, Config, LISTENERS_KEY, Listen},
-    service::{ListenerKind, ListenerPolicy, security::InternalTls},
-    socket::BoundListener,
-};
+use crate::config::{ClientListener, Config, LISTENERS_KEY, Listen};
 use cairn_metadata::Endpoints;
+use cairn_service::{ListenerKind, ListenerPolicy, security::InternalTls, socket::BoundListener};
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -78,14 +75,14 @@ impl Sockets {
             if !policy.is_secure() {
                 let problem =
                     if policy.auth.is_none() { "nobody is authenticated" } else { "nothing is encrypted" };
-                sockets.check_exposure(&target, (&policy.to_string(), problem), config.insecure)?;
+                sockets.check_exposure(&target, &policy.to_string(), problem, config.insecure)?;
             }
             sockets.clients.push((Arc::new(policy), target));
         }
         if let Listen::At(address) = &config.listen_internal {
             let target = resolve("listen-internal", address, config.advertise_internal.clone()).await?;
             if security::internal_mode(config)? != InternalTls::Require {
-                sockets.check_exposure(&target, ("internal", "nobody is authenticated"), config.insecure)?;
+                sockets.check_exposure(&target, "internal", "nobody is authenticated", config.insecure)?;
             }
             sockets.internal = Some(target);
         }
@@ -97,7 +94,8 @@ impl Sockets {
     fn check_exposure(
         &mut self,
         target: &ListenAddress,
-        (name, problem): (&str, &str),
+        name: &str,
+        problem: &str,
         is_allowed: bool,
     ) -> Result<(), StartError> {
         let ListenAddress { key, address, resolved, .. } = target;
@@ -164,6 +162,7 @@ impl Bound {
                 &mut endpoints.named.entry(policy.name.clone()).or_default().kafka,
                 kafka_address(target, local),
             ),
+            (kind, _) => unreachable!("the configuration has no listener of the kind {kind:?}"),
         };
         *endpoint = Some(advertised_or(target.advertised.clone(), local));
         list.push(listener);

@@ -23,8 +23,19 @@ const REEXPORTED_CRATES: &[(&str, &str)] = &[
     ("cairn_broker::storage", "cairn_storage"),
 ];
 
+/// Like [`REEXPORTED_CRATES`], for modules whose submodules have the same names under both paths.
+const REEXPORTED_MODULES: &[(&str, &str)] = &[
+    ("cairn_broker::listener::accept", "cairn_service::accept"),
+    ("cairn_broker::listener::grpc", "cairn_grpc::listener"),
+    ("cairn_broker::listener::kafka", "cairn_kafka"),
+    ("cairn_broker::peers", "cairn_grpc::peers"),
+    ("cairn_broker::service", "cairn_service"),
+    ("cairn_broker::socket", "cairn_service::socket"),
+    ("cairn_broker::telemetry", "cairn_telemetry"),
+];
+
 /// Parses a level or comma-separated directives. The error explains what is wrong.
-pub(crate) fn parse(text: &str) -> Result<EnvFilter, String> {
+pub fn parse(text: &str) -> Result<EnvFilter, String> {
     const LEVELS: &str = "use error, warn, info, debug, trace, off or TARGET=LEVEL";
     let mut directives: Vec<String> =
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(with_standard_level).collect();
@@ -71,11 +82,16 @@ fn split_target(directive: &str) -> (&str, &str) {
 fn expand(directives: Vec<String>) -> Vec<String> {
     let mut by_specificity: Vec<(&str, &str)> =
         directives.iter().map(|directive| split_target(directive)).collect();
-    by_specificity.sort_by_key(|(target, _)| target.len());
+    let is_crate_of =
+        |target: &str, name: &str| name.split_once("::").is_some_and(|(root, _)| root == target);
+    by_specificity.sort_by_key(|(target, _)| {
+        (REEXPORTED_MODULES.iter().any(|(_, name)| is_crate_of(target, name)), target.len())
+    });
     let mut expanded = Vec::new();
     for (target, rest) in by_specificity {
-        for (module, name) in REEXPORTED_CRATES {
-            if module.starts_with(target) && !name.starts_with(target) {
+        for entry @ (module, name) in REEXPORTED_CRATES.iter().chain(REEXPORTED_MODULES) {
+            // A directive for a crate is repeated for its modules, to override those that `cairn_broker` added.
+            if module.starts_with(target) && !name.starts_with(target) || is_crate_of(target, name) {
                 expanded.push(format!("{name}{rest}"));
             } else if let Some(submodule) = target.strip_prefix(module).filter(|path| path.starts_with("::"))
             {
@@ -83,7 +99,7 @@ fn expand(directives: Vec<String>) -> Vec<String> {
                 // The crate may not have this submodule. A request for detail therefore covers the whole crate, but a
                 // request for less output must not hide the crate's other warnings.
                 let level = rest.rsplit_once('=').map_or(Ok(LevelFilter::TRACE), |(_, level)| level.parse());
-                if level.is_ok_and(|level| level >= LevelFilter::DEBUG) {
+                if REEXPORTED_CRATES.contains(entry) && level.is_ok_and(|level| level >= LevelFilter::DEBUG) {
                     expanded.push(format!("{name}{rest}"));
                 }
             }
@@ -123,12 +139,21 @@ mod tests {
 
     #[test]
     fn broker_target_covers_the_reexported_crates() {
-        for (_, name) in REEXPORTED_CRATES {
+        for (_, name) in REEXPORTED_CRATES.iter().chain(REEXPORTED_MODULES) {
             assert!(has("info,cairn_broker=debug", &format!("{name}=debug")), "{name}");
         }
         assert!(has("cairn_broker::metadata=trace", "cairn_quorum=trace"));
         assert!(has("cairn_broker::storage::journal=debug", "cairn_storage=debug"));
         assert_eq!(effective("cairn_broker::node=debug").len(), 2);
+    }
+
+    #[test]
+    fn listener_and_service_targets_select_only_their_modules() {
+        assert!(has("cairn_broker::listener=debug", "cairn_kafka=debug"));
+        assert!(!has("cairn_broker::listener=debug", "cairn_grpc::peers=debug"));
+        let fetch = "cairn_broker::service::fetch=debug";
+        assert!(has(fetch, "cairn_service::fetch=debug") && !has(fetch, "cairn_service=debug"));
+        assert!(has("cairn_grpc=warn,cairn_broker=debug", "cairn_grpc::peers=warn"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 
 /// Returns a connector for `http` and `https` URLs. Reads the system's certificates, so it blocks.
-pub(crate) fn connector() -> Result<HttpsConnector<HttpConnector>, String> {
+pub fn connector() -> Result<HttpsConnector<HttpConnector>, String> {
     let config = cairn_security::tls::system_client_config().map_err(|error| error.to_string())?;
     Ok(HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1().build())
 }

@@ -1,8 +1,12 @@
 //! The broker's tracing output, event timeline, metrics and OpenTelemetry spans.
 
-pub(crate) mod filter;
-pub(crate) mod https;
+#[doc(hidden)]
+pub mod filter;
+#[doc(hidden)]
+pub mod https;
+mod line;
 pub mod metrics;
 pub mod spans;
-pub(crate) mod timeline;
+#[doc(hidden)]
+pub mod timeline;
 pub mod tracing;

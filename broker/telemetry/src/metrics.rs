@@ -9,10 +9,10 @@ mod requests;
 mod values;
 mod writer;
 
-pub(crate) use format::Format;
-pub(crate) use process::ProcessUsage;
-pub(crate) use requests::{ApiMeter, ApiTotals, RequestMeters};
-pub(crate) use values::{
+pub use format::Format;
+pub use process::ProcessUsage;
+pub use requests::{ApiMeter, ApiTotals, RequestMeters};
+pub use values::{
     BrokerState, ClusterValues, GroupValues, LagValues, Limited, PartitionChanges, Snapshot, TopicValues,
     TransactionValues,
 };
@@ -92,7 +92,8 @@ impl Metrics {
     }
 
     /// Renders the response to one scrape as OpenMetrics text.
-    pub(crate) fn render_snapshot(&self, snapshot: Snapshot) -> Result<String, fmt::Error> {
+    #[doc(hidden)]
+    pub fn render_snapshot(&self, snapshot: Snapshot) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Exposition { metrics: self.clone(), snapshot }));
         let mut out = String::new();

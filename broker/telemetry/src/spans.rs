@@ -38,7 +38,8 @@ pub struct Tracer {
 
 impl Tracer {
     /// Starts the exporter that the `OTEL_*` variables describe. Returns `None` if they name none.
-    pub(crate) fn from_environment(broker_id: u32, clock: SharedClock) -> Result<Option<Self>, String> {
+    #[doc(hidden)]
+    pub fn from_environment(broker_id: u32, clock: SharedClock) -> Result<Option<Self>, String> {
         let provider = export::provider(broker_id)?;
         Ok(provider.map(|provider| Self {
             tracer: Arc::new(provider.tracer("cairn-broker")),
@@ -48,7 +49,8 @@ impl Tracer {
     }
 
     /// Begins to follow a batch.
-    pub(crate) fn begin(&self, topic: &str, request: &ProduceRequest) -> Arc<BatchTrace> {
+    #[doc(hidden)]
+    pub fn begin(&self, topic: &str, request: &ProduceRequest) -> Arc<BatchTrace> {
         let attributes = vec![
             KeyValue::new("messaging.system", "cairn"),
             KeyValue::new("messaging.destination.name", topic.to_owned()),
@@ -66,7 +68,8 @@ impl Tracer {
     }
 
     /// Exports the remaining spans. Blocks.
-    pub(crate) fn shutdown(&self) {
+    #[doc(hidden)]
+    pub fn shutdown(&self) {
         // The exporter has logged any failure.
         let _ = self.provider.shutdown_with_timeout(FLUSH_TIMEOUT);
     }
@@ -81,7 +84,8 @@ struct Stages {
 }
 
 /// One batch in flight.
-pub(crate) struct BatchTrace {
+#[doc(hidden)]
+pub struct BatchTrace {
     tracer: Tracer,
     attributes: Vec<KeyValue>,
     waits_for_replicas: bool,
@@ -92,7 +96,7 @@ pub(crate) struct BatchTrace {
 
 impl BatchTrace {
     /// Records the spans of the completed batch.
-    pub(crate) fn finish(&self, outcome: &Result<Produced, ProduceError>) {
+    pub fn finish(&self, outcome: &Result<Produced, ProduceError>) {
         match self.parents.get().filter(|parents| !parents.is_empty()) {
             Some(parents) => parents.iter().for_each(|parent| {
                 self.record(&Context::new().with_remote_span_context(parent.clone()), outcome)

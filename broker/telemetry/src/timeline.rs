@@ -8,7 +8,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-use super::tracing::Line;
+use super::line::Line;
 use cairn_disk::SharedDisk;
 use files::Files;
 use parking_lot::Mutex;
@@ -41,26 +41,26 @@ static SUBMITTED: Queue = Queue::new();
 static CURRENT: Mutex<Option<Timeline>> = Mutex::new(None);
 
 /// The timeline of the broker in this process, once it has started.
-pub(crate) fn current() -> Option<Timeline> {
+pub fn current() -> Option<Timeline> {
     CURRENT.lock().clone()
 }
 
 /// Something that happened. Stored as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Event {
-    pub(crate) time_ms: i64,
-    pub(crate) level: String,
-    pub(crate) kind: String,
-    pub(crate) message: String,
-    pub(crate) fields: BTreeMap<String, String>,
+pub struct Event {
+    pub time_ms: i64,
+    pub level: String,
+    pub kind: String,
+    pub message: String,
+    pub fields: BTreeMap<String, String>,
 }
 
 /// A position in the timeline of one broker process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cursor {
-    pub(crate) incarnation: u64,
+pub struct Cursor {
+    pub incarnation: u64,
     /// The number of events before this position.
-    pub(crate) position: u64,
+    pub position: u64,
 }
 
 /// An event as a line of JSON, with its newline.
@@ -130,7 +130,7 @@ impl Recent {
 
 /// The events of this broker. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     queue: &'static Queue,
     incarnation: u64,
     recent: Arc<Mutex<Recent>>,
@@ -139,7 +139,7 @@ pub(crate) struct Timeline {
 impl Timeline {
     /// Loads the stored events of a data directory, skipping what cannot be read, and makes the result the
     /// [`current`] timeline. Returns the task that stores new events. Blocking.
-    pub(crate) fn open(disk: SharedDisk, directory: PathBuf) -> Writer {
+    pub fn open(disk: SharedDisk, directory: PathBuf) -> Writer {
         let (timeline, writer) = Self::open_with(&SUBMITTED, disk, directory);
         *CURRENT.lock() = Some(timeline);
         writer
@@ -156,7 +156,7 @@ impl Timeline {
 
     /// Returns the last `limit` events after `cursor` that are not older than `since_ms`, and the cursor for the next
     /// call. Ignores a cursor from another process.
-    pub(crate) fn list(&self, since_ms: i64, cursor: Cursor, limit: usize) -> (Vec<Event>, Cursor) {
+    pub fn list(&self, since_ms: i64, cursor: Cursor, limit: usize) -> (Vec<Event>, Cursor) {
         let start = if cursor.incarnation == self.incarnation { cursor.position } else { 0 };
         let (lines, position) = self.lines_from(start, since_ms);
         let newest = lines.iter().skip(lines.len().saturating_sub(limit));
@@ -177,7 +177,7 @@ impl Timeline {
 }
 
 /// The task that stores a timeline's new events.
-pub(crate) struct Writer {
+pub struct Writer {
     timeline: Timeline,
     files: Files,
     /// The position up to which the events are in the files.
@@ -187,7 +187,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Runs until `stop` is cancelled, and then stores the remaining events. Sleeps while there are no events.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    pub async fn run(mut self, stop: CancellationToken) {
         loop {
             let is_last = stop.is_cancelled();
             let stored = tokio::task::spawn_blocking(move || {

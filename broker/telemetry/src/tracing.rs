@@ -5,9 +5,8 @@
 //! only way to record an event, in any crate: `tracing::warn!(event = "disk_full", path, "the disk is full")`.
 
 mod limiter;
-mod line;
 
-pub(crate) use line::{Line, timestamp};
+pub use crate::line::{Line, timestamp};
 
 use super::{filter, timeline};
 use cairn_base::{
@@ -49,14 +48,16 @@ pub enum Format {
 
 /// The log filter, in the syntax of the key `log-level`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LogLevel {
-    pub(crate) current: String,
-    pub(crate) configured: String,
+#[doc(hidden)]
+pub struct LogLevel {
+    pub current: String,
+    pub configured: String,
 }
 
 /// Why the log level cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LogLevelError {
+#[doc(hidden)]
+pub enum LogLevelError {
     #[error("invalid log level: {0}")]
     Invalid(String),
     #[error("this broker is embedded in a program that controls the logging")]
@@ -70,23 +71,24 @@ struct Filter {
 
 /// Writes lines to stderr.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Printer {
-    pub(crate) format: Format,
+#[doc(hidden)]
+pub struct Printer {
+    pub format: Format,
     /// `None` until the configuration is read.
-    pub(crate) broker_id: Option<u32>,
+    pub broker_id: Option<u32>,
 }
 
 impl Printer {
     /// Formats a line, with its newline.
-    pub(crate) fn render(self, line: &Line) -> String {
+    pub fn render(self, line: &Line) -> String {
         match self.format {
-            Format::Text => line.text(&line::timestamp(), self.broker_id, has_colours()),
-            Format::Json => line.json(&line::timestamp(), self.broker_id),
+            Format::Text => line.text(&timestamp(), self.broker_id, has_colours()),
+            Format::Json => line.json(&timestamp(), self.broker_id),
         }
     }
 
     /// Prints a line regardless of the log level. Ignores a closed pipe.
-    pub(crate) fn print(self, line: &Line) {
+    pub fn print(self, line: &Line) {
         let _ = stderr().write_all(self.render(line).as_bytes());
     }
 }
@@ -127,7 +129,8 @@ pub fn start(format: Format, directives: &str) -> Result<(), String> {
 }
 
 /// Like [`start`], with the broker id for every line.
-pub(crate) fn start_with(printer: Printer, directives: &str) -> Result<(), String> {
+#[doc(hidden)]
+pub fn start_with(printer: Printer, directives: &str) -> Result<(), String> {
     let filter =
         filter::parse(directives).map_err(|reason| format!("log-level is {directives:?}: {reason}"))?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -147,7 +150,8 @@ pub(crate) fn start_with(printer: Printer, directives: &str) -> Result<(), Strin
 }
 
 /// Prints panics as log lines. The hook bypasses the subscriber, whose locks the panicking thread may hold.
-pub(crate) fn print_panics(printer: Printer) {
+#[doc(hidden)]
+pub fn print_panics(printer: Printer) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
         let mut line = Line::new(Level::ERROR, panic.to_string()).with("thread", thread.name());
@@ -160,12 +164,14 @@ pub(crate) fn print_panics(printer: Printer) {
 }
 
 /// Returns the log level of this process.
-pub(crate) fn level() -> Result<LogLevel, LogLevelError> {
+#[doc(hidden)]
+pub fn level() -> Result<LogLevel, LogLevelError> {
     Ok(FILTER.get().ok_or(LogLevelError::Unmanaged)?.lock().level.clone())
 }
 
 /// Changes the log level of this process. `None` restores the configured level.
-pub(crate) fn set_level(directives: Option<&str>) -> Result<LogLevel, LogLevelError> {
+#[doc(hidden)]
+pub fn set_level(directives: Option<&str>) -> Result<LogLevel, LogLevelError> {
     if directives.is_some_and(|text| text.len() > LEVEL_BYTES_MAX) {
         return Err(LogLevelError::Invalid(format!("it is longer than {LEVEL_BYTES_MAX} bytes")));
     }
@@ -179,7 +185,8 @@ pub(crate) fn set_level(directives: Option<&str>) -> Result<LogLevel, LogLevelEr
 
 /// Makes lines that have the field `topic_id` show the topic's name instead. The lower layers know only ids. Code that
 /// holds a borrow of `images` must not log that field.
-pub(crate) fn name_topics_from(images: watch::Receiver<Arc<ClusterState>>) {
+#[doc(hidden)]
+pub fn name_topics_from(images: watch::Receiver<Arc<ClusterState>>) {
     *IMAGES.lock() = Some(images);
 }
 

@@ -4,13 +4,14 @@ use super::{
     Services,
     call::rejection_status,
     diagnostics::{microseconds, milliseconds},
+    service_macro::grpc_service,
 };
-use crate::service::{Access, PartitionLag, diagnostics::Monitor};
 use cairn_access::Operation;
 use cairn_proto::internal_v1::{
     self as wire,
     activity_server::{Activity, ActivityServer},
 };
+use cairn_service::{Access, PartitionLag, diagnostics::Monitor};
 use tonic::{Request, Response, Status};
 
 /// The state of the service.
@@ -24,8 +25,14 @@ pub(super) fn server(services: Services, monitor: Monitor) -> ActivityServer<Act
     ActivityServer::new(ActivityService { services, monitor })
 }
 
-#[tonic::async_trait]
-impl Activity for ActivityService {
+grpc_service! {
+    impl Activity for ActivityService {
+        fn get_history(wire::HistoryRequest) -> wire::History;
+        fn get_lag(wire::GroupLagRequest) -> wire::GroupLags;
+    }
+}
+
+impl ActivityService {
     async fn get_history(
         &self,
         request: Request<wire::HistoryRequest>,

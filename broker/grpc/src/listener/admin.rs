@@ -10,20 +10,39 @@ use super::{
     Services,
     convert::{self, InvalidField, saturating_u32},
     error_code::{CodeAndMessage, ToErrorCode, success},
-};
-use crate::service::{
-    Access, AdmissionError, ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic,
-    NewTopic, TopicChange, TopicError,
+    service_macro::grpc_service,
 };
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{LossEvent, PartitionRecord, Reason, Topic};
 use cairn_proto::v1::{self, ErrorCode, admin_server::Admin};
 use cairn_replication::PartitionStatus;
+use cairn_service::{
+    Access, AdmissionError, ConfigSource, Context, CreatedTopic, Deletion, DescribedConfig, DescribedTopic,
+    NewTopic, TopicChange, TopicError,
+};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl Admin for Services {
+grpc_service! {
+    impl Admin for Services {
+        fn create_topic(v1::CreateTopicRequest) -> v1::CreateTopicResponse;
+        fn delete_topic(v1::DeleteTopicRequest) -> v1::DeleteTopicResponse;
+        fn alter_topic(v1::AlterTopicRequest) -> v1::AlterTopicResponse;
+        fn list_topics(v1::ListTopicsRequest) -> v1::ListTopicsResponse;
+        fn describe_topic(v1::DescribeTopicRequest) -> v1::DescribeTopicResponse;
+        fn delete_records(v1::DeleteRecordsRequest) -> v1::DeleteRecordsResponse;
+        fn alter_reassignments(v1::AlterReassignmentsRequest) -> v1::AlterReassignmentsResponse;
+        fn list_reassignments(v1::ListReassignmentsRequest) -> v1::ListReassignmentsResponse;
+        fn drain_broker(v1::DrainBrokerRequest) -> v1::DrainBrokerResponse;
+        fn remove_broker(v1::RemoveBrokerRequest) -> v1::RemoveBrokerResponse;
+        fn elect_leaders(v1::ElectLeadersRequest) -> v1::ElectLeadersResponse;
+        fn describe_quorum(v1::DescribeQuorumRequest) -> v1::DescribeQuorumResponse;
+        fn add_voter(v1::AddVoterRequest) -> v1::ChangeVotersResponse;
+        fn remove_voter(v1::RemoveVoterRequest) -> v1::ChangeVotersResponse;
+    }
+}
+
+impl Services {
     async fn create_topic(
         &self,
         request: Request<v1::CreateTopicRequest>,
@@ -274,7 +293,7 @@ fn description(described: &DescribedTopic, configs: &[DescribedConfig]) -> v1::D
         topic: Some(summary(&described.topic)),
         configs: configs.iter().map(config).collect(),
         partitions: numbered
-            .map(|((index, record), (status, reasons))| partition(index, record, (status.as_ref(), reasons)))
+            .map(|((index, record), (status, reasons))| partition(index, record, status.as_ref(), reasons))
             .collect(),
     }
 }
@@ -297,7 +316,8 @@ fn config(described: &DescribedConfig) -> v1::ConfigEntry {
 fn partition(
     index: PartitionIndex,
     record: &PartitionRecord,
-    (status, reasons): (Option<&PartitionStatus>, &[Reason]),
+    status: Option<&PartitionStatus>,
+    reasons: &[Reason],
 ) -> v1::PartitionDescription {
     let mut problems: Vec<String> =
         reasons.iter().map(|reason| format!("{reason}. {}", reason.advice())).collect();
@@ -305,7 +325,7 @@ fn partition(
     let numbers = |set: &cairn_metadata::BrokerSet| set.iter().map(BrokerId::get).collect();
     v1::PartitionDescription {
         partition: index.get(),
-        leader: leader(record),
+        leader: convert::leader(record),
         leader_epoch: record.leader_epoch.get(),
         partition_epoch: record.partition_epoch.get(),
         replicas: numbers(&record.replicas),
@@ -328,9 +348,4 @@ fn loss_event(event: &LossEvent) -> v1::LossEvent {
         replica: event.replica.get(),
         cause: event.cause.to_string(),
     }
-}
-
-/// The leader's id, or -1 if there is none.
-pub(super) fn leader(record: &PartitionRecord) -> i32 {
-    record.leader.and_then(|leader| i32::try_from(leader.get()).ok()).unwrap_or(-1)
 }

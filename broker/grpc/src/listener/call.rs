@@ -1,8 +1,8 @@
 //! A call's context and deadline, and the statuses that end a call.
 
 use super::Services;
-use crate::service::{AdmissionError, Broker, Context};
 use cairn_proto::transactions::TRANSACTIONAL_ID_HEADER;
+use cairn_service::{AdmissionError, Broker, Context};
 use std::time::Duration;
 use tonic::{Extensions, Request, Status, metadata::MetadataMap};
 

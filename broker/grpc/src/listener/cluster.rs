@@ -1,13 +1,11 @@
 //! The `Cluster` service: streams routing updates and reports the cluster's status.
 
 use super::{
-    Services, admin,
+    Services,
     call::{context_of, rejection_status, shutting_down, while_logged_in},
-    convert::saturating_u32,
+    convert::{self, saturating_u32},
     error_code::ToErrorCode,
-};
-use crate::service::{
-    Access, ClusterStatus, DirectoryUsage, MetadataUpdate, Principal, Security, WatchSession,
+    service_macro::grpc_service,
 };
 use cairn_access::Operation;
 use cairn_base::{
@@ -16,25 +14,32 @@ use cairn_base::{
 };
 use cairn_metadata::{BrokerRecord, ClusterState, Reason, Topic};
 use cairn_proto::{
+    CHECK_QUORUM_HEADER,
     access::NOT_AUTHORIZED,
     v1::{self, cluster_server::Cluster},
 };
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
+use cairn_service::{
+    Access, ClusterStatus, DirectoryUsage, MetadataUpdate, Principal, Security, WatchSession,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// A `Status` request with this header makes the broker contact every voter. Clients also call `Status` to connect, which must not
-/// wait for an unreachable voter.
-const CHECK_QUORUM_HEADER: &str = "cairn-check-quorum";
-
 type ToClient = mpsc::Sender<Result<v1::WatchResponse, Status>>;
 
-#[tonic::async_trait]
-impl Cluster for Services {
-    type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
+type WatchStream = ReceiverStream<Result<v1::WatchResponse, Status>>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+grpc_service! {
+    impl Cluster for Services {
+        type WatchStream = WatchStream;
+        fn watch(v1::WatchRequest) -> WatchStream;
+        fn status(v1::StatusRequest) -> v1::StatusResponse;
+    }
+}
+
+impl Services {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<WatchStream>, Status> {
         let context = context_of(request.extensions());
         let v1::WatchRequest { topics, cluster_id: seen_cluster, seen_index } = request.into_inner();
         // Ignore an index that the client saw from another cluster at this address.
@@ -45,7 +50,7 @@ impl Cluster for Services {
         let (to_client, responses) = mpsc::channel(1);
         let services = self.clone();
         self.streams.spawn(async move {
-            let push = push_updates(&services, (session, context.principal.listener_name()), &to_client);
+            let push = push_updates(&services, session, context.principal.listener_name(), &to_client);
             if let Err(status) = while_logged_in(&services.broker, &context, push).await {
                 // The send fails only if the client has disconnected.
                 let _ = to_client.send(Err(status)).await;
@@ -65,9 +70,11 @@ impl Cluster for Services {
         };
         let response = match status {
             Ok(status) => status_response(
-                (self.broker.id(), self.broker.level_limit()),
+                self.broker.id(),
+                self.broker.level_limit(),
                 status,
-                (self.broker.security(), &context.principal),
+                self.broker.security(),
+                &context.principal,
             ),
             Err(error) => {
                 let (error, message) = error.code_and_message();
@@ -80,7 +87,8 @@ impl Cluster for Services {
 
 async fn push_updates(
     services: &Services,
-    (mut session, listener): (WatchSession, &str),
+    mut session: WatchSession,
+    listener: &str,
     to_client: &ToClient,
 ) -> Result<(), Status> {
     let draining = services.broker.admission().draining().clone();
@@ -128,7 +136,7 @@ pub(super) fn routing(topic: &Topic) -> v1::TopicRouting {
     let partition = |(index, record): (cairn_base::ids::PartitionIndex, &cairn_metadata::PartitionRecord)| {
         v1::PartitionRouting {
             partition: index.get(),
-            leader: admin::leader(record),
+            leader: convert::leader(record),
             leader_epoch: record.leader_epoch.get(),
             isr: record.isr.iter().map(BrokerId::get).collect(),
         }
@@ -149,11 +157,13 @@ fn max_message_bytes(topic: &Topic) -> u32 {
 /// Builds the status response for one caller. Every client calls `Status` to connect, so one that may not describe the cluster
 /// still receives the cluster id and the brokers' addresses.
 pub(super) fn status_response(
-    own: (BrokerId, FeatureLevel),
+    own_id: BrokerId,
+    level_limit: FeatureLevel,
     status: ClusterStatus,
-    (security, principal): (&Security, &Principal),
+    security: &Security,
+    principal: &Principal,
 ) -> v1::StatusResponse {
-    let full = full_status(own, status, principal.listener_name());
+    let full = full_status(own_id, level_limit, status, principal.listener_name());
     if security.permissions(principal).allows(Access::cluster(Operation::Describe)) {
         return full;
     }
@@ -185,7 +195,8 @@ pub(super) fn status_response(
 
 /// `own_id` is the responding broker, which knows only its own disk's state.
 fn full_status(
-    (own_id, level_limit): (BrokerId, FeatureLevel),
+    own_id: BrokerId,
+    level_limit: FeatureLevel,
     status: ClusterStatus,
     listener: &str,
 ) -> v1::StatusResponse {

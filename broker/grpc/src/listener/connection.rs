@@ -2,7 +2,7 @@
 //! timeout.
 
 use super::silence::SilenceTimer;
-use crate::{listener::ConnectionSlot, service::security::Client, socket::LazySocket};
+use cairn_service::{accept::ConnectionSlot, security::Client, socket::LazySocket};
 use std::{
     io,
     pin::Pin,
@@ -35,7 +35,7 @@ struct Handshake {
 
 impl Connection {
     /// Wraps an accepted socket.
-    pub(super) fn new((stream, slot): (TcpStream, ConnectionSlot), handshake_timeout: Duration) -> Self {
+    pub(super) fn new(stream: TcpStream, slot: ConnectionSlot, handshake_timeout: Duration) -> Self {
         let deadline = Box::pin(tokio::time::sleep(handshake_timeout));
         let handshake = Some(Handshake { deadline, bytes_missing: PREFACE_BYTES });
         Self { stream, handshake, silence: None, _slot: slot }
@@ -128,11 +128,54 @@ impl AsyncWrite for Connection {
 #[derive(Clone)]
 pub(crate) struct Origin(pub(super) Option<Arc<Client>>);
 
-impl Connected for LazySocket<Connection> {
+/// An accepted socket, which gives each of its calls their [`Origin`].
+pub(super) struct ServerSocket(pub(super) LazySocket<Connection>);
+
+impl AsyncRead for ServerSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for ServerSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+impl Connected for ServerSocket {
     type ConnectInfo = Origin;
 
     fn connect_info(&self) -> Origin {
-        Origin(self.client.clone())
+        Origin(self.0.client.clone())
     }
 }
 

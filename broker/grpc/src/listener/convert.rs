@@ -2,8 +2,8 @@
 
 use super::error_code::ToErrorCode;
 use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
-use cairn_proto::v1;
-use cairn_proto::v1::ErrorCode;
+use cairn_metadata::PartitionRecord;
+use cairn_proto::v1::{self, ErrorCode};
 use cairn_replication::{AbortedTransaction, Isolation};
 
 /// A request field with an invalid value.
@@ -78,4 +78,9 @@ pub(super) fn aborted(aborted: &[AbortedTransaction]) -> Vec<v1::AbortedTransact
         first_offset: aborted.first_offset.get(),
     };
     aborted.iter().map(encode).collect()
+}
+
+/// The leader's id, or -1 if there is none.
+pub(super) fn leader(record: &PartitionRecord) -> i32 {
+    record.leader.and_then(|leader| i32::try_from(leader.get()).ok()).unwrap_or(-1)
 }

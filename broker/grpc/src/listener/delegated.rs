@@ -2,19 +2,21 @@
 //! Each call passes the same checks as one from the gRPC listener.
 
 use super::{ClientServices, activity, call::rejection_status, cluster, guard};
-use crate::service::{Broker, Context, security::TopicAccessError};
 use axum::{body::Body, extract::Request};
 use bytes::{Buf as _, Bytes};
 use cairn_access::Operation;
 use cairn_proto::{framing::PREFIX_BYTES, v1};
+use cairn_service::{Broker, Context, TopicAccessError};
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use std::{convert::Infallible, time::Duration};
 use tonic::{Code, Status, codegen::Service as _, service::Routes};
 
 /// The client services, and those that only the HTTP API uses. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct DelegatedServices {
-    pub(crate) broker: Broker,
+#[doc(hidden)]
+pub struct DelegatedServices {
+    pub broker: Broker,
     routes: Routes,
 }
 
@@ -27,10 +29,21 @@ impl From<ClientServices> for DelegatedServices {
 
 impl DelegatedServices {
     /// Calls `method`, a path such as `/cairn.v1.Admin/ListTopics`, with an encoded request.
-    pub(crate) async fn call(
+    pub fn call<'a>(
+        &'a self,
+        context: Context,
+        method: &'a str,
+        message: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(self.route_call(context, method, message, timeout))
+    }
+
+    async fn route_call(
         &self,
         context: Context,
-        (method, message): (&str, Bytes),
+        method: &str,
+        message: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Status> {
         let length =
@@ -55,7 +68,7 @@ impl DelegatedServices {
     }
 
     /// Returns the leaders of a topic's partitions, or `None` if this broker does not know the topic.
-    pub(crate) fn routing(&self, context: &Context, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
+    pub fn routing(&self, context: &Context, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {
         let view = self.broker.view(context).map_err(|rejection| rejection_status(&rejection))?;
         match view.topic(Operation::Describe, topic) {
             Ok(topic) => Ok(Some(cluster::routing(topic))),

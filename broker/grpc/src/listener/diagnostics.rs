@@ -1,16 +1,7 @@
 //! The `Diagnostics` service: probes the other brokers and converts this broker's report about itself.
 
-use super::{Services, call::rejection_status, convert::saturating_u32};
-use crate::{
-    peers::GrpcTransport,
-    service::{
-        Access, GroupStats,
-        diagnostics::{
-            DiskState, GroupActivity, Monitor, Sample, SelfReport, Shortage, TopicPlacement, recent_crashes,
-            shortages,
-        },
-    },
-};
+use super::{Services, call::rejection_status, convert::saturating_u32, service_macro::grpc_service};
+use crate::peers::GrpcTransport;
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -22,6 +13,13 @@ use cairn_proto::v1::{
     diagnostics_server::{Diagnostics, DiagnosticsServer},
 };
 use cairn_quorum::PeerAddress;
+use cairn_service::{
+    Access, GroupStats,
+    diagnostics::{
+        DiskState, GroupActivity, Monitor, Sample, SelfReport, Shortage, TopicPlacement, recent_crashes,
+        shortages,
+    },
+};
 use futures_util::future::join_all;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
@@ -46,8 +44,14 @@ pub(super) fn server(services: &Services, monitor: Monitor) -> DiagnosticsServer
         .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
 }
 
-#[tonic::async_trait]
-impl Diagnostics for DiagnosticsService {
+grpc_service! {
+    impl Diagnostics for DiagnosticsService {
+        fn report(v1::BrokerReportRequest) -> v1::BrokerReport;
+        fn read_clock(v1::ReadClockRequest) -> v1::ReadClockResponse;
+    }
+}
+
+impl DiagnosticsService {
     async fn report(
         &self,
         request: Request<v1::BrokerReportRequest>,

@@ -1,13 +1,12 @@
 //! Maps the broker's errors to the error codes of the gRPC API.
 
-use crate::service::{
-    AdmissionError, ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, TopicError,
-    admin::security::SecurityError, security::TopicAccessError,
-};
-use cairn_metadata::ProposeError;
-use cairn_metadata::Rejection;
+use cairn_metadata::{ProposeError, Rejection};
 use cairn_proto::{record::BatchError, v1::ErrorCode};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
+use cairn_service::{
+    AdmissionError, ConfigChangeError, DeleteError, InitProducerError, ListOffsetsError, TopicAccessError,
+    TopicError, admin::security::SecurityError,
+};
 
 /// An error code and message.
 pub(super) type CodeAndMessage = (i32, String);

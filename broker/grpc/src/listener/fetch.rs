@@ -7,14 +7,12 @@ use super::{
     error_code::{CodeAndMessage, ToErrorCode},
     leader_hint::with_leader_hint,
 };
-use crate::{
-    peers::Messages,
-    service::{Context, FetchSession, Push, Subscription},
-};
+use crate::peers::Messages;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::clock::Monotonic;
 use cairn_proto::v1;
 use cairn_replication::{FetchError, ReadRequest};
+use cairn_service::{Context, FetchSession, Push, Subscription};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -179,7 +177,7 @@ impl FetchTask {
                     _ => (-1, -1),
                 };
                 let (code, message, current_leader) =
-                    with_leader_hint((&self.services.broker, &self.context), partition, &error);
+                    with_leader_hint(&self.services.broker, &self.context, partition, &error);
                 v1::FetchResponse {
                     error: code,
                     message,

@@ -7,8 +7,8 @@ use super::{
     Services,
     convert::{InvalidField, saturating_u32},
     error_code::{CodeAndMessage, ToErrorCode, success},
+    service_macro::grpc_service,
 };
-use crate::service::{Access, AdmissionError, Context, GroupCallError};
 use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
@@ -18,6 +18,7 @@ use cairn_coordinator::{
     native::{AssignmentUpdate, NativeError},
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
+use cairn_service::{Access, AdmissionError, Context, GroupCallError};
 use requests::Origin;
 use tonic::{Request, Response, Status};
 
@@ -61,9 +62,22 @@ fn outcome<T>(result: Result<T, Failure>) -> (CodeAndMessage, Option<T>) {
     }
 }
 
-#[tonic::async_trait]
-impl Groups for Services {
-    async fn find_coordinator(
+grpc_service! {
+    impl Groups for Services {
+        fn find_coordinator(v1::FindCoordinatorRequest) -> v1::FindCoordinatorResponse = find_group_coordinator;
+        fn heartbeat(v1::GroupHeartbeatRequest) -> v1::GroupHeartbeatResponse;
+        fn leave(v1::LeaveGroupRequest) -> v1::LeaveGroupResponse;
+        fn commit_offsets(v1::CommitOffsetsRequest) -> v1::CommitOffsetsResponse = commit_group_offsets;
+        fn fetch_offsets(v1::FetchOffsetsRequest) -> v1::FetchOffsetsResponse;
+        fn delete_offsets(v1::DeleteOffsetsRequest) -> v1::DeleteOffsetsResponse;
+        fn list_groups(v1::ListGroupsRequest) -> v1::ListGroupsResponse;
+        fn describe_group(v1::DescribeGroupRequest) -> v1::DescribeGroupResponse;
+        fn delete_group(v1::DeleteGroupRequest) -> v1::DeleteGroupResponse;
+    }
+}
+
+impl Services {
+    async fn find_group_coordinator(
         &self,
         request: Request<v1::FindCoordinatorRequest>,
     ) -> Result<Response<v1::FindCoordinatorResponse>, Status> {
@@ -102,7 +116,7 @@ impl Groups for Services {
         Ok(Response::new(v1::LeaveGroupResponse { error, message }))
     }
 
-    async fn commit_offsets(
+    async fn commit_group_offsets(
         &self,
         request: Request<v1::CommitOffsetsRequest>,
     ) -> Result<Response<v1::CommitOffsetsResponse>, Status> {

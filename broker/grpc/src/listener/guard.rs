@@ -1,9 +1,6 @@
 //! Authenticates each call before its body is read, gives it its [`Context`], and charges its working time.
 
 use super::connection::Origin;
-use crate::service::{
-    Context, ListenerKind, Principal, Security, admin::audit::Caller, security::LoginError,
-};
 use axum::{
     extract::{Request, State},
     http::{HeaderMap, header::AUTHORIZATION},
@@ -12,6 +9,7 @@ use axum::{
 };
 use cairn_access::QuotaKey;
 use cairn_proto::access::NOT_AUTHENTICATED;
+use cairn_service::{Context, ListenerKind, Principal, Security, admin::audit::Caller, security::LoginError};
 use tonic::{Status, service::Routes};
 
 /// The only service that needs no authentication.
@@ -39,7 +37,7 @@ async fn guard_call(State(security): State<Security>, mut request: Request, next
         .await
     {
         Ok(session) => context(request.headers(), Principal::Session(session)),
-        Err(error) => return Status::from(error).into_http(),
+        Err(error) => return login_status(error).into_http(),
     };
     drop(client);
     run_as(&security, context, request, |request| next.run(request)).await
@@ -59,19 +57,20 @@ pub(super) async fn run_as<F: Future>(
 }
 
 /// Builds the context of a call, without its deadline.
-pub(crate) fn context(headers: &HeaderMap, principal: Principal) -> Context {
+#[doc(hidden)]
+pub fn context(headers: &HeaderMap, principal: Principal) -> Context {
     let header = |name| headers.get(name)?.to_str().ok();
     let name = header(CLIENT_ID_HEADER).or_else(|| header("user-agent"));
     let client_id: String = name.unwrap_or_default().chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
     Context { principal, client_id: client_id.into(), listener: ListenerKind::Grpc, deadline: None }
 }
 
-impl From<LoginError> for Status {
-    fn from(error: LoginError) -> Self {
-        match error.is_transient() {
-            // Clients treat this code as proof that the call had no effect, and retry.
-            true => Status::resource_exhausted(error.to_string()),
-            false => Status::unauthenticated(format!("{NOT_AUTHENTICATED}{error}")),
-        }
+/// Converts a failed login to the status that the client receives.
+#[doc(hidden)]
+pub fn login_status(error: LoginError) -> Status {
+    match error.is_transient() {
+        // Clients treat this code as proof that the call had no effect, and retry.
+        true => Status::resource_exhausted(error.to_string()),
+        false => Status::unauthenticated(format!("{NOT_AUTHENTICATED}{error}")),
     }
 }

@@ -1,16 +1,17 @@
 //! Adds a leader hint to errors that may mean that the client contacted the wrong broker.
 
 use super::{error_code::ToErrorCode, metering::record_error};
-use crate::service::{Broker, Context, CurrentLeader, NotLeader};
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode};
+use cairn_service::{Broker, Context, CurrentLeader, NotLeader};
 
 /// The error code, message and leader hint of a partition's response.
 pub(super) type HintedError = (i32, String, Option<v1::CurrentLeader>);
 
 /// Converts a partition's error for the client, with a leader hint if there is one.
 pub(super) fn with_leader_hint(
-    (broker, context): (&Broker, &Context),
+    broker: &Broker,
+    context: &Context,
     partition: TopicPartition,
     error: &(impl ToErrorCode + NotLeader),
 ) -> HintedError {

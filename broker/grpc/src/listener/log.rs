@@ -4,31 +4,42 @@ use super::{
     Services, convert,
     error_code::{CodeAndMessage, ToErrorCode},
     leader_hint::{HintedError, with_leader_hint},
+    service_macro::grpc_service,
 };
-use crate::service::OffsetRequest;
 use cairn_access::Operation;
 use cairn_base::ids::LeaderEpoch;
 use cairn_proto::v1::{self, log_server::Log, offset_query::At};
 use cairn_replication::{FetchError, OffsetLookup, OffsetQuery};
+use cairn_service::OffsetRequest;
 use tokio_stream::Empty;
 use tonic::{Request, Response, Status, Streaming};
 
-#[tonic::async_trait]
-impl Log for Services {
-    type ProduceStream = Empty<Result<v1::ProduceResponse, Status>>;
-    type FetchStream = Empty<Result<v1::FetchResponse, Status>>;
+type ProduceStream = Empty<Result<v1::ProduceResponse, Status>>;
+type FetchStream = Empty<Result<v1::FetchResponse, Status>>;
 
+grpc_service! {
+    impl Log for Services {
+        type ProduceStream = ProduceStream;
+        type FetchStream = FetchStream;
+        fn produce(Streaming<v1::ProduceRequest>) -> ProduceStream;
+        fn fetch(Streaming<v1::FetchRequest>) -> FetchStream = misrouted_fetch;
+        fn list_offsets(v1::ListOffsetsRequest) -> v1::ListOffsetsResponse;
+        fn init_producer_id(v1::InitProducerIdRequest) -> v1::InitProducerIdResponse;
+    }
+}
+
+impl Services {
     async fn produce(
         &self,
         _request: Request<Streaming<v1::ProduceRequest>>,
-    ) -> Result<Response<Self::ProduceStream>, Status> {
+    ) -> Result<Response<ProduceStream>, Status> {
         Err(misrouted())
     }
 
-    async fn fetch(
+    async fn misrouted_fetch(
         &self,
         _request: Request<Streaming<v1::FetchRequest>>,
-    ) -> Result<Response<Self::FetchStream>, Status> {
+    ) -> Result<Response<FetchStream>, Status> {
         Err(misrouted())
     }
 
@@ -59,7 +70,7 @@ impl Log for Services {
         let mut next = || results.next().unwrap_or(Err(FetchError::UnknownPartition));
         let respond = |query: Result<OffsetRequest, CodeAndMessage>| match query {
             Ok(request) => next().map_or_else(
-                |error| error_response(with_leader_hint((&self.broker, &context), request.partition, &error)),
+                |error| error_response(with_leader_hint(&self.broker, &context, request.partition, &error)),
                 offset_response,
             ),
             Err((code, message)) => error_response((code, message, None)),

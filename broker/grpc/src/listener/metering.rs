@@ -4,13 +4,13 @@
 //! Most failures are error codes inside a successful response, which is already encoded when this layer sees it. The
 //! conversion of an error to its code therefore reports it through a task-local value.
 
-use crate::service::Broker;
 use axum::{
     extract::{Request, State},
     middleware::{self, Next},
     response::Response,
 };
 use cairn_proto::v1::ErrorCode;
+use cairn_service::Broker;
 use std::cell::Cell;
 use tonic::{Code, Status, service::Routes};
 

@@ -22,29 +22,32 @@ mod produce;
 mod push_body;
 mod records;
 mod security;
+mod service_macro;
 mod silence;
 mod streams;
 mod topic_defaults;
 mod transactions;
 mod waiting;
 
-pub(crate) use delegated::DelegatedServices;
-pub(crate) use guard::context;
+pub use delegated::DelegatedServices;
+pub use guard::{context, login_status};
 pub use waiting::serve_waiting;
 
-use super::{ConnectionLimits, accept::accept_clients};
-use crate::{
-    service::{Broker, Security, diagnostics::Monitor},
-    socket::{BoundListener, LazySocket},
-    telemetry::metrics::Metrics,
-};
-use cairn_proto::v1::balancer_server::BalancerServer;
 use cairn_proto::v1::{
-    admin_server::AdminServer, cluster_server::ClusterServer, groups_server::GroupsServer,
-    log_server::LogServer, security_server::SecurityServer, telemetry_server::TelemetryServer,
-    topic_defaults_server::TopicDefaultsServer, transactions_server::TransactionsServer,
+    admin_server::AdminServer, balancer_server::BalancerServer, cluster_server::ClusterServer,
+    groups_server::GroupsServer, log_server::LogServer, security_server::SecurityServer,
+    telemetry_server::TelemetryServer, topic_defaults_server::TopicDefaultsServer,
+    transactions_server::TransactionsServer,
 };
-use connection::Connection;
+use cairn_service::{
+    Broker, Security,
+    accept::{ConnectionLimits, accept_clients},
+    diagnostics::Monitor,
+    socket::{BoundListener, LazySocket},
+};
+use cairn_telemetry::metrics::Metrics;
+use connection::{Connection, ServerSocket};
+use futures_util::future::BoxFuture;
 use records::RecordsService;
 use std::{io, time::Duration};
 use streams::LogService;
@@ -97,7 +100,8 @@ pub struct ClientServices {
 }
 
 impl ClientServices {
-    pub(crate) fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
+    #[doc(hidden)]
+    pub fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
         let services = Services { broker, streams: TaskTracker::new() };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
         let routes = Routes::new(LogService::new(services.clone(), batches_max))
@@ -135,7 +139,16 @@ impl ClientServices {
 ///
 /// # Errors
 /// The server as a whole failed. The failure of a single connection is not an error.
-pub async fn serve(
+pub fn serve(
+    listeners: Vec<BoundListener>,
+    services: ClientServices,
+    options: GrpcOptions,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), String>> {
+    Box::pin(run_server(listeners, services, options, stop))
+}
+
+async fn run_server(
     listeners: Vec<BoundListener>,
     ClientServices { services, routes, .. }: ClientServices,
     options: GrpcOptions,
@@ -178,15 +191,15 @@ fn incoming(
     options: &GrpcOptions,
     security: Security,
     metrics: &Metrics,
-) -> impl Stream<Item = io::Result<LazySocket<Connection>>> + use<> {
+) -> impl Stream<Item = io::Result<ServerSocket>> + use<> {
     let rejection = connection::goaway_frame(options.connections.connections_max);
     let accepted = accept_clients(listeners, &options.connections, &rejection, metrics);
     let handshake_timeout = options.connections.handshake_timeout;
     let silence_timeout = options.keepalive_interval + options.keepalive_timeout;
     accepted.map(move |(stream, slot, client)| {
         let connection =
-            Connection::new((stream, slot), handshake_timeout).with_silence_timeout(silence_timeout);
-        Ok(LazySocket::of_client(connection, client, security.clone(), handshake_timeout))
+            Connection::new(stream, slot, handshake_timeout).with_silence_timeout(silence_timeout);
+        Ok(ServerSocket(LazySocket::of_client(connection, client, security.clone(), handshake_timeout)))
     })
 }
 

@@ -8,14 +8,13 @@ use super::{
     error_code::ToErrorCode,
     leader_hint::{HintedError, with_leader_hint},
 };
-use crate::{
-    peers::Messages,
-    service::{self, AdmissionError, Broker, MemoryPermit, ProduceSession, ReplySlot},
-};
+use crate::peers::Messages;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use cairn_proto::{keepalive, v1};
 use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
+use cairn_service as service;
+use cairn_service::{AdmissionError, BatchPermits, Broker, ProduceSession, ReplySlot};
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
@@ -23,10 +22,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{
-        OwnedSemaphorePermit,
-        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    },
+    sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     time::{Sleep, sleep, timeout},
 };
 use tokio_stream::Stream;
@@ -35,9 +31,6 @@ use tonic::{Status, metadata::MetadataMap};
 /// A large request keeps its memory only while it arrives at this many bytes per [`PROGRESS_INTERVAL`].
 pub(super) const PROGRESS_BYTES: u64 = 128 << 10;
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A request's share of its stream's memory and of the broker's.
-type Permits = (OwnedSemaphorePermit, MemoryPermit);
 
 /// A queued reply. It holds its request's slot until it is taken, which bounds the channel.
 type Reply = (v1::ProduceResponse, ReplySlot);
@@ -159,7 +152,7 @@ impl Reader {
     async fn receive(
         &self,
         requests: &mut Messages<v1::ProduceRequest>,
-    ) -> Result<(Option<v1::ProduceRequest>, Option<Permits>), Status> {
+    ) -> Result<(Option<v1::ProduceRequest>, Option<BatchPermits>), Status> {
         let small_bytes_max = self.services.broker.admission().small_request_bytes_max();
         let bytes = match requests.message_up_to(small_bytes_max).await? {
             Ok(request) => return Ok((request, None)),
@@ -179,7 +172,7 @@ impl Reader {
         Ok((requests.message().await?, None))
     }
 
-    async fn handle(&self, request: v1::ProduceRequest, permits: Option<Permits>, slot: ReplySlot) {
+    async fn handle(&self, request: v1::ProduceRequest, permits: Option<BatchPermits>, slot: ReplySlot) {
         let replier = Replier {
             broker: self.services.broker.clone(),
             context: Arc::clone(&self.context),
@@ -256,7 +249,7 @@ impl Replier {
                 self.send(reply);
             }
             Err(error) => {
-                let hinted = with_leader_hint((&self.broker, &self.context), partition, &error);
+                let hinted = with_leader_hint(&self.broker, &self.context, partition, &error);
                 self.send_error(error.code().as_str_name(), hinted, error.records().to_vec());
             }
         }

@@ -10,15 +10,13 @@ mod send;
 
 pub(super) use request_guard::RecordsService;
 
-use super::{Services, error_code::ToErrorCode};
-use crate::{
-    peers::LeaderClient,
-    service::{Access, Context, security::TopicAccessError},
-};
+use super::{Services, error_code::ToErrorCode, service_macro::grpc_service};
+use crate::peers::LeaderClient;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::clock::Monotonic;
 use cairn_metadata::Topic;
 use cairn_proto::v1::{self, ErrorCode, records_server::Records};
+use cairn_service::{Access, Context, TopicAccessError};
 use std::{
     sync::{Arc, atomic::AtomicU32},
     time::Duration,
@@ -108,7 +106,7 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    fn broker(&self) -> &crate::service::Broker {
+    fn broker(&self) -> &cairn_service::Broker {
         &self.handler.services.broker
     }
 
@@ -149,7 +147,7 @@ impl Call<'_> {
             conversion()
         });
         // The task is cancelled only when the process exits.
-        task.await.unwrap_or_else(|_cancelled| Err(crate::service::AdmissionError::ShuttingDown.into()))
+        task.await.unwrap_or_else(|_cancelled| Err(cairn_service::AdmissionError::ShuttingDown.into()))
     }
 }
 
@@ -162,8 +160,14 @@ fn unknown_partition(partition: u32, partitions: u32) -> Failure {
     Failure::new(ErrorCode::UnknownTopicOrPartition, message)
 }
 
-#[tonic::async_trait]
-impl Records for Handler {
+grpc_service! {
+    impl Records for Handler {
+        fn send(v1::SendRecordsRequest) -> v1::SendRecordsResponse;
+        fn read(v1::ReadRecordsRequest) -> v1::ReadRecordsResponse;
+    }
+}
+
+impl Handler {
     async fn send(
         &self,
         request: Request<v1::SendRecordsRequest>,

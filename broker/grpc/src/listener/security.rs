@@ -3,21 +3,35 @@
 use super::{
     Services,
     error_code::{ToErrorCode as _, success},
+    service_macro::grpc_service,
 };
-use crate::service::{Context, admin::security::SecurityError};
 use cairn_access::{Acl, AclFilter, Operation, QuotaKey, QuotaValue, UnknownName};
 use cairn_metadata::SecurityChange;
 use cairn_proto::{
     access,
     v1::{self, security_server::Security},
 };
+use cairn_service::{Context, admin::security::SecurityError};
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
 type Reply<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
-impl Security for Services {
+grpc_service! {
+    impl Security for Services {
+        fn list_users(v1::ListUsersRequest) -> v1::ListUsersResponse;
+        fn set_password(v1::SetPasswordRequest) -> v1::SecurityResponse;
+        fn delete_user(v1::DeleteUserRequest) -> v1::SecurityResponse;
+        fn list_acls(v1::AclFilter) -> v1::AclsResponse;
+        fn create_acls(v1::CreateAclsRequest) -> v1::SecurityResponse;
+        fn delete_acls(v1::AclFilter) -> v1::AclsResponse;
+        fn set_acl_mode(v1::SetAclModeRequest) -> v1::SecurityResponse;
+        fn list_quotas(v1::ListQuotasRequest) -> v1::ListQuotasResponse;
+        fn alter_quotas(v1::AlterQuotasRequest) -> v1::SecurityResponse;
+    }
+}
+
+impl Services {
     async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> Reply<v1::ListUsersResponse> {
         let mut response = v1::ListUsersResponse::default();
         match self.broker.describe_security(&self.call_context(&request), Operation::Describe) {

@@ -2,8 +2,9 @@
 //! the copies that generated code makes. All other calls go through the generated code.
 
 use super::{SMALL_REQUEST_BYTES_MAX, Services, call::context_of, fetch, produce, push_body::PushBody};
-use crate::{peers::Messages, service};
+use crate::peers::Messages;
 use cairn_proto::v1::log_server::LogServer;
+use cairn_service as service;
 use std::{
     convert::Infallible,
     future::ready,

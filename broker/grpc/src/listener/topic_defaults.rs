@@ -3,13 +3,20 @@
 use super::{
     Services,
     error_code::{ToErrorCode as _, success},
+    service_macro::grpc_service,
 };
-use crate::service::{ConfigChange, ConfigChanges, ConfigSource, DescribedConfig};
 use cairn_proto::v1::{self, TopicDefaultSource, topic_defaults_server::TopicDefaults};
+use cairn_service::{ConfigChange, ConfigChanges, ConfigSource, DescribedConfig};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl TopicDefaults for Services {
+grpc_service! {
+    impl TopicDefaults for Services {
+        fn describe_topic_defaults(v1::DescribeTopicDefaultsRequest) -> v1::DescribeTopicDefaultsResponse;
+        fn alter_topic_defaults(v1::AlterTopicDefaultsRequest) -> v1::AlterTopicDefaultsResponse;
+    }
+}
+
+impl Services {
     async fn describe_topic_defaults(
         &self,
         request: Request<v1::DescribeTopicDefaultsRequest>,

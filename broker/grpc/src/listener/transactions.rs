@@ -5,8 +5,8 @@ use super::{
     convert::{self, InvalidField, saturating_u32},
     error_code::{CodeAndMessage, ToErrorCode, success},
     groups::{partition_count, requests, responses},
+    service_macro::grpc_service,
 };
-use crate::service::{Access, AdmissionError, Context, GroupCallError, TransactionCallError};
 use cairn_access::Operation;
 use cairn_base::ids::ProducerId;
 use cairn_coordinator::{
@@ -16,6 +16,7 @@ use cairn_coordinator::{
 };
 use cairn_proto::v1::{self, ErrorCode, transactions_server::Transactions};
 use cairn_replication::{OpenTransactions, TransactionRejection};
+use cairn_service::{Access, AdmissionError, Context, GroupCallError, TransactionCallError, TransactionRef};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
@@ -47,9 +48,22 @@ fn response(result: Result<Option<Identity>, Failure>) -> Response<v1::Transacti
     })
 }
 
-#[tonic::async_trait]
-impl Transactions for Services {
-    async fn find_coordinator(
+grpc_service! {
+    impl Transactions for Services {
+        fn find_coordinator(v1::TransactionalIdRequest) -> v1::FindCoordinatorResponse = find_transaction_coordinator;
+        fn init_producer(v1::InitProducerRequest) -> v1::TransactionResponse;
+        fn end_transaction(v1::EndTransactionRequest) -> v1::TransactionResponse;
+        fn commit_offsets(v1::CommitTransactionOffsetsRequest) -> v1::TransactionResponse = commit_transaction_offsets;
+        fn fetch_stable_offsets(v1::FetchOffsetsRequest) -> v1::FetchOffsetsResponse;
+        fn list(v1::ListTransactionsRequest) -> v1::ListTransactionsResponse;
+        fn describe(v1::TransactionalIdRequest) -> v1::DescribeTransactionResponse = describe_transaction;
+        fn abort(v1::TransactionalIdRequest) -> v1::AbortTransactionResponse;
+        fn list_open(v1::ListOpenTransactionsRequest) -> v1::ListOpenTransactionsResponse;
+    }
+}
+
+impl Services {
+    async fn find_transaction_coordinator(
         &self,
         request: Request<v1::TransactionalIdRequest>,
     ) -> Result<Response<v1::FindCoordinatorResponse>, Status> {
@@ -83,7 +97,7 @@ impl Transactions for Services {
         Ok(response(self.end(&context, request.into_inner()).await.map(Some)))
     }
 
-    async fn commit_offsets(
+    async fn commit_transaction_offsets(
         &self,
         request: Request<v1::CommitTransactionOffsetsRequest>,
     ) -> Result<Response<v1::TransactionResponse>, Status> {
@@ -112,7 +126,7 @@ impl Transactions for Services {
         Ok(Response::new(v1::ListTransactionsResponse { error, message, transactions }))
     }
 
-    async fn describe(
+    async fn describe_transaction(
         &self,
         request: Request<v1::TransactionalIdRequest>,
     ) -> Result<Response<v1::DescribeTransactionResponse>, Status> {
@@ -190,9 +204,10 @@ impl Services {
         }
         let generation = if member_id.is_empty() { -1 } else { member_epoch };
         let member = MemberRef { member_id, instance_id: None, generation };
-        let transaction = (transactional_id.as_str(), decode_identity(producer)?, true);
+        let transaction =
+            TransactionRef { id: &transactional_id, producer: decode_identity(producer)?, registers: true };
         let committed =
-            self.broker.commit_offsets_in_transaction(context, (&group, &member), transaction, offsets).await;
+            self.broker.commit_offsets_in_transaction(context, &group, &member, transaction, offsets).await;
         committed.map_err(|error| {
             let must_abort = matches!(
                 error,

@@ -2,12 +2,15 @@
 
 use super::{
     GrpcOptions, call::context_of, cluster::status_response, guard::guarded, identity, incoming, server,
+    service_macro::grpc_service,
 };
-use crate::{service::WaitingBroker, socket::BoundListener, telemetry::metrics::Metrics};
 use cairn_proto::v1::{
     StatusRequest, StatusResponse, WatchRequest, WatchResponse,
     cluster_server::{Cluster, ClusterServer},
 };
+use cairn_service::{WaitingBroker, socket::BoundListener};
+use cairn_telemetry::metrics::Metrics;
+use futures_util::future::BoxFuture;
 use std::{
     convert::Infallible,
     future::{pending, ready},
@@ -20,7 +23,7 @@ use tokio_stream::Empty;
 use tonic::{
     Request, Response, Status,
     body::Body,
-    codegen::{BoxFuture, Service, http},
+    codegen::{Service, http},
 };
 
 const STATUS_PATH: &str = "/cairn.v1.Cluster/Status";
@@ -29,7 +32,16 @@ const STATUS_PATH: &str = "/cairn.v1.Cluster/Status";
 ///
 /// # Errors
 /// The server as a whole failed.
-pub async fn serve_waiting(
+pub fn serve_waiting(
+    listeners: &[BoundListener],
+    broker: WaitingBroker,
+    options: GrpcOptions,
+    metrics: Metrics,
+) -> BoxFuture<'_, Result<(), String>> {
+    Box::pin(run_server(listeners, broker, options, metrics))
+}
+
+async fn run_server(
     listeners: &[BoundListener],
     broker: WaitingBroker,
     options: GrpcOptions,
@@ -44,7 +56,7 @@ pub async fn serve_waiting(
         .map_err(|error| failed(error.to_string()))?;
     let (security, id, metadata) = (broker.security.clone(), broker.id, broker.metadata.clone());
     let routes = guarded(
-        axum::Router::new().fallback_service(StatusOnly(ClusterServer::new(broker))).into(),
+        axum::Router::new().fallback_service(StatusOnly(ClusterServer::new(WaitingService(broker)))).into(),
         &security,
     );
     let routes = identity::checked(routes, id, move || metadata.image().cluster);
@@ -71,12 +83,12 @@ fn waiting_for_quorum() -> Status {
 
 /// Passes `Status` calls through and rejects all others.
 #[derive(Clone)]
-struct StatusOnly(ClusterServer<WaitingBroker>);
+struct StatusOnly(ClusterServer<WaitingService>);
 
 impl Service<axum::extract::Request> for StatusOnly {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -90,18 +102,29 @@ impl Service<axum::extract::Request> for StatusOnly {
     }
 }
 
-#[tonic::async_trait]
-impl Cluster for WaitingBroker {
-    type WatchStream = Empty<Result<WatchResponse, Status>>;
+struct WaitingService(WaitingBroker);
 
-    async fn watch(&self, _request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+type WatchStream = Empty<Result<WatchResponse, Status>>;
+
+grpc_service! {
+    impl Cluster for WaitingService {
+        type WatchStream = WatchStream;
+        fn watch(WatchRequest) -> WatchStream;
+        fn status(StatusRequest) -> StatusResponse;
+    }
+}
+
+impl WaitingService {
+    async fn watch(&self, _request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
         Err(waiting_for_quorum())
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let status = self.status().await.ok_or_else(waiting_for_quorum)?;
-        let caller = (&self.security, &context_of(request.extensions()).principal);
-        let response = status_response((self.id, self.metadata.level_limit()), status, caller);
+        let Self(broker) = self;
+        let status = broker.status().await.ok_or_else(waiting_for_quorum)?;
+        let principal = &context_of(request.extensions()).principal;
+        let response =
+            status_response(broker.id, broker.metadata.level_limit(), status, &broker.security, principal);
         Ok(Response::new(StatusResponse { is_waiting: true, ..response }))
     }
 }

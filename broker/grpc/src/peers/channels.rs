@@ -3,9 +3,9 @@
 //! broker is replaced.
 
 use super::dialer::Dialer;
-use crate::service::Certificates;
 use cairn_proto::identity::CheckedChannel;
 use cairn_quorum::PeerAddress;
+use cairn_service::Certificates;
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,

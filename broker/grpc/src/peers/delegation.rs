@@ -1,10 +1,11 @@
 //! Sends calls to other brokers on behalf of clients of the HTTP API.
 
 use super::channels::{Channels, Purpose};
-use crate::service::Certificates;
 use bytes::Bytes;
 use cairn_proto::internal_v1::{DelegatedCall, delegation_client::DelegationClient};
 use cairn_quorum::PeerAddress;
+use cairn_service::Certificates;
+use futures_util::future::BoxFuture;
 use std::{error::Error, time::Duration};
 use tokio::time::timeout;
 use tonic::Status;
@@ -13,15 +14,24 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// One connection to each other broker, opened on first use.
 #[derive(Debug)]
-pub(crate) struct Delegator(Channels);
+#[doc(hidden)]
+pub struct Delegator(Channels);
 
 impl Delegator {
-    pub(crate) fn new(certificates: Certificates) -> Self {
+    pub fn new(certificates: Certificates) -> Self {
         Self(Channels::new(certificates))
     }
 
     /// Calls another broker. Without a response, the status is `UNAVAILABLE`.
-    pub(crate) async fn call(&self, peer: &PeerAddress, call: DelegatedCall) -> Result<Bytes, Status> {
+    pub fn call<'a>(
+        &'a self,
+        peer: &'a PeerAddress,
+        call: DelegatedCall,
+    ) -> BoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(self.send_call(peer, call))
+    }
+
+    async fn send_call(&self, peer: &PeerAddress, call: DelegatedCall) -> Result<Bytes, Status> {
         let address = &peer.address;
         let channel = self.0.get(peer, Purpose::Records).map_err(Status::unavailable)?;
         let mut client = DelegationClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);

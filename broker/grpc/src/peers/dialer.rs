@@ -1,8 +1,8 @@
 //! Connects to another broker's internal listener, with TLS if `internal-tls` demands it. A failed handshake never falls back
 //! to plain text.
 
-use crate::service::Certificates;
 use cairn_security::{rustls::pki_types::ServerName, tls};
+use cairn_service::Certificates;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use std::{
     convert::identity,

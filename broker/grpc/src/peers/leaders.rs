@@ -2,9 +2,9 @@
 //! the calls again.
 
 use super::channels::{Channel, Channels, Purpose};
-use crate::service::Certificates;
 use cairn_proto::v1::{self, log_client::LogClient};
 use cairn_quorum::PeerAddress;
+use cairn_service::Certificates;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};

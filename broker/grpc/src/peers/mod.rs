@@ -1,6 +1,6 @@
 //! The client side of broker-to-broker traffic: channels that carry quorum messages, heartbeats and records replicated
 //! to this broker. The modules that create the messages interpret them. The server side of the same services is in
-//! `listener/grpc/internal`.
+//! `listener/internal`.
 //!
 //! Invariants: records have their own connection, so they never delay a vote or a heartbeat. An unresponsive peer costs
 //! its callers a timeout and affects nothing else.
@@ -19,7 +19,7 @@ mod transport;
 mod waker;
 
 pub(crate) use convert::{decode_report, encode_push};
-pub(crate) use delegation::Delegator;
+pub use delegation::Delegator;
 pub(crate) use leaders::{ForwardError, LeaderClient};
 pub(crate) use messages::Messages;
 pub use ranges::GrpcRangeSource;

@@ -2,13 +2,13 @@
 //! RPC itself runs on the async runtime.
 
 use super::channels::{Channels, Purpose};
-use crate::service::Certificates;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1::{self as wire, peer_client::PeerClient};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Range, RangeRequest, RangeSource};
+use cairn_service::Certificates;
 use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::watch};
 

@@ -14,13 +14,14 @@ use super::{
     convert,
     waker::NotifyWaker,
 };
-use crate::service::Certificates;
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, ClusterId};
 use cairn_metadata::ClusterState;
 use cairn_proto::internal_v1 as wire;
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Replicas, stream::ReplicaReceiver};
+use cairn_service::Certificates;
+use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
@@ -88,7 +89,15 @@ impl ReplicationStreams {
     }
 
     /// Maintains the links that the current image requires, until `stop` is cancelled.
-    pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
+    pub fn run(
+        self,
+        images: watch::Receiver<Arc<ClusterState>>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.follow_images(images, stop))
+    }
+
+    async fn follow_images(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut streams: BTreeMap<Peer, AbortHandle> = BTreeMap::new();
         let mut was_fenced = true;

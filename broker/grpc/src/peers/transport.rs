@@ -10,13 +10,13 @@ use super::{
     channels::{Channel, Channels, Purpose},
     dialer::CONNECT_TIMEOUT,
 };
-use crate::service::Certificates;
 use bytes::Bytes;
 use cairn_proto::{
     identity::is_misrouted,
     internal_v1::{Envelope, peer_client::PeerClient},
 };
 use cairn_quorum::{BoxFuture, BoxStream, PeerAddress, PeerTransport, TransportError};
+use cairn_service::Certificates;
 use futures_util::{TryStreamExt as _, stream};
 use std::{error::Error as _, io::ErrorKind, time::Duration};
 use tokio::{net::TcpStream, sync::mpsc};

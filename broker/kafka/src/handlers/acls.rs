@@ -1,12 +1,9 @@
 //! `DescribeAcls`, `CreateAcls` and `DeleteAcls`.
 
 use super::{Call, alter_configs::error_fields};
-use crate::{
-    listener::kafka::{config_resource::ApiError, error_code::api_error},
-    metadata::{SecurityChange, SecurityState},
-    service::admin::security::SecurityError,
-};
+use crate::error_code::{ApiError, api_error};
 use cairn_access::{Acl, AclFilter, AclMode, Operation, Pattern, PatternType, Permission, ResourceType};
+use cairn_metadata::{SecurityChange, SecurityState};
 use cairn_proto::kafka::{
     ErrorCode,
     acls::{
@@ -15,6 +12,7 @@ use cairn_proto::kafka::{
         DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
     },
 };
+use cairn_service::admin::security::SecurityError;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The protocol's code for "any value" in a filter.

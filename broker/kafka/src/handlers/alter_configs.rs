@@ -3,11 +3,8 @@
 
 use super::Call;
 use crate::{
-    listener::kafka::{
-        config_resource::{ConfigResource, ApiError},
-        error_code::ToErrorCode as _,
-    },
-    service::{ConfigChanges, AdmissionError},
+    config_resource::ConfigResource,
+    error_code::{ApiError, ToErrorCode as _},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -15,9 +12,13 @@ use cairn_proto::kafka::{
         AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
     },
 };
+use cairn_service::{AdmissionError, ConfigChanges};
 use std::collections::BTreeMap;
 
-pub(super) async fn handle(call: &Call, request: AlterConfigsRequest) -> Result<AlterConfigsResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: AlterConfigsRequest,
+) -> Result<AlterConfigsResponse, AdmissionError> {
     let resources = request.resources.iter();
     let named = resources.map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let checked = check_resources(call, named);
@@ -29,7 +30,12 @@ pub(super) async fn handle(call: &Call, request: AlterConfigsRequest) -> Result<
             rejected => rejected,
         };
         let (error_code, error_message) = error_fields(outcome);
-        responses.push(AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+        responses.push(AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
     }
     Ok(AlterConfigsResponse { responses, ..Default::default() })
 }
@@ -40,14 +46,15 @@ async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool)
         let value = config.value.ok_or_else(|| no_value(&config.name))?;
         values.push((config.name, value));
     }
-    let named = (resource.resource_type, resource.resource_name.as_str());
-    apply(call, named, ConfigChanges::Replace(values), validate_only).await
+    let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
+    apply(call, resource_type, name, ConfigChanges::Replace(values), validate_only).await
 }
 
 /// Applies changes to the resource with this type and name.
 pub(super) async fn apply(
     call: &Call,
-    (resource_type, name): (i8, &str),
+    resource_type: i8,
+    name: &str,
     changes: ConfigChanges,
     validate_only: bool,
 ) -> Result<(), ApiError> {

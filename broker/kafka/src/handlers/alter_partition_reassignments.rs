@@ -1,14 +1,10 @@
 //! `AlterPartitionReassignments`: starts or cancels reassignments.
 
 use super::Call;
-use crate::{
-    ids::{BrokerId, PartitionIndex},
-    listener::kafka::{error_code::ToErrorCode as _, names::item_weight},
-    metadata::{BrokerSet, ProposeError, Rejection},
-    service::{Reassignment, Placement, AdmissionError, TopicError},
-};
-use crate::service::Access;
+use crate::{error_code::ToErrorCode as _, names::item_weight};
 use cairn_access::Operation;
+use cairn_base::ids::{BrokerId, PartitionIndex};
+use cairn_metadata::{BrokerSet, ProposeError, Rejection};
 use cairn_proto::kafka::{
     ErrorCode,
     alter_partition_reassignments::{
@@ -16,6 +12,7 @@ use cairn_proto::kafka::{
         ReassignablePartitionResponse, ReassignableTopicResponse,
     },
 };
+use cairn_service::{Access, AdmissionError, Placement, Reassignment, TopicError};
 
 type Outcome = Result<BrokerSet, TopicError>;
 
@@ -25,7 +22,8 @@ pub(super) async fn handle(
 ) -> Result<AlterPartitionReassignmentsResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let context = call.context_with_timeout(request.timeout_ms);
-    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    let item_count =
+        request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
     let authorized = call.authorize(Access::cluster(Operation::Alter)).map_err(AdmissionError::Denied);
     if let Err(rejection) = authorized.and_then(|()| broker.check_item_count(item_count)) {
         return Ok(reject_all(request, &rejection));
@@ -84,7 +82,9 @@ fn parse_reassignment(topic: &str, partition: &ReassignablePartition) -> Result<
     let index = u32::try_from(partition.partition_index).or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     let to = match &partition.replicas {
         None => Placement::Cancel,
-        Some(numbers) => Placement::Explicit(parse_brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?),
+        Some(numbers) => {
+            Placement::Explicit(parse_brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?)
+        }
     };
     Ok(Reassignment { topic: topic.to_owned(), partition: PartitionIndex(index), to })
 }

@@ -1,13 +1,13 @@
 //! `ApiVersions`: lists the supported APIs and their versions, and checks that the client reached the broker that it expects.
 
 use super::{Call, SERVED, SERVED_EXTENDED};
-use crate::service::AdmissionError;
 use cairn_base::levels::Feature;
 use cairn_proto::kafka::{
     ErrorCode, ExtendedApi,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey},
     later_versions,
 };
+use cairn_service::AdmissionError;
 
 /// The first version in which clients send their software name and version.
 const SOFTWARE_NAME_SINCE: i16 = 3;
@@ -26,10 +26,14 @@ pub(super) async fn handle(
 }
 
 /// From version 5, a client that reached the wrong broker is sent back to its bootstrap addresses (KIP-1242).
-pub(super) async fn handle_later(call: &Call, request: later_versions::ApiVersionsRequest) -> ApiVersionsResponse {
+pub(super) async fn handle_later(
+    call: &Call,
+    request: later_versions::ApiVersionsRequest,
+) -> ApiVersionsResponse {
     let broker = &call.shared.broker;
     let is_this_broker = |cluster: &str, node: i32| {
-        u32::try_from(node) == Ok(broker.id().get()) && broker.cluster_id().is_none_or(|own| own.to_string() == cluster)
+        u32::try_from(node) == Ok(broker.id().get())
+            && broker.cluster_id().is_none_or(|own| own.to_string() == cluster)
     };
     let response = respond(call, [&request.client_software_name, &request.client_software_version]);
     match (request.cluster_id.as_deref(), request.node_id) {

@@ -1,11 +1,9 @@
 //! `DescribeClientQuotas` and `AlterClientQuotas`.
 
 use super::{Call, alter_configs::error_fields, create_topics::CONCURRENCY};
-use crate::{
-    listener::kafka::{config_resource::ApiError, error_code::api_error},
-    metadata::SecurityChange,
-};
+use crate::error_code::{ApiError, api_error};
 use cairn_access::{EntityName, Operation, QuotaEntity, QuotaKey, QuotaValue};
+use cairn_metadata::SecurityChange;
 use cairn_proto::kafka::{
     ErrorCode,
     client_quotas::{

@@ -2,11 +2,9 @@
 //! `GROUP_ID_NOT_FOUND`, on which admin clients fall back to `DescribeGroups`.
 
 use super::{Call, describe_groups::authorized_operations};
-use crate::{
-    coordinator::native::{ConsumerDescription, ConsumerGroupDescription},
-    listener::kafka::{config_resource::ApiError, error_code::api_error},
-};
+use crate::error_code::{ApiError, api_error};
 use cairn_base::ids::TopicPartition;
+use cairn_coordinator::native::{ConsumerDescription, ConsumerGroupDescription};
 use cairn_proto::kafka::{
     ErrorCode,
     consumer_group::{

@@ -1,11 +1,9 @@
 //! `ConsumerGroupHeartbeat`: a KIP-848 member joins, leaves, confirms its assignment and receives the next one.
 
 use super::Call;
-use crate::{
-    coordinator::native::{ConsumerHeartbeat, ConsumerUpdate, ServerAssignor},
-    listener::kafka::{config_resource::ApiError, error_code::api_error},
-};
+use crate::error_code::{ApiError, api_error};
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
+use cairn_coordinator::native::{ConsumerHeartbeat, ConsumerUpdate, ServerAssignor};
 use cairn_metadata::TOPIC_NAME_LENGTH_MAX;
 use cairn_proto::kafka::{
     ErrorCode,

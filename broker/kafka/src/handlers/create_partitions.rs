@@ -1,13 +1,9 @@
 //! `CreatePartitions`: adds partitions to topics.
 
 use super::{Call, alter_partition_reassignments::parse_brokers};
-use crate::{
-    listener::kafka::{config_resource::ApiError, error_code::{ToErrorCode as _, api_error}},
-    metadata::BrokerSet,
-    service::{Context, NewPartitions, AdmissionError},
-};
-use crate::service::Access;
+use crate::error_code::{ApiError, ToErrorCode as _, api_error};
 use cairn_access::Operation;
+use cairn_metadata::BrokerSet;
 use cairn_proto::kafka::{
     ErrorCode,
     create_partitions::{
@@ -15,6 +11,7 @@ use cairn_proto::kafka::{
         CreatePartitionsTopicResult,
     },
 };
+use cairn_service::{Access, AdmissionError, Context, NewPartitions};
 use std::collections::BTreeMap;
 
 pub(super) async fn handle(
@@ -70,8 +67,12 @@ async fn create(
 }
 
 /// Checks that each new partition has one valid replica list.
-fn parse_assignments(assignments: &[CreatePartitionsAssignment], added: usize) -> Result<Vec<BrokerSet>, ApiError> {
-    let sets: Option<Vec<BrokerSet>> = assignments.iter().map(|entry| parse_brokers(&entry.broker_ids)).collect();
+fn parse_assignments(
+    assignments: &[CreatePartitionsAssignment],
+    added: usize,
+) -> Result<Vec<BrokerSet>, ApiError> {
+    let sets: Option<Vec<BrokerSet>> =
+        assignments.iter().map(|entry| parse_brokers(&entry.broker_ids)).collect();
     sets.filter(|sets| sets.len() == added).ok_or_else(|| {
         let message = format!("assign each of the {added} new partitions to a list of distinct brokers");
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)

@@ -3,16 +3,12 @@
 
 use super::{Call, alter_partition_reassignments::parse_brokers};
 use crate::{
-    ids::TopicId,
-    listener::kafka::{
-        config_resource::{ApiError, source_number},
-        error_code::{ToErrorCode as _, api_error},
-    },
-    metadata::{BrokerSet, is_topic_name},
-    service::{Context, CreatedTopic, DescribedConfig, NewTopic, AdmissionError},
+    config_resource::source_number,
+    error_code::{ApiError, ToErrorCode as _, api_error},
 };
-use crate::service::Access;
 use cairn_access::Operation;
+use cairn_base::ids::TopicId;
+use cairn_metadata::{BrokerSet, is_topic_name};
 use cairn_proto::kafka::{
     ErrorCode,
     create_topics::{
@@ -20,6 +16,7 @@ use cairn_proto::kafka::{
         CreateTopicsRequest, CreateTopicsResponse,
     },
 };
+use cairn_service::{Access, AdmissionError, Context, CreatedTopic, DescribedConfig, NewTopic};
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +45,8 @@ pub(super) async fn handle(
     }
     // A reply names each topic once.
     let distinct: Vec<_> = request.topics.into_iter().filter(|topic| seen.remove(&topic.name)).collect();
-    let (too_many, duplicates, context, validate_only) = (&too_many, &duplicates, &context, request.validate_only);
+    let (too_many, duplicates, context, validate_only) =
+        (&too_many, &duplicates, &context, request.validate_only);
     let create_one = |topic: CreatableTopic| async move {
         let name = topic.name.clone();
         let outcome = match too_many {
@@ -96,9 +94,19 @@ async fn create(
     let created = created.map_err(|error| (error.code(), error.to_string()))?;
     let CreatedTopic { topic: TopicId(id), partitions, replication_factor } = created;
     let topic_id = if validate_only { uuid::Uuid::nil() } else { id };
-    if !broker.security().permissions(&context.principal).allows(Access::topic(Operation::DescribeConfigs, &name)) {
+    if !broker
+        .security()
+        .permissions(&context.principal)
+        .allows(Access::topic(Operation::DescribeConfigs, &name))
+    {
         let (topic_config_error_code, configs) = (ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(Vec::new()));
-        return Ok(CreatableTopicResult { name, topic_id, topic_config_error_code, configs, ..Default::default() });
+        return Ok(CreatableTopicResult {
+            name,
+            topic_id,
+            topic_config_error_code,
+            configs,
+            ..Default::default()
+        });
     }
     let listed = broker.new_topic_configs(own, replication_factor).iter().map(encode_config).collect();
     Ok(CreatableTopicResult {

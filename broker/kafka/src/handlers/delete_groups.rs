@@ -1,14 +1,18 @@
 //! `DeleteGroups`: deletes groups and their committed offsets, one group at a time.
 
 use super::Call;
-use crate::{listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::error_code::ToErrorCode as _;
 use cairn_proto::kafka::{
     ErrorCode,
     delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
 };
+use cairn_service::AdmissionError;
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(call: &Call, request: DeleteGroupsRequest) -> Result<DeleteGroupsResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: DeleteGroupsRequest,
+) -> Result<DeleteGroupsResponse, AdmissionError> {
     let mut results = Vec::with_capacity(request.groups_names.len());
     // A group that is named twice is deleted and reported once.
     let mut seen = BTreeSet::new();

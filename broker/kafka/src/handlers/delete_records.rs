@@ -1,11 +1,8 @@
 //! `DeleteRecords`: deletes the records before an offset or before the high watermark.
 
 use super::Call;
-use crate::{
-    ids::{Offset, PartitionIndex},
-    listener::kafka::{error_code::ToErrorCode as _, names::item_weight},
-    service::{Deletion, AdmissionError},
-};
+use crate::{error_code::ToErrorCode as _, names::item_weight};
+use cairn_base::ids::{Offset, PartitionIndex};
 use cairn_proto::kafka::{
     ErrorCode,
     delete_records::{
@@ -13,15 +10,20 @@ use cairn_proto::kafka::{
         DeleteRecordsTopicResult,
     },
 };
+use cairn_service::{AdmissionError, Deletion};
 
 /// The protocol's values for "the high watermark" and "unknown".
 const HIGH_WATERMARK: i64 = -1;
 const UNKNOWN: i64 = -1;
 
-pub(super) async fn handle(call: &Call, request: DeleteRecordsRequest) -> Result<DeleteRecordsResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: DeleteRecordsRequest,
+) -> Result<DeleteRecordsResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let context = call.context_with_timeout(request.timeout_ms);
-    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    let item_count =
+        request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
     let checked = broker.check_item_count(item_count).map_err(|rejection| rejection.code());
     let mut deletions = Vec::new();
     // Invalid partitions get an error at their position. The valid ones are processed together.

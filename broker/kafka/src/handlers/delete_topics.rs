@@ -1,17 +1,14 @@
 //! `DeleteTopics`: deletes topics concurrently, by name or id. A topic that is named more than once is not deleted.
 
 use super::{Call, create_topics::CONCURRENCY};
-use crate::{
-    ids::TopicId,
-    listener::kafka::error_code::ToErrorCode as _,
-    metadata::Topic,
-    service::{Context, AdmissionError},
-};
-use crate::service::security::ClusterView;
+use crate::error_code::ToErrorCode as _;
+use cairn_base::ids::TopicId;
+use cairn_metadata::Topic;
 use cairn_proto::kafka::{
     ErrorCode,
     delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse},
 };
+use cairn_service::{AdmissionError, ClusterView, Context};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc};
 use uuid::Uuid;

@@ -1,17 +1,13 @@
 //! `DescribeCluster`: returns the brokers and the cluster id.
 
 use super::Call;
-use crate::{
-    listener::kafka::names::{controller_number, kafka_brokers},
-    service::AdmissionError,
-};
-use crate::service::security::ClusterView;
-use crate::service::Access;
+use crate::names::{controller_number, kafka_brokers};
 use cairn_access::{Operation, Pattern, ResourceType};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
+use cairn_service::{Access, AdmissionError, ClusterView};
 
 /// The protocol's endpoint types.
 const BROKERS: i8 = 1;
@@ -29,7 +25,9 @@ const CLUSTER_OPERATIONS: &[Operation] = &[
 /// The operations that the client may perform on the cluster, as a bit field. As in Kafka, it needs Describe to see any.
 pub(super) fn cluster_operations(view: &ClusterView<'_>) -> i32 {
     match view.permissions.allows(Access::cluster(Operation::Describe)) {
-        true => view.permissions.operation_bits(CLUSTER_OPERATIONS, ResourceType::Cluster, Pattern::CLUSTER_NAME),
+        true => {
+            view.permissions.operation_bits(CLUSTER_OPERATIONS, ResourceType::Cluster, Pattern::CLUSTER_NAME)
+        }
         false => 0,
     }
 }
@@ -76,6 +74,9 @@ mod tests {
             [5, 7, 8, 9, 10, 11, 12];
         let operations =
             [create, alter, describe, cluster_action, describe_configs, alter_configs, idempotent_write];
-        assert_eq!(CLUSTER_OPERATIONS.iter().map(|operation| operation.code()).collect::<Vec<_>>(), operations);
+        assert_eq!(
+            CLUSTER_OPERATIONS.iter().map(|operation| operation.code()).collect::<Vec<_>>(),
+            operations
+        );
     }
 }

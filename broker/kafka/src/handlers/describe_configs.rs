@@ -2,11 +2,8 @@
 
 use super::Call;
 use crate::{
-    listener::kafka::{
-        config_resource::{ConfigResource, ApiError, source_number, type_number},
-        error_code::ToErrorCode as _,
-    },
-    service::{DescribedConfig, AdmissionError},
+    config_resource::{ConfigResource, source_number, type_number},
+    error_code::{ApiError, ToErrorCode as _},
 };
 use cairn_proto::kafka::{
     ErrorCode,
@@ -15,6 +12,7 @@ use cairn_proto::kafka::{
         DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
     },
 };
+use cairn_service::{AdmissionError, DescribedConfig};
 use std::collections::BTreeSet;
 
 /// The optional details that the client requested.
@@ -30,7 +28,8 @@ pub(super) async fn handle(
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, AdmissionError> {
     let too_many = call.shared.broker.check_item_count(request.resources.len()).err();
-    let include = Include { synonyms: request.include_synonyms, documentation: request.include_documentation };
+    let include =
+        Include { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let mut seen = BTreeSet::new();
     let mut results = Vec::new();
     for resource in request.resources {
@@ -47,13 +46,18 @@ pub(super) async fn handle(
             Err((error_code, message)) => (Vec::new(), (error_code, Some(message))),
         };
         let keys = resource.configuration_keys.unwrap_or_default();
-        let is_requested = |config: &DescribedConfig| keys.is_empty() || keys.iter().any(|key| key == config.name);
+        let is_requested =
+            |config: &DescribedConfig| keys.is_empty() || keys.iter().any(|key| key == config.name);
         results.push(DescribeConfigsResult {
             error_code,
             error_message,
             resource_type: resource.resource_type,
             resource_name: resource.resource_name,
-            configs: configs.iter().filter(|config| is_requested(config)).map(|config| encode_config(config, include)).collect(),
+            configs: configs
+                .iter()
+                .filter(|config| is_requested(config))
+                .map(|config| encode_config(config, include))
+                .collect(),
         });
     }
     Ok(DescribeConfigsResponse { results, ..Default::default() })
@@ -82,7 +86,7 @@ fn describe(call: &Call, resource: &DescribeConfigsResource) -> Result<Vec<Descr
 }
 
 fn encode_config(config: &DescribedConfig, include: Include) -> DescribeConfigsResourceResult {
-    let synonym = |synonym: &crate::service::ConfigSynonym| DescribeConfigsSynonym {
+    let synonym = |synonym: &cairn_service::ConfigSynonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
         value: Some(synonym.value.clone()),
         source: source_number(synonym.source),

@@ -2,17 +2,15 @@
 //! from version 6 on as an error too.
 
 use super::Call;
-use crate::{
-    coordinator::group::{DescribedMember, Description},
-    listener::kafka::error_code::ToErrorCode as _,
-    service::AdmissionError,
-};
+use crate::error_code::ToErrorCode as _;
 use cairn_access::{Operation, ResourceType};
+use cairn_coordinator::group::{DescribedMember, Description};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember},
     later_versions,
 };
+use cairn_service::AdmissionError;
 use std::collections::BTreeSet;
 
 const GROUP_OPERATIONS: &[Operation] = &[

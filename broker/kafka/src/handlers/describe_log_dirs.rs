@@ -1,11 +1,8 @@
 //! `DescribeLogDirs`: returns each data directory's capacity and the size of each partition in it.
 
 use super::Call;
-use crate::{
-    ids::PartitionIndex,
-    listener::kafka::error_code::ToErrorCode as _,
-    service::{AdmissionError, DirectorySize},
-};
+use crate::error_code::ToErrorCode as _;
+use cairn_base::ids::PartitionIndex;
 use cairn_proto::kafka::{
     ErrorCode,
     describe_log_dirs::{
@@ -13,6 +10,7 @@ use cairn_proto::kafka::{
         DescribeLogDirsTopic,
     },
 };
+use cairn_service::{AdmissionError, DirectorySize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn handle(

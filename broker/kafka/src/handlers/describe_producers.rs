@@ -2,22 +2,19 @@
 
 use super::Call;
 use crate::{
-    listener::kafka::{
-        config_resource::ApiError,
-        error_code::ToErrorCode as _,
-        names::{NONE, TopicKey, partition},
-    },
-    metadata::is_topic_name,
-    replication::{FetchError, ProducerInfo},
-    service::AdmissionError,
+    error_code::{ApiError, ToErrorCode as _},
+    names::{NONE, TopicKey, partition},
 };
 use cairn_access::Operation;
+use cairn_metadata::is_topic_name;
 use cairn_proto::kafka::{
     ErrorCode,
     describe_producers::{
         DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
     },
 };
+use cairn_replication::{FetchError, ProducerInfo};
+use cairn_service::AdmissionError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The protocol's value for "no offset".
@@ -50,7 +47,9 @@ pub(super) async fn handle(
         topics.push((name, partitions));
     }
     let (results, too_many) = match broker.describe_producers(&call.context, targets).await {
-        Err(rejection @ AdmissionError::LimitExceeded { .. }) => (Vec::new(), Some((rejection.code(), rejection.to_string()))),
+        Err(rejection @ AdmissionError::LimitExceeded { .. }) => {
+            (Vec::new(), Some((rejection.code(), rejection.to_string())))
+        }
         results => (results?, None),
     };
     let mut results = results.into_iter();
@@ -74,10 +73,15 @@ pub(super) async fn handle(
 
 fn no_such_partition(error_code: ErrorCode) -> ApiError {
     let is_denied = error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-    (error_code, if is_denied { "not authorized to read the topic" } else { "there is no such partition" }.into())
+    (
+        error_code,
+        if is_denied { "not authorized to read the topic" } else { "there is no such partition" }.into(),
+    )
 }
 
-fn encode_producers(result: Option<Result<Vec<ProducerInfo>, FetchError>>) -> Result<Vec<ProducerState>, ApiError> {
+fn encode_producers(
+    result: Option<Result<Vec<ProducerInfo>, FetchError>>,
+) -> Result<Vec<ProducerState>, ApiError> {
     let missing = || (ErrorCode::UNKNOWN_SERVER_ERROR, "no result for this partition".to_owned());
     let producers = result.ok_or_else(missing)?.map_err(|error| (error.code(), error.to_string()))?;
     Ok(producers.iter().map(state).collect())

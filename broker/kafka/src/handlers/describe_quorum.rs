@@ -2,10 +2,10 @@
 
 use super::Call;
 use crate::{
-    ids::BrokerId,
-    listener::kafka::{error_code::ToErrorCode as _, names::{NONE, broker_number, host_and_port}},
-    service::{QuorumDescription, AdmissionError},
+    error_code::ToErrorCode as _,
+    names::{NONE, broker_number, host_and_port},
 };
+use cairn_base::ids::BrokerId;
 use cairn_proto::kafka::{
     ErrorCode,
     describe_quorum::{
@@ -13,6 +13,7 @@ use cairn_proto::kafka::{
         ReplicaState, TopicQuorum,
     },
 };
+use cairn_service::{AdmissionError, QuorumDescription};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The listener name reported for voters.
@@ -25,7 +26,11 @@ pub(super) async fn handle(
 ) -> Result<DescribeQuorumResponse, AdmissionError> {
     let quorum = match call.shared.broker.quorum(&call.context) {
         Err(AdmissionError::Denied(denial)) => {
-            return Ok(DescribeQuorumResponse { error_code: denial.code(), error_message: Some(denial.to_string()), ..Default::default() });
+            return Ok(DescribeQuorumResponse {
+                error_code: denial.code(),
+                error_message: Some(denial.to_string()),
+                ..Default::default()
+            });
         }
         quorum => quorum?,
     };
@@ -40,7 +45,10 @@ pub(super) async fn handle(
                 ..Default::default()
             },
         };
-        TopicQuorum { partitions: topic.partitions.iter().map(describe).collect(), topic_name: topic.topic_name }
+        TopicQuorum {
+            partitions: topic.partitions.iter().map(describe).collect(),
+            topic_name: topic.topic_name,
+        }
     });
     let nodes = quorum.view.voters.iter().filter_map(|voter| {
         let (host, port) = host_and_port(&voter.address)?;

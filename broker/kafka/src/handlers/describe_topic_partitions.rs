@@ -5,14 +5,10 @@ use super::{
     Call,
     metadata::{broker_ids, offline, topic_operations},
 };
-use crate::{
-    ids::PartitionIndex,
-    listener::kafka::names::{NONE, TopicKey, reachable_leader},
-    metadata::{PartitionRecord, Topic, is_topic_name},
-    service::AdmissionError,
-};
-use crate::service::security::ClusterView;
+use crate::names::{NONE, TopicKey, reachable_leader};
 use cairn_access::Operation;
+use cairn_base::ids::PartitionIndex;
+use cairn_metadata::{PartitionRecord, Topic, is_topic_name};
 use cairn_proto::kafka::{
     ErrorCode,
     describe_topic_partitions::{
@@ -20,6 +16,7 @@ use cairn_proto::kafka::{
         DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     },
 };
+use cairn_service::{AdmissionError, ClusterView};
 use std::{collections::BTreeSet, ops::Bound};
 
 /// Maximum partitions per page, regardless of the requested limit.
@@ -47,12 +44,13 @@ fn page(view: &ClusterView<'_>, request: DescribeTopicPartitionsRequest) -> Desc
     let mut builder = PageBuilder { view, left: limit, topics: Vec::new() };
     let next_cursor = match requested.is_empty() {
         true => {
-            let names = view.visible_topics(Bound::Included(&begin.topic_name)).map(|topic| topic.name.clone());
-            builder.fill(names, (&begin.topic_name, first))
+            let names =
+                view.visible_topics(Bound::Included(&begin.topic_name)).map(|topic| topic.name.clone());
+            builder.fill(names, &begin.topic_name, first)
         }
         false => {
             let names = requested.into_iter().filter(|name| *name >= begin.topic_name);
-            builder.fill(names, (&begin.topic_name, first))
+            builder.fill(names, &begin.topic_name, first)
         }
     };
     DescribeTopicPartitionsResponse { topics: builder.topics, next_cursor, ..Default::default() }
@@ -70,15 +68,20 @@ impl PageBuilder<'_> {
     fn fill(
         &mut self,
         names: impl Iterator<Item = String>,
-        (begin_topic, begin_partition): (&str, usize),
+        begin_topic: &str,
+        begin_partition: usize,
     ) -> Option<Cursor> {
         for name in names {
             let first = if name == begin_topic { begin_partition } else { 0 };
             let topic = match TopicKey::Name(&name).find(self.view, Operation::Describe) {
                 Ok(topic) => topic,
                 Err(error_code) => {
-                    let is_invalid = error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && !is_topic_name(&name);
-                    let mut topic = failed(name.clone(), if is_invalid { ErrorCode::INVALID_TOPIC_EXCEPTION } else { error_code });
+                    let is_invalid =
+                        error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && !is_topic_name(&name);
+                    let mut topic = failed(
+                        name.clone(),
+                        if is_invalid { ErrorCode::INVALID_TOPIC_EXCEPTION } else { error_code },
+                    );
                     if error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                         topic.topic_authorized_operations = topic_operations(self.view, &name);
                     }
@@ -89,7 +92,7 @@ impl PageBuilder<'_> {
             if self.left == 0 {
                 return Some(cursor(name, first));
             }
-            let described = describe_topic(self.view, topic, (first, self.left));
+            let described = describe_topic(self.view, topic, first, self.left);
             self.left -= described.partitions.len();
             let next = first.saturating_add(described.partitions.len());
             self.topics.push(described);
@@ -113,7 +116,8 @@ fn failed(name: String, error_code: ErrorCode) -> DescribeTopicPartitionsRespons
 fn describe_topic(
     view: &ClusterView<'_>,
     topic: &Topic,
-    (first, count): (usize, usize),
+    first: usize,
+    count: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
     let partitions = topic.numbered().skip(first).take(count);
     DescribeTopicPartitionsResponseTopic {

@@ -1,7 +1,7 @@
 //! `DescribeTransactions` and `ListTransactions`: return the state of transactional ids.
 
 use super::Call;
-use crate::listener::kafka::error_code::ToErrorCode as _;
+use crate::error_code::ToErrorCode as _;
 use cairn_coordinator::transaction::TransactionDescription;
 use cairn_proto::kafka::{
     ErrorCode,

@@ -2,20 +2,14 @@
 //! name the replica nor accept the data loss.
 
 use super::Call;
-use crate::{
-    ids::{BrokerId, PartitionIndex},
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::item_weight,
-    },
-    service::{ElectionError, NamedPartition, AdmissionError},
-};
+use crate::{error_code::ToErrorCode as _, names::item_weight};
 use cairn_access::Operation;
-use crate::service::Access;
+use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_proto::kafka::{
     ErrorCode,
     elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult},
 };
+use cairn_service::{Access, AdmissionError, ElectionError, NamedPartition};
 
 /// The protocol's election types.
 const PREFERRED: i8 = 0;
@@ -31,7 +25,8 @@ pub(super) async fn handle(
     let context = call.context_with_timeout(request.timeout_ms);
     let wants_all = request.topic_partitions.is_none();
     let named = request.topic_partitions.iter().flatten();
-    match broker.check_item_count(named.map(|topic| item_weight(&topic.topic, topic.partitions.len())).sum()) {
+    match broker.check_item_count(named.map(|topic| item_weight(&topic.topic, topic.partitions.len())).sum())
+    {
         // Version 0 has no top-level error field.
         Err(rejection) if call.version > 0 => {
             return Ok(ElectLeadersResponse { error_code: rejection.code(), ..Default::default() });
@@ -57,7 +52,9 @@ pub(super) async fn handle(
             outcomes.into_iter().map(|(named, outcome)| (named, error_fields(outcome))).collect()
         }
         PREFERRED => Vec::new(),
-        UNCLEAN => partitions.into_iter().map(|named| (named.clone(), reject_unclean(call, &named))).collect(),
+        UNCLEAN => {
+            partitions.into_iter().map(|named| (named.clone(), reject_unclean(call, &named))).collect()
+        }
         _ => {
             let error_code = ErrorCode::INVALID_REQUEST;
             return Ok(ElectLeadersResponse { error_code, ..Default::default() });

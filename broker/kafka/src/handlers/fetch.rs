@@ -3,19 +3,15 @@
 
 use super::Call;
 use crate::{
-    ids::{BrokerId, Offset, TopicPartition},
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        fetch_sessions::Entry,
-        leader_hint::LeaderHints,
-        names::{TopicKey, broker_number, isolation, known_epoch, partition},
-    },
-    metadata::Topic,
-    replication::{FetchError, Isolation, Read, ReadRequest},
-    service::{AdmissionError, FetchOnce, NotLeader as _},
+    error_code::ToErrorCode as _,
+    fetch_sessions::Entry,
+    leader_hint::LeaderHints,
+    names::{TopicKey, broker_number, isolation, known_epoch, partition},
 };
 use bytes::Bytes;
 use cairn_access::{Operation, QuotaKey};
+use cairn_base::ids::{BrokerId, Offset, TopicPartition};
+use cairn_metadata::Topic;
 use cairn_proto::kafka::{
     ErrorCode,
     fetch::{
@@ -24,6 +20,8 @@ use cairn_proto::kafka::{
     },
     leader::NodeEndpoint,
 };
+use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
+use cairn_service::{AdmissionError, FetchOnce, NotLeader as _};
 use std::time::Duration;
 
 /// The first version that names topics by id.
@@ -77,7 +75,7 @@ async fn read(
             resolved.push(topic.and_then(|topic| read_request(topic, entry, call.version, isolation)).map(
                 |query| {
                     let preferred =
-                        view.replica_in_rack(broker, (query.partition, query.offset), &request.rack_id);
+                        view.replica_in_rack(broker, query.partition, query.offset, &request.rack_id);
                     if preferred.is_none() {
                         requests.push(query);
                     }

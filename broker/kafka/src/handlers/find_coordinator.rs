@@ -2,21 +2,17 @@
 //! transactions, the latter is this broker, because any broker can issue ordinary producer ids.
 
 use super::Call;
-use crate::service::Access;
 use crate::{
-    ids::BrokerId,
-    listener::kafka::{
-        error_code::{ToErrorCode as _, api_error},
-        names::{NONE, broker_number, kafka_brokers},
-    },
-    service::{AdmissionError, Context},
+    error_code::{ToErrorCode as _, api_error},
+    names::{NONE, broker_number, kafka_brokers},
 };
 use cairn_access::Operation;
-use cairn_base::levels::Feature;
+use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_proto::kafka::{
     ErrorCode,
     find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse},
 };
+use cairn_service::{Access, AdmissionError, Context};
 
 /// The protocol's key types.
 const GROUP: i8 = 0;

@@ -1,13 +1,13 @@
 //! `Heartbeat`: keeps a member's session alive and reports whether its group is rebalancing.
 
 use super::Call;
-use crate::{
-    coordinator::groups::MemberRef, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError,
-};
+use crate::error_code::ToErrorCode as _;
+use cairn_coordinator::groups::MemberRef;
 use cairn_proto::kafka::{
     ErrorCode,
     heartbeat::{HeartbeatRequest, HeartbeatResponse},
 };
+use cairn_service::AdmissionError;
 
 pub(super) async fn handle(
     call: &Call,

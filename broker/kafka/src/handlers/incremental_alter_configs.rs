@@ -2,12 +2,9 @@
 
 use super::{
     Call,
-    alter_configs::{apply, check_resources, no_value, error_fields},
+    alter_configs::{apply, check_resources, error_fields, no_value},
 };
-use crate::{
-    listener::kafka::config_resource::ApiError,
-    service::{ConfigChange, ConfigChanges, AdmissionError},
-};
+use crate::error_code::ApiError;
 use cairn_proto::kafka::{
     ErrorCode,
     incremental_alter_configs::{
@@ -15,6 +12,7 @@ use cairn_proto::kafka::{
         IncrementalAlterConfigsResponse,
     },
 };
+use cairn_service::{AdmissionError, ConfigChange, ConfigChanges};
 
 pub(super) async fn handle(
     call: &Call,
@@ -51,8 +49,8 @@ const THROTTLES: [&str; 3] = [
 
 async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     let changes = changes(resource.configs)?;
-    let named = (resource.resource_type, resource.resource_name.as_str());
-    apply(call, named, ConfigChanges::Incremental(changes), validate_only).await
+    let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
+    apply(call, resource_type, name, ConfigChanges::Incremental(changes), validate_only).await
 }
 
 /// Converts the changes, and rejects a throttle with advice.

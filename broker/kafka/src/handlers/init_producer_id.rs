@@ -6,8 +6,7 @@ use super::{
     Call,
     transactions::{code_of, identity as identity_of},
 };
-use crate::service::Access;
-use crate::{listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::error_code::ToErrorCode as _;
 use cairn_access::Operation;
 use cairn_base::levels::Feature;
 use cairn_coordinator::transaction::Request;
@@ -15,6 +14,7 @@ use cairn_proto::kafka::{
     ErrorCode,
     init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
 };
+use cairn_service::{Access, AdmissionError};
 use std::time::Duration;
 
 /// The first version that knows `PRODUCER_FENCED`.

@@ -1,16 +1,14 @@
 //! `JoinGroup`: adds a member to its group and responds when the generation begins, if the client is still connected.
 
 use super::Call;
-use crate::{
-    coordinator::{
-        CoordinatorError,
-        group::{Assignor, GroupError, JoinRequest, Joined, Waiter},
-    },
-    listener::kafka::error_code::ToErrorCode as _,
-    service::{GroupCallError, AdmissionError},
-};
+use crate::error_code::ToErrorCode as _;
 use bytes::Bytes;
+use cairn_coordinator::{
+    CoordinatorError,
+    group::{Assignor, GroupError, JoinRequest, Joined, Waiter},
+};
 use cairn_proto::kafka::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
+use cairn_service::{AdmissionError, GroupCallError};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -21,19 +19,29 @@ const NO_PROTOCOL_SINCE: i16 = 7;
 /// The first version in which the leader may skip computing the assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
-pub(super) async fn handle(call: &Call, request: JoinGroupRequest) -> Result<JoinGroupResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: JoinGroupRequest,
+) -> Result<JoinGroupResponse, AdmissionError> {
     let (group, member_id) = (request.group_id.clone(), request.member_id.clone());
-    let request = (parse_request(call, request), call.take_memory());
-    let joined = call.shared.broker.join_group(&call.context, &group, request).await;
+    let (request, memory) = (parse_request(call, request), call.take_memory());
+    let joined = call.shared.broker.join_group(&call.context, &group, request, memory).await;
     Ok(match joined {
         Ok(joined) => encode_response(joined),
         Err(error) => {
             let assigned_id = match &error {
-                GroupCallError::Coordinator(CoordinatorError::Group(GroupError::MemberIdRequired(id))) => id.clone(),
+                GroupCallError::Coordinator(CoordinatorError::Group(GroupError::MemberIdRequired(id))) => {
+                    id.clone()
+                }
                 _ => member_id,
             };
             let protocol_name = (call.version < NO_PROTOCOL_SINCE).then(String::new);
-            JoinGroupResponse { error_code: error.code(), member_id: assigned_id, protocol_name, ..Default::default() }
+            JoinGroupResponse {
+                error_code: error.code(),
+                member_id: assigned_id,
+                protocol_name,
+                ..Default::default()
+            }
         }
     })
 }

@@ -1,23 +1,31 @@
 //! `LeaveGroup`: removes one member or, since version 3, several members with one result each.
 
 use super::Call;
-use crate::{coordinator::group::LeavingMember, listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::error_code::ToErrorCode as _;
+use cairn_coordinator::group::LeavingMember;
 use cairn_proto::kafka::{
     ErrorCode,
     leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse},
 };
+use cairn_service::AdmissionError;
 
 /// The first version that lists several members.
 const BATCHED_SINCE: i16 = 3;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
-pub(super) async fn handle(call: &Call, request: LeaveGroupRequest) -> Result<LeaveGroupResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: LeaveGroupRequest,
+) -> Result<LeaveGroupResponse, AdmissionError> {
     let is_batched = call.version >= BATCHED_SINCE;
     let leaving: Vec<LeavingMember> = match is_batched {
         true => request
             .members
             .into_iter()
-            .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
+            .map(|member| LeavingMember {
+                member_id: member.member_id,
+                instance_id: member.group_instance_id,
+            })
             .collect(),
         false => vec![LeavingMember { member_id: request.member_id, instance_id: None }],
     };
@@ -25,7 +33,8 @@ pub(super) async fn handle(call: &Call, request: LeaveGroupRequest) -> Result<Le
         Ok(outcomes) => outcomes,
         Err(error) => return Ok(LeaveGroupResponse { error_code: error.code(), ..Default::default() }),
     };
-    let codes = outcomes.into_iter().map(|outcome| outcome.map_or_else(|error| error.code(), |()| ErrorCode::NONE));
+    let codes =
+        outcomes.into_iter().map(|outcome| outcome.map_or_else(|error| error.code(), |()| ErrorCode::NONE));
     let mut members = leaving.into_iter().zip(codes).map(|(leaver, error_code)| MemberResponse {
         member_id: leaver.member_id,
         group_instance_id: leaver.instance_id,

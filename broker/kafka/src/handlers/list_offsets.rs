@@ -1,14 +1,9 @@
 //! `ListOffsets`: looks up offsets by timestamp, and the earliest and latest offsets.
 
 use super::Call;
-use crate::service::security::ClusterView;
 use crate::{
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{NONE, TopicKey, isolation, known_epoch, partition},
-    },
-    replication::{FetchError, Isolation, OffsetLookup, OffsetQuery},
-    service::{AdmissionError, OffsetRequest},
+    error_code::ToErrorCode as _,
+    names::{NONE, TopicKey, isolation, known_epoch, partition},
 };
 use cairn_access::Operation;
 use cairn_proto::kafka::{
@@ -18,6 +13,8 @@ use cairn_proto::kafka::{
         ListOffsetsTopicResponse,
     },
 };
+use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery};
+use cairn_service::{AdmissionError, ClusterView, OffsetRequest};
 
 /// The timestamp that requests the last offset in remote storage, and its first version. Cairn has no remote storage.
 const LATEST_TIERED: i64 = -5;
@@ -42,7 +39,8 @@ pub(super) async fn handle(
                 &view,
                 &topic.name,
                 requested,
-                (call.version, isolation(request.isolation_level)),
+                call.version,
+                isolation(request.isolation_level),
             );
             let outcome = query.map(|query| requests.push(query));
             (requested.partition_index, outcome)
@@ -73,7 +71,8 @@ fn offset_request(
     view: &ClusterView<'_>,
     topic: &str,
     requested: &ListOffsetsPartition,
-    (version, isolation): (i16, Isolation),
+    version: i16,
+    isolation: Isolation,
 ) -> Result<OffsetRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(view, Operation::Describe)?;
     let partition = partition(topic, requested.partition_index)?;

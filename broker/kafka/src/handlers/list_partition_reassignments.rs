@@ -1,11 +1,12 @@
 //! `ListPartitionReassignments`: lists the reassignments in progress.
 
 use super::{Call, metadata::broker_ids};
-use crate::{listener::kafka::error_code::ToErrorCode as _, service::AdmissionError};
+use crate::error_code::ToErrorCode as _;
 use cairn_proto::kafka::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OngoingPartitionReassignment,
     OngoingTopicReassignment,
 };
+use cairn_service::AdmissionError;
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
@@ -16,14 +17,20 @@ pub(super) async fn handle(
         Ok(moving) => moving,
         Err(error) => {
             let (error_code, error_message) = (error.code(), Some(error.to_string()));
-            return Ok(ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() });
+            return Ok(ListPartitionReassignmentsResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            });
         }
     };
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
     for (name, index, record) in moving {
         let partition_index = i32::try_from(index.get()).unwrap_or(i32::MAX);
         let is_requested = request.topics.as_ref().is_none_or(|requested| {
-            requested.iter().any(|topic| topic.name == name && topic.partition_indexes.contains(&partition_index))
+            requested
+                .iter()
+                .any(|topic| topic.name == name && topic.partition_indexes.contains(&partition_index))
         });
         if !is_requested {
             continue;

@@ -3,15 +3,11 @@
 
 use super::{Call, describe_cluster::cluster_operations};
 use crate::{
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{NONE, TopicKey, broker_number, controller_number, kafka_brokers_with, reachable_leader},
-    },
-    metadata::{BrokerRecord, BrokerSet, PartitionRecord, Topic},
-    service::{Broker, Context, AdmissionError, TopicError},
+    error_code::ToErrorCode as _,
+    names::{NONE, TopicKey, broker_number, controller_number, kafka_brokers_with, reachable_leader},
 };
-use crate::service::security::ClusterView;
 use cairn_access::{Operation, ResourceType};
+use cairn_metadata::{BrokerRecord, BrokerSet, PartitionRecord, Topic};
 use cairn_proto::kafka::{
     ErrorCode,
     metadata::{
@@ -19,6 +15,7 @@ use cairn_proto::kafka::{
         MetadataResponsePartition, MetadataResponseTopic,
     },
 };
+use cairn_service::{AdmissionError, Broker, ClusterView, Context, TopicError};
 use futures_util::future::join_all;
 use std::{collections::HashSet, ops::Bound, sync::Arc};
 
@@ -41,17 +38,24 @@ const CREATE_TIMEOUT_MS: i32 = 10_000;
 /// Maximum topics created concurrently.
 const CREATE_CONCURRENCY: usize = 32;
 
-pub(super) async fn handle(call: &Call, request: MetadataRequest) -> Result<MetadataResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: MetadataRequest,
+) -> Result<MetadataResponse, AdmissionError> {
     let broker = &call.shared.broker;
     broker.await_failover().await;
     let may_create = request.allow_auto_topic_creation && call.shared.options.auto_create_topics;
     let mut topics = match &request.topics {
-        Some(requested) if call.version > 0 || !requested.is_empty() => requested_topics(call, requested, may_create).await?,
+        Some(requested) if call.version > 0 || !requested.is_empty() => {
+            requested_topics(call, requested, may_create).await?
+        }
         _ => all_topics(&call.view()?, call.version),
     };
     let view = call.view()?;
     if request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|topic| topic.error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
+        for topic in
+            topics.iter_mut().filter(|topic| topic.error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        {
             if let Some(name) = &topic.name {
                 topic.topic_authorized_operations = topic_operations(&view, name);
             }
@@ -92,11 +96,14 @@ async fn requested_topics(
     let broker = &call.shared.broker;
     // A topic that is requested twice is returned once.
     let mut seen = HashSet::new();
-    let requested: Vec<_> = requested.iter().filter(|entry| seen.insert((&entry.name, entry.topic_id))).collect();
+    let requested: Vec<_> =
+        requested.iter().filter(|entry| seen.insert((&entry.name, entry.topic_id))).collect();
     let context = call.context_with_timeout(CREATE_TIMEOUT_MS);
     let mut found = Vec::with_capacity(requested.len());
     for chunk in requested.chunks(CREATE_CONCURRENCY) {
-        found.extend(join_all(chunk.iter().map(|entry| find(broker, (call, &context), entry, may_create))).await);
+        found.extend(
+            join_all(chunk.iter().map(|entry| find(broker, call, &context, entry, may_create))).await,
+        );
     }
     let view = call.view()?;
     let encode = |(entry, found): (&MetadataRequestTopic, Result<Arc<Topic>, ErrorCode>)| match found {
@@ -112,20 +119,25 @@ async fn requested_topics(
 
 async fn find(
     broker: &Broker,
-    (call, context): (&Call, &Context),
+    call: &Call,
+    context: &Context,
     requested: &MetadataRequestTopic,
     may_create: bool,
 ) -> Result<Arc<Topic>, ErrorCode> {
     let view = broker.view(context).map_err(|rejection| rejection.code())?;
     match &requested.name {
-        _ if is_by_id(call, requested) => TopicKey::Id(requested.topic_id).find(&view, Operation::Describe).cloned(),
+        _ if is_by_id(call, requested) => {
+            TopicKey::Id(requested.topic_id).find(&view, Operation::Describe).cloned()
+        }
         Some(_) if !requested.topic_id.is_nil() => Err(ErrorCode::INVALID_REQUEST),
         Some(name) if may_create => {
             let found = broker.find_or_create_topic(context, name).await;
             found.map_err(|error| create_error_code(&error))
         }
         Some(name) => match TopicKey::Name(name).find(&view, Operation::Describe) {
-            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) if !crate::metadata::is_topic_name(name) => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) if !cairn_metadata::is_topic_name(name) => {
+                Err(ErrorCode::INVALID_TOPIC_EXCEPTION)
+            }
             found => found.cloned(),
         },
         // The entry has no name, and either no id or a version that cannot look up ids.
@@ -159,7 +171,7 @@ pub(super) fn offline(view: &ClusterView<'_>, record: &PartitionRecord) -> Vec<i
 }
 
 fn describe_topic(view: &ClusterView<'_>, topic: &Topic, version: i16) -> MetadataResponseTopic {
-    let partition = |(index, record): (crate::ids::PartitionIndex, &PartitionRecord)| {
+    let partition = |(index, record): (cairn_base::ids::PartitionIndex, &PartitionRecord)| {
         let leader = reachable_leader(view, record.leader);
         MetadataResponsePartition {
             error_code: match leader {

@@ -1,18 +1,50 @@
 //! One module per Kafka API, which converts its request to broker calls and their results to its response. To add an
-//! API, write a module with a `handle` function and add a line to the table.
+//! API, write a module with a `handle` function, declare it here, and add a line to the table.
 
 mod acls;
+mod alter_configs;
+mod alter_partition_reassignments;
+mod api_versions;
 mod client_quotas;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod create_partitions;
+mod create_topics;
+mod delete_groups;
+mod delete_records;
+mod delete_topics;
+mod describe_cluster;
+mod describe_configs;
+mod describe_groups;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_topic_partitions;
 mod describe_transactions;
+mod elect_leaders;
+mod fetch;
+mod find_coordinator;
+mod heartbeat;
+mod incremental_alter_configs;
+mod init_producer_id;
+mod join_group;
+mod leave_group;
+mod list_groups;
+mod list_offsets;
+mod list_partition_reassignments;
+mod metadata;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod offset_for_leader_epoch;
 pub(super) mod produce;
 mod scram_credentials;
+mod sync_group;
 mod transactions;
 
-use super::dispatch::{Body, Call, Response};
-use crate::service::AdmissionError;
+use super::call::{Body, Call, Response};
 use cairn_proto::kafka::{ApiKey, ExtendedApi, ExtendedRequest, ExtendedResponse, RequestBody, ResponseBody};
+use cairn_service::AdmissionError;
 
 /// Declares the supported and advertised APIs. The connection handles Produce and the login itself.
 macro_rules! handlers {
@@ -21,9 +53,6 @@ macro_rules! handlers {
         without_throttle_time { $($bare_api:ident => $bare_module:ident,)* }
         extended { $($extended_api:ident => $handler:path,)* }
     ) => {
-        $(mod $module;)*
-        $(mod $bare_module;)*
-
         /// The supported and advertised APIs.
         pub(super) const SERVED: &[ApiKey] = &[ApiKey::Produce, $(ApiKey::$api,)* $(ApiKey::$bare_api,)*];
         pub(super) const SERVED_EXTENDED: &[ExtendedApi] =

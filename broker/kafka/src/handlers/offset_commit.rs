@@ -2,16 +2,12 @@
 //! remaining offsets are stored atomically.
 
 use super::Call;
-use crate::service::security::ClusterView;
 use crate::{
-    coordinator::{CommittedOffsets, METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset},
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{TopicKey, partition},
-    },
-    service::AdmissionError,
+    error_code::ToErrorCode as _,
+    names::{TopicKey, partition},
 };
 use cairn_access::Operation;
+use cairn_coordinator::{CommittedOffsets, METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset};
 use cairn_proto::kafka::{
     ErrorCode,
     offset_commit::{
@@ -19,6 +15,7 @@ use cairn_proto::kafka::{
         OffsetCommitResponsePartition, OffsetCommitResponseTopic,
     },
 };
+use cairn_service::{AdmissionError, ClusterView};
 
 /// The first version whose clients know member epochs (KIP-848).
 const MEMBER_EPOCH_SINCE: i16 = 9;
@@ -35,7 +32,7 @@ pub(super) async fn handle(
         generation: request.generation_id_or_member_epoch,
     };
     let committed =
-        call.shared.broker.commit_offsets(&call.context, (&request.group_id, &member), offsets).await;
+        call.shared.broker.commit_offsets(&call.context, &request.group_id, &member, offsets).await;
     let group_code = match committed.map_err(|error| error.code()) {
         Ok(()) => ErrorCode::NONE,
         Err(ErrorCode::STALE_MEMBER_EPOCH) if call.version < MEMBER_EPOCH_SINCE => {

@@ -3,32 +3,37 @@
 
 use super::Call;
 use crate::{
-    coordinator::{DeletedOffsets, groups::PartitionKey},
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{TopicKey, partition, item_weight},
-    },
-    service::AdmissionError,
+    error_code::ToErrorCode as _,
+    names::{TopicKey, item_weight, partition},
 };
 use cairn_access::Operation;
-use crate::service::Access;
+use cairn_coordinator::{DeletedOffsets, groups::PartitionKey};
 use cairn_proto::kafka::{
     ErrorCode,
     offset_delete::{
         OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
     },
 };
+use cairn_service::{Access, AdmissionError};
 use std::collections::BTreeSet;
 
-pub(super) async fn handle(call: &Call, request: OffsetDeleteRequest) -> Result<OffsetDeleteResponse, AdmissionError> {
+pub(super) async fn handle(
+    call: &Call,
+    request: OffsetDeleteRequest,
+) -> Result<OffsetDeleteResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let view = call.view()?;
-    let item_count = request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
+    let item_count =
+        request.topics.iter().map(|topic| item_weight(&topic.name, topic.partitions.len())).sum();
     if let Err(rejection) = broker.check_item_count(item_count) {
         return Ok(OffsetDeleteResponse { error_code: rejection.code(), ..Default::default() });
     }
     let mut keys = Vec::new();
-    for topic in request.topics.iter().filter(|topic| view.permissions.allows(Access::topic(Operation::Read, &topic.name))) {
+    for topic in request
+        .topics
+        .iter()
+        .filter(|topic| view.permissions.allows(Access::topic(Operation::Read, &topic.name)))
+    {
         for requested in &topic.partitions {
             keys.push((topic.name.clone(), requested.partition_index));
         }

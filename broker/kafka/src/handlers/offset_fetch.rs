@@ -2,19 +2,15 @@
 //! each requested partition, because some clients check only the partitions.
 
 use super::Call;
-use crate::service::Access;
 use crate::{
-    coordinator::{
-        StableOffsets,
-        groups::{MemberRef, PartitionKey},
-    },
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{NONE, item_weight},
-    },
-    service::{AdmissionError, Context},
+    error_code::ToErrorCode as _,
+    names::{NONE, item_weight},
 };
 use cairn_access::Operation;
+use cairn_coordinator::{
+    StableOffsets,
+    groups::{MemberRef, PartitionKey},
+};
 use cairn_proto::kafka::{
     ErrorCode, later_versions,
     offset_fetch::{
@@ -23,6 +19,7 @@ use cairn_proto::kafka::{
         OffsetFetchResponseTopic, OffsetFetchResponseTopics,
     },
 };
+use cairn_service::{Access, AdmissionError, Context};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first version that fetches several groups at once.
@@ -54,7 +51,8 @@ pub(super) async fn handle(
     let group = fetch_group(
         call,
         &context,
-        (OffsetFetchRequestGroup { group_id: request.group_id, topics }, request.require_stable),
+        OffsetFetchRequestGroup { group_id: request.group_id, topics },
+        request.require_stable,
         None,
     )
     .await;
@@ -122,7 +120,7 @@ async fn fetch_groups(
     let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
     for (group, member) in requested {
         if seen.insert(group.group_id.clone()) {
-            groups.push(fetch_group(call, &context, (group, is_stable), member).await);
+            groups.push(fetch_group(call, &context, group, is_stable, member).await);
         }
     }
     OffsetFetchResponse { groups, ..Default::default() }
@@ -142,7 +140,8 @@ fn to_legacy(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePar
 async fn fetch_group(
     call: &Call,
     context: &Context,
-    (request, is_stable): (OffsetFetchRequestGroup, bool),
+    request: OffsetFetchRequestGroup,
+    is_stable: bool,
     member: Option<MemberRef>,
 ) -> OffsetFetchResponseGroup {
     let OffsetFetchRequestGroup { group_id, mut topics } = request;

@@ -1,16 +1,12 @@
 //! `OffsetForLeaderEpoch`: returns an epoch's end offset, so that a consumer can detect truncation (KIP-101, KIP-320).
 
 use super::Call;
-use crate::service::security::ClusterView;
 use crate::{
-    ids::LeaderEpoch,
-    listener::kafka::{
-        error_code::ToErrorCode as _,
-        names::{TopicKey, known_epoch, partition},
-    },
-    service::{AdmissionError, EpochEnd, EpochRequest},
+    error_code::ToErrorCode as _,
+    names::{TopicKey, known_epoch, partition},
 };
 use cairn_access::Operation;
+use cairn_base::ids::LeaderEpoch;
 use cairn_proto::kafka::{
     ErrorCode,
     offset_for_leader_epoch::{
@@ -18,6 +14,7 @@ use cairn_proto::kafka::{
         OffsetForLeaderTopicResult,
     },
 };
+use cairn_service::{AdmissionError, ClusterView, EpochEnd, EpochRequest};
 use futures_util::future::join_all;
 
 /// Maximum partitions that are looked up concurrently, so that their leadership proofs share a round trip.

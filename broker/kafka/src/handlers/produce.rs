@@ -2,13 +2,10 @@
 //! their order. The response is sent when the last batch completes or the client's timeout expires.
 
 use crate::{
-    listener::kafka::{
-        dispatch::{DispatchError, ReplyHeader, throttle_time_ms},
-        error_code::{ToErrorCode, api_error},
-        leader_hint::LeaderHints,
-        names::partition,
-    },
-    service::{Access, Broker, Context, PendingBatches, Principal, security::TopicAccessError},
+    call::{DispatchError, ReplyHeader, throttle_time_ms},
+    error_code::{ToErrorCode, api_error},
+    leader_hint::LeaderHints,
+    names::partition,
 };
 use bytes::Bytes;
 use cairn_access::Operation;
@@ -28,6 +25,7 @@ use cairn_proto::{
 use cairn_replication::{
     Acks, ProduceError, ProduceRequest, Produced, TransactionRejection, TransactionalWriter,
 };
+use cairn_service::{Access, Broker, Context, PendingBatches, Principal, TopicAccessError};
 use std::{sync::Arc, time::Duration};
 
 /// The first version that allows zstd (KIP-110).
@@ -40,7 +38,7 @@ const REGISTERS_SINCE: i16 = 12;
 type ApiError = (ErrorCode, String);
 
 /// A produce request whose batches are in flight.
-pub(in crate::listener::kafka) struct PendingProduce {
+pub(crate) struct PendingProduce {
     reply_header: ReplyHeader,
     /// The producer expects no response (`acks=0`).
     no_ack: bool,
@@ -60,9 +58,10 @@ struct PendingTopic {
 }
 
 /// Validates the request and passes its batches to their partitions.
-pub(in crate::listener::kafka) fn start(
+pub(crate) fn start(
     broker: &Broker,
-    (context, reply_header): (&Context, ReplyHeader),
+    context: &Context,
+    reply_header: ReplyHeader,
     request: wire::ProduceRequest,
 ) -> Result<PendingProduce, DispatchError> {
     let received_at = broker.clock().now();
@@ -114,17 +113,17 @@ pub(in crate::listener::kafka) fn start(
 }
 
 impl PendingProduce {
-    pub(in crate::listener::kafka) fn throttled_for(self, throttle: Duration) -> Self {
+    pub(crate) fn throttled_for(self, throttle: Duration) -> Self {
         Self { throttle, ..self }
     }
 
     /// Waits until all batches complete or the client's timeout expires. Cancel-safe.
-    pub(in crate::listener::kafka) async fn wait(&mut self, broker: &Broker) {
+    pub(crate) async fn wait(&mut self, broker: &Broker) {
         self.batches.wait(self.deadline.since(broker.clock().now())).await;
     }
 
     /// Whether every batch has completed.
-    pub(in crate::listener::kafka) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.batches.is_complete()
     }
 
@@ -132,7 +131,7 @@ impl PendingProduce {
     ///
     /// # Errors
     /// An `acks=0` batch failed. Closing the connection is the only way to signal this to the producer.
-    pub(in crate::listener::kafka) fn reply(self, broker: &Broker) -> Result<Option<Frame>, DispatchError> {
+    pub(crate) fn reply(self, broker: &Broker) -> Result<Option<Frame>, DispatchError> {
         let mut outcomes = self.batches.take().into_iter();
         let mut first_error = None;
         let mut hints = LeaderHints::new(self.principal.listener_name());

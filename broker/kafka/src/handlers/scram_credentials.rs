@@ -1,11 +1,9 @@
 //! `DescribeUserScramCredentials` and `AlterUserScramCredentials`. All changes of one user succeed or fail together.
 
 use super::{Call, alter_configs::error_fields, create_topics::CONCURRENCY};
-use crate::{
-    listener::kafka::{config_resource::ApiError, error_code::api_error},
-    metadata::{SecurityChange, SecurityState, User},
-};
+use crate::error_code::{ApiError, api_error};
 use cairn_access::{Mechanism, Operation, check_name};
+use cairn_metadata::{SecurityChange, SecurityState, User};
 use cairn_proto::kafka::{
     ErrorCode,
     scram_credentials::{

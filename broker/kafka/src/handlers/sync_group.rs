@@ -1,22 +1,24 @@
 //! `SyncGroup`: returns a member's assignment once the assignments that the group leader sends are durable.
 
 use super::Call;
-use crate::{
-    coordinator::group::{SyncRequest, Waiter},
-    listener::kafka::error_code::ToErrorCode as _,
-    service::AdmissionError,
-};
+use crate::error_code::ToErrorCode as _;
 use bytes::Bytes;
+use cairn_coordinator::group::{SyncRequest, Waiter};
 use cairn_proto::kafka::{
     ErrorCode,
     sync_group::{SyncGroupRequest, SyncGroupResponse},
 };
+use cairn_service::AdmissionError;
 
 /// The first version in which a client must send the protocol type and name.
 const PROTOCOL_SINCE: i16 = 5;
 
-pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<SyncGroupResponse, AdmissionError> {
-    if call.version >= PROTOCOL_SINCE && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+pub(super) async fn handle(
+    call: &Call,
+    request: SyncGroupRequest,
+) -> Result<SyncGroupResponse, AdmissionError> {
+    if call.version >= PROTOCOL_SINCE && (request.protocol_type.is_none() || request.protocol_name.is_none())
+    {
         let error_code = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;
         return Ok(SyncGroupResponse { error_code, ..Default::default() });
     }
@@ -35,21 +37,23 @@ pub(super) async fn handle(call: &Call, request: SyncGroupRequest) -> Result<Syn
         protocol: request.protocol_name,
         assignments: assignments.collect(),
     };
-    let sync = (sync, call.take_memory());
-    Ok(match call.shared.broker.sync_group(&call.context, &request.group_id, sync).await {
-        Ok(synced) => SyncGroupResponse {
-            protocol_type: Some(synced.protocol_type),
-            protocol_name: Some(synced.protocol),
-            assignment: synced.assignment,
-            ..Default::default()
+    Ok(
+        match call.shared.broker.sync_group(&call.context, &request.group_id, sync, call.take_memory()).await
+        {
+            Ok(synced) => SyncGroupResponse {
+                protocol_type: Some(synced.protocol_type),
+                protocol_name: Some(synced.protocol),
+                assignment: synced.assignment,
+                ..Default::default()
+            },
+            Err(error) => {
+                // Clients do not retry this request on a loading error. Make them rejoin, which waits for the load.
+                let error_code = match error.code() {
+                    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::REBALANCE_IN_PROGRESS,
+                    code => code,
+                };
+                SyncGroupResponse { error_code, ..Default::default() }
+            }
         },
-        Err(error) => {
-            // Clients do not retry this request on a loading error. Make them rejoin, which waits for the load.
-            let error_code = match error.code() {
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::REBALANCE_IN_PROGRESS,
-                code => code,
-            };
-            SyncGroupResponse { error_code, ..Default::default() }
-        }
-    })
+    )
 }

@@ -3,11 +3,8 @@
 
 use super::{Call, offset_commit::ParsedOffsets};
 use crate::{
-    listener::kafka::{
-        error_code::ToErrorCode,
-        names::{TopicKey, partition},
-    },
-    service::{Access, AdmissionError, GroupCallError, TransactionCallError},
+    error_code::ToErrorCode,
+    names::{TopicKey, partition},
 };
 use cairn_access::Operation;
 use cairn_base::ids::{ProducerId, TopicPartition};
@@ -29,6 +26,7 @@ use cairn_proto::kafka::{
     },
 };
 use cairn_replication::TransactionRejection;
+use cairn_service::{Access, AdmissionError, GroupCallError, TransactionCallError, TransactionRef};
 use std::collections::BTreeSet;
 
 /// The first version of these APIs that knows `PRODUCER_FENCED`.
@@ -133,10 +131,14 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
         generation: request.generation_id,
     };
     let producer = identity(request.producer_id, request.producer_epoch);
-    let transaction = (request.transactional_id.as_str(), producer, call.version >= PROTOCOL_2_SINCE);
+    let transaction = TransactionRef {
+        id: &request.transactional_id,
+        producer,
+        registers: call.version >= PROTOCOL_2_SINCE,
+    };
     let broker = &call.shared.broker;
     let code = match broker
-        .commit_offsets_in_transaction(&call.context, (&request.group_id, &member), transaction, offsets)
+        .commit_offsets_in_transaction(&call.context, &request.group_id, &member, transaction, offsets)
         .await
     {
         Ok(()) => ErrorCode::NONE,

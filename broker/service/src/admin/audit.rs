@@ -3,7 +3,7 @@
 //! A call can end before its result is known, because the client disconnects or its deadline passes, and the change may
 //! still happen. An [`Audit`] that is dropped unfinished therefore records the request with an unknown outcome.
 
-use crate::service::{
+use crate::{
     Context,
     security::{ANONYMOUS, AuditEntry, AuditLog},
 };
@@ -20,14 +20,14 @@ tokio::task_local! {
 
 /// The client that made a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
-    pub(crate) context: Context,
-    pub(crate) audit_log: AuditLog,
+pub struct Caller {
+    pub context: Context,
+    pub audit_log: AuditLog,
 }
 
 impl Caller {
     /// Attributes the administrative changes that `call` makes to this client.
-    pub(crate) fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
+    pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, call)
     }
 }
@@ -35,7 +35,7 @@ impl Caller {
 /// An administrative request in flight. Dropping it records the event.
 #[derive(Debug)]
 #[must_use = "dropping an audit records an unknown outcome"]
-pub(crate) struct Audit {
+pub struct Audit {
     operation: &'static str,
     /// `None` for a call from within the process.
     caller: Option<Caller>,
@@ -51,7 +51,7 @@ pub(crate) struct Audit {
 
 impl Audit {
     /// Begins to audit a request of the current caller.
-    pub(crate) fn begin(operation: &'static str) -> Self {
+    pub fn begin(operation: &'static str) -> Self {
         let (caller, outcome) = (CALLER.try_with(Caller::clone).ok(), "unknown");
         Self {
             operation,
@@ -82,25 +82,25 @@ impl Audit {
     }
 
     /// Names the topic that the request changes.
-    pub(crate) fn topic(mut self, topic: &str) -> Self {
+    pub fn topic(mut self, topic: &str) -> Self {
         self.topic = Some(topic.to_owned());
         self
     }
 
     /// Names the group that the request changes.
-    pub(crate) fn group(mut self, group: &str) -> Self {
+    pub fn group(mut self, group: &str) -> Self {
         self.group = Some(group.to_owned());
         self
     }
 
     /// Names the broker that the request changes.
-    pub(crate) fn broker(mut self, broker: BrokerId) -> Self {
+    pub fn broker(mut self, broker: BrokerId) -> Self {
         self.broker = Some(broker);
         self
     }
 
     /// Describes the request's arguments.
-    pub(crate) fn detail(mut self, detail: impl Display) -> Self {
+    pub fn detail(mut self, detail: impl Display) -> Self {
         self.detail = Some(detail.to_string());
         self
     }
@@ -138,7 +138,7 @@ impl Audit {
     }
 
     /// Records the request with its result.
-    pub(crate) fn finish<T, E: Display>(self, result: &Result<T, E>) {
+    pub fn finish<T, E: Display>(self, result: &Result<T, E>) {
         self.finish_items([result]);
     }
 
@@ -162,7 +162,7 @@ impl Audit {
     }
 
     /// Runs `change` and records the request with its result.
-    pub(crate) async fn run<T, E: Display>(self, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    pub async fn run<T, E: Display>(self, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let result = change.await;
         self.finish(&result);
         result

@@ -1,7 +1,7 @@
 //! The operator's requests to the balancer, and the last step of decommissioning a broker.
 
 use super::audit::Audit;
-use crate::service::{
+use crate::{
     Access, AdmissionError, BalancerProgress, Broker, Context, TopicError,
     balancer::{cluster_view, partitions_by_log},
     with_timeout,
@@ -20,45 +20,42 @@ const MOVES_NAMED_MAX: usize = 1000;
 
 /// The balancer's settings and progress.
 #[derive(Debug)]
-pub(crate) struct BalancerStatus {
+pub struct BalancerStatus {
     /// Holds the settings and the rebalance in progress.
-    pub(crate) image: Arc<ClusterState>,
-    pub(crate) progress: BalancerProgress,
+    pub image: Arc<ClusterState>,
+    pub progress: BalancerProgress,
     /// Why no move may start.
-    pub(crate) paused: Option<String>,
+    pub paused: Option<String>,
 }
 
 /// A plan, and the topic and partition of each of its first moves.
 #[derive(Debug)]
-pub(crate) struct NamedPlan {
-    pub(crate) plan: Plan,
-    pub(crate) names: Vec<(String, PartitionIndex)>,
+pub struct NamedPlan {
+    pub plan: Plan,
+    pub names: Vec<(String, PartitionIndex)>,
 }
 
 impl Broker {
-    pub(crate) async fn describe_balancer(
-        &self,
-        context: &Context,
-    ) -> Result<BalancerStatus, AdmissionError> {
+    #[doc(hidden)]
+    pub async fn describe_balancer(&self, context: &Context) -> Result<BalancerStatus, AdmissionError> {
         self.admission().admit(context, Access::cluster(Operation::Describe))?;
         // The image comes first, so that a finished rebalance is reported with its final counts.
         let image = self.metadata().image();
-        let mut progress = self.controller_progress().await;
+        let mut progress = self.balancer().controller_progress().await;
         if image.balancer.rebalance.is_some_and(|rebalance| rebalance.since.get() != progress.moves.rebalance)
         {
             progress.moves = Progress::default();
         }
         let (viewed, unmeasured) = (Arc::clone(&image), progress.unmeasured_broker.map(Pause::Unmeasured));
-        let broker = self.clone();
-        let pause =
-            move || broker.inner.balancer_pause.get(&viewed, |image| cluster_view(image, None).pause());
-        let pause = tokio::task::spawn_blocking(pause).await.ok().flatten();
+        let balancer = Arc::clone(self.balancer());
+        let pause = tokio::task::spawn_blocking(move || balancer.pause(&viewed)).await.ok().flatten();
         let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
         Ok(BalancerStatus { image, progress, paused })
     }
 
     /// Measures the cluster and plans a rebalance. The inner error says why no plan can be made.
-    pub(crate) async fn plan_rebalance(
+    #[doc(hidden)]
+    pub async fn plan_rebalance(
         &self,
         context: &Context,
     ) -> Result<Result<NamedPlan, String>, AdmissionError> {
@@ -66,7 +63,7 @@ impl Broker {
         if let Some(problem) = level_problem(&self.metadata().image()) {
             return Ok(Err(problem));
         }
-        let (reports, image) = (self.collect_loads().await, self.metadata().image());
+        let (reports, image) = (self.balancer().collect_loads().await, self.metadata().image());
         let planned = tokio::task::spawn_blocking(move || {
             let plan = cairn_balancer::plan(&cluster_view(&image, Some(&reports)))
                 .map_err(|pause| pause.to_string())?;
@@ -81,7 +78,8 @@ impl Broker {
         planned.await.or(Err(AdmissionError::ShuttingDown))
     }
 
-    pub(crate) async fn alter_balancer(
+    #[doc(hidden)]
+    pub async fn alter_balancer(
         &self,
         context: &Context,
         continuous: Option<bool>,
@@ -93,11 +91,8 @@ impl Broker {
     }
 
     /// Starts a rebalance, or cancels the one in progress.
-    pub(crate) async fn rebalance(
-        &self,
-        context: &Context,
-        cancel: bool,
-    ) -> Result<MetadataIndex, TopicError> {
+    #[doc(hidden)]
+    pub async fn rebalance(&self, context: &Context, cancel: bool) -> Result<MetadataIndex, TopicError> {
         let timeout = self.admission().admit(context, Access::cluster(Operation::Alter))?;
         let (command, operation) = match cancel {
             true => (Command::CancelRebalance, "cancel_rebalance"),
@@ -107,7 +102,8 @@ impl Broker {
     }
 
     /// Removes a drained broker that is not a voter. Below the balancer's feature level, the broker must be stopped first.
-    pub(crate) async fn decommission_broker(
+    #[doc(hidden)]
+    pub async fn decommission_broker(
         &self,
         context: &Context,
         broker: BrokerId,

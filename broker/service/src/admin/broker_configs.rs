@@ -2,28 +2,13 @@
 //! Only the topic defaults can be changed while the broker runs.
 
 use super::{
-    configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig},
+    configs::{BrokerSetting, ConfigSource, ConfigSynonym, DescribedConfig},
     kafka_broker_configs::in_larger_units,
     topic_defaults::describe_defaults,
 };
-use crate::service::{AdmissionError, Broker, ConfigChanges, Context, TopicError};
+use crate::{AdmissionError, Broker, ConfigChanges, Context, TopicError};
 use cairn_access::Operation;
 use cairn_metadata::{ClusterState, topic_config};
-
-/// A key of the broker's configuration, with the value that this broker runs with.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BrokerSetting {
-    /// The configuration key.
-    pub name: &'static str,
-    /// The effective value.
-    pub value: String,
-    /// The built-in default.
-    pub default: &'static str,
-    /// The type of the value.
-    pub config_type: ConfigType,
-    /// A description of the key.
-    pub documentation: &'static str,
-}
 
 /// Pairs of a Kafka setting name and the Cairn key that does the same job. The key's value is reported under that name,
 /// unless `kafka_broker_configs` computes the effective one.
@@ -243,6 +228,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ConfigType;
     use std::collections::BTreeSet;
 
     fn settings() -> Vec<BrokerSetting> {

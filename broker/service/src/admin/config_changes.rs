@@ -2,13 +2,9 @@
 //! an exclusive lock and no update is lost.
 
 use super::configs::{ConfigType, config_type};
-use crate::service::Access;
-use crate::service::{Broker, Context, TopicChange, TopicError, with_timeout};
+use crate::{Access, Broker, ConfigChangeError, Context, TopicChange, TopicError, with_timeout};
 use cairn_access::Operation;
-use cairn_metadata::{
-    ConfigError,
-    topic_config::{self, TopicDefaults},
-};
+use cairn_metadata::topic_config::{self, TopicDefaults};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A change to one setting.
@@ -31,26 +27,6 @@ pub enum ConfigChanges {
     Replace(Vec<(String, String)>),
     /// Applies these changes and leaves all other settings unchanged.
     Incremental(Vec<(String, ConfigChange)>),
-}
-
-/// Why a change to a topic's settings was rejected before its values were validated.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigChangeError {
-    /// The request names a setting twice.
-    #[error("the request names the setting {name:?} twice")]
-    Duplicate {
-        /// The setting's name, truncated if it is long.
-        name: String,
-    },
-    /// The request appends to or subtracts from a setting that is not a list.
-    #[error("{name} is not a list: it can only be set or reset to its default")]
-    NotAList {
-        /// The setting's name.
-        name: &'static str,
-    },
-    /// No such setting.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
 }
 
 /// Values to set, and names to reset to their defaults.

@@ -2,14 +2,28 @@
 //! `cairn-metadata` defines the valid values.
 
 use super::topics::normalized;
-use crate::service::Access;
-use crate::service::{Broker, Context, TopicError};
+use crate::{Access, Broker, Context, TopicError};
 use cairn_access::Operation;
 use cairn_base::levels::FeatureLevel;
 use cairn_metadata::{
     Topic,
     topic_config::{self, Kind, MIN_INSYNC_REPLICAS, Setting, Source, TopicDefaults, Values},
 };
+
+/// A key of the broker's configuration, with the value that this broker runs with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerSetting {
+    /// The configuration key.
+    pub name: &'static str,
+    /// The effective value.
+    pub value: String,
+    /// The built-in default.
+    pub default: &'static str,
+    /// The type of the value.
+    pub config_type: ConfigType,
+    /// A description of the key.
+    pub documentation: &'static str,
+}
 
 /// The source of a value, in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +146,7 @@ fn describe_all(
 }
 
 /// The type of a topic's setting.
-pub(in crate::service) fn config_type(setting: &Setting) -> ConfigType {
+pub(crate) fn config_type(setting: &Setting) -> ConfigType {
     match setting.kind {
         Kind::Number { max, .. } if max <= i64::from(i32::MAX) => ConfigType::Int,
         Kind::Number { .. } => ConfigType::Long,

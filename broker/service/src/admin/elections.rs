@@ -1,12 +1,10 @@
 //! Leader elections that an operator requests: preferred leader election or, as a last resort, unclean election.
 
 use super::audit::Audit;
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicPartition};
-use cairn_metadata::ProposeError;
-use cairn_metadata::{ClusterState, Command, PartitionRecord, Rejection};
+use cairn_metadata::{ClusterState, Command, PartitionRecord, ProposeError, Rejection};
 use futures_util::{StreamExt as _, stream};
 
 /// Maximum number of elections proposed concurrently.
@@ -150,7 +148,7 @@ fn led_by_non_preferred(image: &ClusterState) -> Vec<NamedPartition> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, fence, three_brokers};
 
     fn decide(state: &ClusterState) -> Result<BrokerId, ElectionError> {
         check_preferred(state, state.partition(PARTITION).expect("there"))

@@ -1,7 +1,7 @@
 //! Describes and changes the settings of consumer groups. They are in the metadata, so any broker serves these calls.
 
 use super::config_changes::check_unique;
-use crate::service::{
+use crate::{
     Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource,
     ConfigSynonym, ConfigType, Context, DescribedConfig, TopicError, with_timeout,
 };

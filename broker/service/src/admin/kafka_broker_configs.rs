@@ -1,13 +1,8 @@
 //! Kafka's broker settings that no configuration key holds as such. Tools compare them with the cluster's state, so each
 //! is computed from what the broker does.
 
-use super::{
-    broker_configs::BrokerSetting,
-    configs::{ConfigSource, ConfigSynonym, ConfigType, DescribedConfig},
-};
-use crate::service::Broker;
-use crate::service::DirectoryInfo;
-use crate::service::{ListenerKind, ListenerPolicy};
+use super::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
+use crate::{Broker, DirectoryInfo, ListenerKind, ListenerPolicy};
 use cairn_coordinator::OFFSETS_TOPIC;
 use cairn_metadata::{ClusterState, topic_config::LARGER_UNITS};
 
@@ -24,7 +19,8 @@ const CONSTANTS: &[(&str, ConfigType, &str, &str)] = &[
 
 /// A read-only setting with one value, or none.
 fn computed(
-    (name, config_type): (&'static str, ConfigType),
+    name: &'static str,
+    config_type: ConfigType,
     value: Option<String>,
     source: ConfigSource,
     documentation: &'static str,
@@ -43,12 +39,7 @@ pub(super) fn in_larger_units(defaults: &[(&'static str, DescribedConfig)]) -> V
         };
         // Not the source of the millisecond setting, or tools that save and restore dynamic settings would set both.
         let documentation = "The default of the same name in milliseconds, rounded up to this unit.";
-        Some(computed(
-            (*name, ConfigType::Int),
-            Some(count.to_string()),
-            ConfigSource::Default,
-            documentation,
-        ))
+        Some(computed(name, ConfigType::Int, Some(count.to_string()), ConfigSource::Default, documentation))
     };
     LARGER_UNITS.iter().filter_map(convert).collect()
 }
@@ -81,7 +72,7 @@ impl Broker {
     /// Describes the computed settings.
     pub(super) fn kafka_broker_configs(&self, image: &ClusterState) -> Vec<DescribedConfig> {
         let constant = |&(name, config_type, value, documentation): &(_, _, &str, _)| {
-            computed((name, config_type), Some(value.to_owned()), ConfigSource::Default, documentation)
+            computed(name, config_type, Some(value.to_owned()), ConfigSource::Default, documentation)
         };
         let constants = CONSTANTS.iter().map(constant);
         constants.chain(self.topic_shape_configs(image)).chain(self.deployment_configs(image)).collect()
@@ -95,13 +86,15 @@ impl Broker {
     fn computed_from(
         &self,
         key: &str,
-        setting: (&'static str, ConfigType),
+        name: &'static str,
+        config_type: ConfigType,
         value: Option<String>,
         documentation: &'static str,
     ) -> DescribedConfig {
         let is_set = self.key(key).is_some_and(|key| key.value != key.default);
         computed(
-            setting,
+            name,
+            config_type,
             value,
             if is_set { ConfigSource::Broker } else { ConfigSource::Default },
             documentation,
@@ -120,34 +113,38 @@ impl Broker {
         let retention_ms = self.key("offsets-retention-ms").and_then(|key| key.value.parse::<u64>().ok());
         let retention_minutes =
             retention_ms.map(|ms| i32::try_from(ms / 60_000).unwrap_or(i32::MAX).to_string());
-        let int = |name| (name, ConfigType::Int);
         [
             self.computed_from(
                 "default-replication-factor",
-                int("default.replication.factor"),
+                "default.replication.factor",
+                ConfigType::Int,
                 Some(factor.to_string()),
                 "The number of replicas of a topic that is created now without specifying one.",
             ),
             self.computed_from(
                 "default-replication-factor",
-                int("offsets.topic.replication.factor"),
+                "offsets.topic.replication.factor",
+                ConfigType::Int,
                 Some(offsets_factor),
                 "The number of replicas of the internal topic for consumer groups.",
             ),
             self.computed_from(
                 "offsets-topic-partitions",
-                int("offsets.topic.num.partitions"),
+                "offsets.topic.num.partitions",
+                ConfigType::Int,
                 Some(offsets_partitions),
                 "The number of partitions of the internal topic for consumer groups.",
             ),
             self.computed_from(
                 "offsets-retention-ms",
-                int("offsets.retention.minutes"),
+                "offsets.retention.minutes",
+                ConfigType::Int,
                 retention_minutes,
                 "A group with no members and no commits for this long is deleted, in minutes.",
             ),
             computed(
-                int("offset.metadata.max.bytes"),
+                "offset.metadata.max.bytes",
+                ConfigType::Int,
                 Some(cairn_coordinator::METADATA_BYTES_MAX.to_string()),
                 ConfigSource::Default,
                 "The longest metadata of a committed offset, in bytes.",
@@ -172,45 +169,56 @@ impl Broker {
             std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string()
         };
         let paths: Vec<String> = self.directories().all().map(absolute).collect();
-        let (text, list) = (|name| (name, ConfigType::Text), |name| (name, ConfigType::List));
         [
             self.computed_from(
                 "listen-kafka",
-                list("listeners"),
+                "listeners",
+                ConfigType::List,
                 listeners,
                 "The address of the Kafka listener.",
             ),
             self.computed_from(
                 "advertise-kafka",
-                list("advertised.listeners"),
+                "advertised.listeners",
+                ConfigType::List,
                 advertised,
                 "The address that Kafka clients are given for this broker.",
             ),
             self.computed_from(
                 "rack",
-                text("broker.rack"),
+                "broker.rack",
+                ConfigType::Text,
                 own.and_then(|own| own.rack.clone()),
                 "This broker's rack.",
             ),
             self.computed_from(
                 "quorum",
-                list("process.roles"),
+                "process.roles",
+                ConfigType::List,
                 Some(roles.into()),
                 "A voter is also a controller.",
             ),
             self.computed_from(
                 "quorum",
-                list("controller.quorum.voters"),
+                "controller.quorum.voters",
+                ConfigType::List,
                 Some(voters.join(",")),
                 "The current voters, with their internal addresses.",
             ),
             self.computed_from(
                 "data-dir",
-                text("log.dir"),
+                "log.dir",
+                ConfigType::Text,
                 paths.first().cloned(),
                 "The first data directory.",
             ),
-            self.computed_from("data-dir", text("log.dirs"), Some(paths.join(",")), "The data directories."),
+            self.computed_from(
+                "data-dir",
+                "log.dirs",
+                ConfigType::Text,
+                Some(paths.join(",")),
+                "The data directories.",
+            ),
         ]
     }
 }

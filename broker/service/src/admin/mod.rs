@@ -1,7 +1,7 @@
 //! Administrative operations on topics, partitions, settings and the quorum.
 
-pub(crate) mod audit;
-pub(crate) mod balancer;
+pub mod audit;
+pub mod balancer;
 pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;
@@ -11,6 +11,6 @@ mod kafka_broker_configs;
 pub(super) mod partitions;
 pub(super) mod quorum;
 pub(super) mod reassignments;
-pub(crate) mod security;
+pub mod security;
 pub(super) mod topic_defaults;
 pub(super) mod topics;

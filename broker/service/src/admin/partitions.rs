@@ -1,10 +1,7 @@
 //! Partition administration: adding partitions, deleting records, and describing sizes and producers.
 
 use super::audit::Audit;
-use crate::service::Access;
-use crate::service::{
-    AdmissionError, Broker, Context, DirectoryUsage, TopicChange, TopicError, with_timeout,
-};
+use crate::{Access, AdmissionError, Broker, Context, DirectoryUsage, TopicChange, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,

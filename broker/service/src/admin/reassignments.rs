@@ -5,13 +5,12 @@
 //! since, the change is computed again instead of overwriting the newer state.
 
 use super::audit::Audit;
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
-use cairn_metadata::ProposeError;
 use cairn_metadata::{
-    BrokerSet, ClusterState, Command, Committed, Leaderless, PartitionRecord, Reason, Rejection, explain,
+    BrokerSet, ClusterState, Command, Committed, Leaderless, PartitionRecord, ProposeError, Reason,
+    Rejection, explain,
 };
 use futures_util::{StreamExt as _, stream};
 use std::{sync::Arc, time::Duration};
@@ -104,7 +103,7 @@ impl Broker {
         let partition = TopicPartition { topic, partition: request.partition };
         let mut target = BrokerSet::default();
         self.change_partition(partition, |image, record| {
-            let (chosen, command) = plan_reassignment(image, (partition, record), &request.to)?;
+            let (chosen, command) = plan_reassignment(image, partition, record, &request.to)?;
             target = chosen;
             Ok(command)
         })
@@ -114,7 +113,7 @@ impl Broker {
 
     /// Proposes the command that `command` builds from the partition's current state, and retries if that state was
     /// stale. Returns `None` if no change is needed.
-    pub(in crate::service) async fn change_partition(
+    pub(crate) async fn change_partition(
         &self,
         partition: TopicPartition,
         mut command: impl FnMut(&ClusterState, &PartitionRecord) -> Result<Option<Command>, Rejection>,
@@ -213,7 +212,8 @@ impl Broker {
 /// Returns the partition's target replicas and the command to propose, or no command if it already has them.
 fn plan_reassignment(
     image: &ClusterState,
-    (partition, record): (TopicPartition, &PartitionRecord),
+    partition: TopicPartition,
+    record: &PartitionRecord,
     to: &Placement,
 ) -> Result<(BrokerSet, Option<Command>), Rejection> {
     let target = match to {

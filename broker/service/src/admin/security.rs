@@ -2,7 +2,7 @@
 //! it at any broker.
 
 use super::audit::Audit;
-use crate::service::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
 use cairn_access::{Acl, AclFilter, AclMode, Mechanism, Operation};
 use cairn_base::ids::MetadataIndex;
 use cairn_metadata::{Command, ProposeError, SecurityChange, SecurityState};
@@ -13,7 +13,7 @@ const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// Why users, ACLs or quotas were not listed or changed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum SecurityError {
+pub enum SecurityError {
     #[error(transparent)]
     Failed(#[from] TopicError),
     #[error("ACLs are off: turn them on with `cairn acl mode audit`, which denies nothing yet")]
@@ -36,7 +36,8 @@ impl From<cairn_access::UnknownName> for SecurityError {
 
 impl Broker {
     /// Returns the users and ACLs with `Describe`, and the quotas with `DescribeConfigs`.
-    pub(crate) fn describe_security(
+    #[doc(hidden)]
+    pub fn describe_security(
         &self,
         context: &Context,
         operation: Operation,
@@ -46,7 +47,8 @@ impl Broker {
     }
 
     /// Creates a user, or replaces the password of an existing one.
-    pub(crate) async fn set_password(
+    #[doc(hidden)]
+    pub async fn set_password(
         &self,
         context: &Context,
         name: String,
@@ -72,7 +74,8 @@ impl Broker {
     }
 
     /// Deletes a user, which ends its sessions.
-    pub(crate) async fn delete_user(&self, context: &Context, name: String) -> Result<(), SecurityError> {
+    #[doc(hidden)]
+    pub async fn delete_user(&self, context: &Context, name: String) -> Result<(), SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
         self.expect_user(&name, true)?;
         let change = SecurityChange::AlterUser { name, set: Vec::new(), remove: Mechanism::ALL.to_vec() };
@@ -89,7 +92,8 @@ impl Broker {
     }
 
     /// Deletes the ACLs that each filter selects, and returns them by filter.
-    pub(crate) async fn delete_acls(
+    #[doc(hidden)]
+    pub async fn delete_acls(
         &self,
         context: &Context,
         filters: &[AclFilter],
@@ -116,7 +120,8 @@ impl Broker {
     }
 
     /// Makes a change, or with `validate_only` checks it.
-    pub(crate) async fn alter_security(
+    #[doc(hidden)]
+    pub async fn alter_security(
         &self,
         context: &Context,
         change: SecurityChange,

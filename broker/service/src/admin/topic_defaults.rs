@@ -2,9 +2,9 @@
 //! or by Kafka's broker-level name.
 
 use super::configs::{DescribedConfig, describe_setting};
-use crate::service::Access;
-use crate::service::{
-    AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, Context, TopicError, with_timeout,
+use crate::{
+    Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, Context, TopicError,
+    with_timeout,
 };
 use cairn_access::Operation;
 use cairn_base::levels::Feature;

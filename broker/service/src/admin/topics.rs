@@ -3,18 +3,15 @@
 
 mod error;
 
-pub use error::TopicError;
+pub use error::{ConfigChangeError, TopicError};
 
 use super::audit::Audit;
-use crate::service::Access;
-use crate::service::security::TopicAccessError;
-use crate::service::{AdmissionError, Broker, Context, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, TopicAccessError, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
-use cairn_metadata::ProposeError;
 use cairn_metadata::{
-    BrokerSet, ClusterState, Command, Outcome, Reason, Rejection, Topic, explain,
+    BrokerSet, ClusterState, Command, Outcome, ProposeError, Reason, Rejection, Topic, explain,
     topic_config::{self, Values},
 };
 use cairn_replication::PartitionStatus;
@@ -106,7 +103,7 @@ impl Broker {
     }
 
     /// Creates a client topic or an internal topic.
-    pub(in crate::service) async fn propose_topic(
+    pub(crate) async fn propose_topic(
         &self,
         timeout: Duration,
         new: NewTopic,
@@ -191,7 +188,7 @@ impl Broker {
     }
 
     /// Alters a topic without a timeout. The caller must hold the `config_changes` lock.
-    pub(in crate::service) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
+    pub(crate) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
         let TopicChange { name, partitions, assignment, set, mut reset, validate_only } = change;
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
             return Err(TopicError::NothingToChange);
@@ -260,7 +257,7 @@ impl Broker {
     }
 
     /// Returns the applied image if the caller may perform `operation` on the cluster.
-    pub(in crate::service) fn image_for(
+    pub(crate) fn image_for(
         &self,
         context: &Context,
         operation: Operation,
@@ -340,7 +337,7 @@ impl Broker {
     }
 
     /// Looks up a topic, waiting briefly in case it was just created through another broker.
-    pub(in crate::service) async fn await_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(crate) async fn await_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let found = self.topic_named(name);
         if found.is_ok() || self.image().brokers.len() <= 1 {
             return found;
@@ -354,18 +351,18 @@ impl Broker {
     }
 
     /// Like `await_topic`, but rejects internal topics.
-    pub(in crate::service) async fn await_user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(crate) async fn await_user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         self.await_topic(name).await?;
         self.user_topic(name)
     }
 
-    pub(in crate::service) fn topic_named(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(crate) fn topic_named(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let unknown = || TopicError::Unknown { name: name.chars().take(260).collect() };
         self.image().topic_by_name(name).cloned().ok_or_else(unknown)
     }
 
     /// Like `topic_named`, but rejects internal topics.
-    pub(in crate::service) fn user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
+    pub(crate) fn user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let topic = self.topic_named(name)?;
         if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
     }
@@ -387,7 +384,7 @@ impl Broker {
     }
 
     /// The image that this broker has applied.
-    pub(in crate::service) fn image(&self) -> Arc<ClusterState> {
+    pub(crate) fn image(&self) -> Arc<ClusterState> {
         self.images().borrow().clone()
     }
 }

@@ -1,11 +1,19 @@
 //! Measures this broker's disks and replicas, and collects the same from the other brokers.
 
-use crate::service::{Broker, with_timeout};
+use super::Balancer;
+use crate::{BrokerParts, Directories, with_timeout};
 use cairn_balancer::{Counters, Disk, Load, Progress, TrafficMeter};
-use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::BrokerId,
+    levels::Feature,
+};
+use cairn_metadata::ClusterState;
 use cairn_quorum::PeerAddress;
+use cairn_replication::Replicas;
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use std::{collections::HashMap, sync::Arc, time::Duration};
+use tokio::sync::{Mutex, watch};
 
 /// How long a broker may take to respond to a query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +30,7 @@ pub struct LoadReport {
 }
 
 /// The reports of the brokers that responded.
-pub(in crate::service) type LoadReports = HashMap<BrokerId, LoadReport>;
+pub(crate) type LoadReports = HashMap<BrokerId, LoadReport>;
 
 /// What only the controller knows about the balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,15 +51,29 @@ pub trait BalancerPeers: Send + Sync {
     fn progress(&self, peer: &PeerAddress) -> BoxFuture<'static, Option<BalancerProgress>>;
 }
 
-impl Broker {
-    /// Measures this broker. Waits indefinitely for a blocked disk.
-    pub(crate) async fn load_report(&self) -> Option<LoadReport> {
-        let (broker, mut meter) = (self.clone(), Arc::clone(&self.inner.balancer.meter).lock_owned().await);
-        tokio::task::spawn_blocking(move || broker.measure(&mut meter)).await.ok()
+/// Measures this broker's disks and replicas.
+pub(super) struct LoadMeter {
+    images: watch::Receiver<Arc<ClusterState>>,
+    replicas: Replicas,
+    directories: Directories,
+    clock: SharedClock,
+    /// A measurement holds the lock, so a blocked disk occupies only one thread.
+    traffic: Arc<Mutex<TrafficMeter>>,
+}
+
+impl LoadMeter {
+    pub(super) fn new(parts: &BrokerParts, started: Monotonic) -> Self {
+        Self {
+            images: parts.images.clone(),
+            replicas: parts.replicas.clone(),
+            directories: parts.directories.clone(),
+            clock: Arc::clone(&parts.clock),
+            traffic: Arc::new(Mutex::new(TrafficMeter::new(started.0))),
+        }
     }
 
     fn measure(&self, meter: &mut TrafficMeter) -> LoadReport {
-        let (image, replicas) = (self.image(), self.replicas());
+        let (image, replicas) = (self.images.borrow().clone(), &self.replicas);
         let (mut report, mut totals) = (LoadReport::default(), HashMap::new());
         for (partition, traffic) in replicas.partition_traffic() {
             let Some(log) = image.partition(partition).map(|record| record.log.get()) else { continue };
@@ -59,28 +81,37 @@ impl Broker {
             let size_bytes = replicas.describe(partition).map_or(0, |status| status.size_bytes);
             report.logs.insert(log, Load { size_bytes, ..Load::default() });
         }
-        meter.sample(totals, self.clock().now().0);
+        meter.sample(totals, self.clock.now().0);
         for (log, Counters { produced, fetched }) in meter.rates() {
             let load = report.logs.entry(log).or_default();
             (load.produced, load.fetched) = (produced, fetched);
         }
         report.logs.retain(|_, load| *load != Load::default());
-        for usage in self.directories().usage(replicas).iter().filter(|usage| usage.failure.is_none()) {
+        for usage in self.directories.usage(replicas).iter().filter(|usage| usage.failure.is_none()) {
             report.disk.total_bytes += usage.directory.total_bytes().unwrap_or(0);
             report.disk.free_bytes += usage.free_bytes;
         }
         report
     }
+}
+
+impl Balancer {
+    /// Measures this broker. Waits indefinitely for a blocked disk.
+    pub async fn load_report(&self) -> Option<LoadReport> {
+        let (meter, mut traffic) =
+            (Arc::clone(&self.meter), Arc::clone(&self.meter.traffic).lock_owned().await);
+        tokio::task::spawn_blocking(move || meter.measure(&mut traffic)).await.ok()
+    }
 
     /// Measures all running brokers.
-    pub(in crate::service) async fn collect_loads(&self) -> LoadReports {
-        let image = self.metadata().image();
+    pub(crate) async fn collect_loads(&self) -> LoadReports {
+        let image = self.metadata.image();
         let live = image.brokers.iter().filter(|(_, record)| record.is_live());
         let live: Vec<_> = live.map(|(broker, _)| (*broker, PeerAddress::of(&image, *broker))).collect();
         let query = |(broker, address): (BrokerId, Option<PeerAddress>)| async move {
-            let report = match broker == self.id() {
+            let report = match broker == self.id {
                 true => with_timeout(QUERY_TIMEOUT, self.load_report()).await,
-                false => with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.load(&address?)).await,
+                false => with_timeout(QUERY_TIMEOUT, self.peers.load(&address?)).await,
             };
             Some((broker, report??))
         };
@@ -89,14 +120,14 @@ impl Broker {
     }
 
     /// Returns the progress of the controller's balancer, or the default if the controller does not respond.
-    pub(in crate::service) async fn controller_progress(&self) -> BalancerProgress {
-        let (image, controller) = (self.metadata().image(), self.controller());
-        if controller == Some(self.id()) || !image.feature_level.allows(Feature::Balancer) {
-            return self.balancer_progress().await;
+    pub(crate) async fn controller_progress(self: &Arc<Self>) -> BalancerProgress {
+        let (image, controller) = (self.metadata.image(), self.controller());
+        if controller == Some(self.id) || !image.feature_level.allows(Feature::Balancer) {
+            return self.progress().await;
         }
         let query = async {
             let address = PeerAddress::of(&image, controller?)?;
-            with_timeout(QUERY_TIMEOUT, self.inner.parts.balancer_peers.progress(&address)).await?
+            with_timeout(QUERY_TIMEOUT, self.peers.progress(&address)).await?
         };
         query.await.unwrap_or_default()
     }

@@ -6,12 +6,19 @@ mod loads;
 mod view;
 
 pub use loads::{BalancerPeers, BalancerProgress, LoadReport};
-pub(in crate::service) use view::{cluster_view, partitions_by_log};
+pub(crate) use view::{cluster_view, partitions_by_log};
 
-use crate::service::Broker;
-use cairn_balancer::{Action, Cluster, Mode, Move, Scheduler, TrafficMeter, recommended_brokers};
-use cairn_base::{clock::Monotonic, ids::BrokerId, levels::Feature};
+use crate::{BrokerParts, image_cache::ImageCache};
+use cairn_balancer::{Action, Cluster, Mode, Move, Pause, Scheduler, recommended_brokers};
+use cairn_base::{
+    clock::{Monotonic, SharedClock},
+    ids::BrokerId,
+    levels::Feature,
+};
 use cairn_metadata::{ClusterState, Command};
+use cairn_quorum::Handle;
+use loads::LoadMeter;
+use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -20,19 +27,17 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between steps during a rebalance.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The balancer's state that requests read.
-pub(super) struct BalancerShared {
-    /// A measurement holds the lock, so a blocked disk occupies only one thread.
-    meter: Arc<tokio::sync::Mutex<TrafficMeter>>,
+/// The balancer loop, and its state that requests read.
+#[doc(hidden)]
+pub struct Balancer {
+    id: BrokerId,
+    metadata: Handle,
+    clock: SharedClock,
+    peers: Arc<dyn BalancerPeers>,
+    meter: Arc<LoadMeter>,
     /// The default while this broker is not the controller.
-    progress: parking_lot::Mutex<BalancerProgress>,
-}
-
-impl BalancerShared {
-    pub(super) fn new(started: Monotonic) -> Self {
-        let meter = Arc::new(tokio::sync::Mutex::new(TrafficMeter::new(started.0)));
-        Self { meter, progress: parking_lot::Mutex::default() }
-    }
+    progress: Mutex<BalancerProgress>,
+    pause: ImageCache<Option<Pause>>,
 }
 
 /// Whether the balancer runs. A single broker has nothing to balance, and sets no timers.
@@ -73,10 +78,31 @@ fn commands(image: &ClusterState, action: &Action) -> Vec<Command> {
     }
 }
 
-impl Broker {
+impl Balancer {
+    pub(crate) fn new(parts: &BrokerParts, started: Monotonic) -> Self {
+        Self {
+            id: parts.id,
+            metadata: parts.metadata.clone(),
+            clock: Arc::clone(&parts.clock),
+            peers: Arc::clone(&parts.balancer_peers),
+            meter: Arc::new(LoadMeter::new(parts, started)),
+            progress: Mutex::default(),
+            pause: ImageCache::default(),
+        }
+    }
+
+    /// Returns why no move may start, apart from missing measurements. Blocks.
+    pub(crate) fn pause(&self, image: &ClusterState) -> Option<Pause> {
+        self.pause.get(image, |image| cluster_view(image, None).pause())
+    }
+
+    fn controller(&self) -> Option<BrokerId> {
+        self.metadata.quorum().borrow().leader
+    }
+
     /// Runs until `stop` is cancelled. Sleeps while this broker is not the controller.
-    pub(crate) async fn run_balancer(self, stop: CancellationToken) {
-        let (mut quorum, mut images) = (self.metadata().quorum(), self.metadata().watch());
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let (mut quorum, mut images) = (self.metadata.quorum(), self.metadata.watch());
         let run = async {
             // An error means that the metadata is closed.
             while images.wait_for(|image| is_active(image)).await.is_ok() {
@@ -87,33 +113,33 @@ impl Broker {
                     () = self.balance_while_active() => {}
                     _ = quorum.wait_for(|view| !view.is_leader || view.term != term) => {}
                 }
-                *self.inner.balancer.progress.lock() = BalancerProgress::default();
+                *self.progress.lock() = BalancerProgress::default();
             }
         };
         stop.run_until_cancelled(run).await;
     }
 
-    async fn balance_while_active(&self) {
-        let (mut scheduler, mut images) = (Scheduler::default(), self.metadata().watch());
-        let mut measure_at = self.clock().now().0;
-        while is_active(&self.metadata().image()) {
+    async fn balance_while_active(self: &Arc<Self>) {
+        let (mut scheduler, mut images) = (Scheduler::default(), self.metadata.watch());
+        let mut measure_at = self.clock.now().0;
+        while is_active(&self.metadata.image()) {
             let mut reports = None;
-            if self.clock().now().0 >= measure_at {
+            if self.clock.now().0 >= measure_at {
                 reports = Some(self.collect_loads().await);
-                measure_at = self.clock().now().0 + MEASURE_INTERVAL;
+                measure_at = self.clock.now().0 + MEASURE_INTERVAL;
             }
-            let broker = self.clone();
+            let balancer = Arc::clone(self);
             // A plan for a large cluster takes seconds.
             let step = tokio::task::spawn_blocking(move || {
-                let image = broker.metadata().image();
+                let image = balancer.metadata.image();
                 let cluster = cluster_view(&image, reports.as_ref());
-                let action = scheduler.step(&cluster, mode(&image), broker.clock().now().0);
-                broker.publish_progress(&image, &cluster, &scheduler);
+                let action = scheduler.step(&cluster, mode(&image), balancer.clock.now().0);
+                balancer.publish_progress(&image, &cluster, &scheduler);
                 (scheduler, mode(&image), commands(&image, &action), action)
             });
             let Ok((returned, stepped, commands, action)) = step.await else { return };
             scheduler = returned;
-            for error in self.metadata().propose_all(&commands).await.into_iter().filter_map(Result::err) {
+            for error in self.metadata.propose_all(&commands).await.into_iter().filter_map(Result::err) {
                 tracing::debug!("a balancer command failed, and the next step repeats it if needed: {error}");
             }
             if action == Action::Measure {
@@ -132,7 +158,7 @@ impl Broker {
     fn publish_progress(&self, image: &ClusterState, cluster: &Cluster, scheduler: &Scheduler) {
         let measured =
             cluster.is_measured.then(|| (self.recommend(image, cluster), cluster.unmeasured_broker()));
-        let mut progress = self.inner.balancer.progress.lock();
+        let mut progress = self.progress.lock();
         progress.moves = scheduler.progress();
         if let Some(measured) = measured {
             (progress.recommended_brokers, progress.unmeasured_broker) = measured;
@@ -140,21 +166,21 @@ impl Broker {
     }
 
     fn recommend(&self, image: &ClusterState, cluster: &Cluster) -> Option<u32> {
-        recommended_brokers(cluster, self.metadata().voter_ids().len(), image.broker_bytes_per_second())
+        recommended_brokers(cluster, self.metadata.voter_ids().len(), image.broker_bytes_per_second())
     }
 
     /// Returns the progress of this broker's balancer, which is empty unless this broker is the controller. A single broker
     /// measures itself first.
-    pub(crate) async fn balancer_progress(&self) -> BalancerProgress {
-        let image = self.metadata().image();
-        if self.controller() != Some(self.id()) || !self.metadata().has_quorum_contact() {
+    pub async fn progress(self: &Arc<Self>) -> BalancerProgress {
+        let image = self.metadata.image();
+        if self.controller() != Some(self.id) || !self.metadata.has_quorum_contact() {
             return BalancerProgress::default();
         }
         if image.brokers.len() > 1 {
-            return *self.inner.balancer.progress.lock();
+            return *self.progress.lock();
         }
-        let (broker, reports) = (self.clone(), self.collect_loads().await);
-        let recommend = move || broker.recommend(&image, &cluster_view(&image, Some(&reports)));
+        let (balancer, reports) = (Arc::clone(self), self.collect_loads().await);
+        let recommend = move || balancer.recommend(&image, &cluster_view(&image, Some(&reports)));
         let recommended_brokers = tokio::task::spawn_blocking(recommend).await.ok().flatten();
         BalancerProgress { recommended_brokers, ..BalancerProgress::default() }
     }

@@ -8,7 +8,7 @@ use cairn_metadata::{BrokerRecord, BrokerSet, ClusterState, DiskCondition, Parti
 use std::collections::HashMap;
 
 /// Returns the cluster, which is measured if there are `reports`.
-pub(in crate::service) fn cluster_view(image: &ClusterState, reports: Option<&LoadReports>) -> Cluster {
+pub(crate) fn cluster_view(image: &ClusterState, reports: Option<&LoadReports>) -> Cluster {
     let mut loads = HashMap::<u64, Load>::new();
     for (log, reported) in reports.into_iter().flat_map(HashMap::values).flat_map(|report| &report.logs) {
         let load = loads.entry(*log).or_default();
@@ -55,7 +55,7 @@ fn partition(record: &PartitionRecord, load: Load) -> Partition {
 }
 
 /// Maps the balancer's partition ids back to partitions.
-pub(in crate::service) fn partitions_by_log(image: &ClusterState) -> HashMap<u64, TopicPartition> {
+pub(crate) fn partitions_by_log(image: &ClusterState) -> HashMap<u64, TopicPartition> {
     let by_topic = image.topics.iter().map(|(id, topic)| {
         topic
             .numbered()
@@ -67,7 +67,7 @@ pub(in crate::service) fn partitions_by_log(image: &ClusterState) -> HashMap<u64
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::{
+    use crate::{
         LoadReport,
         fixture::{PARTITION, fence, three_brokers},
     };

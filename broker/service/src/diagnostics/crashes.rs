@@ -1,14 +1,14 @@
 //! Finds the recent crashes of brokers in this broker's event timeline, which survives its own restarts.
 
-use crate::telemetry::timeline::{self, Cursor, Event};
 use cairn_base::ids::BrokerId;
+use cairn_telemetry::timeline::{self, Cursor, Event};
 use std::time::Duration;
 
 /// The period that a report covers.
 const WINDOW_MS: i64 = 600_000;
 
 /// Returns each recent start that followed an unclean shutdown, as the broker and the time since, oldest first.
-pub(crate) fn recent_crashes(now_ms: i64) -> Vec<(BrokerId, Duration)> {
+pub fn recent_crashes(now_ms: i64) -> Vec<(BrokerId, Duration)> {
     let Some(timeline) = timeline::current() else { return Vec::new() };
     let crash = |event: &Event| {
         let is_crash = event.kind == "broker_started" && event.fields.get("previous_shutdown")? == "unclean";

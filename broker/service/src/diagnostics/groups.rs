@@ -47,7 +47,7 @@ impl GroupObservation {
 
 /// The progress of one committed offset.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     offset: i64,
     /// Since when members have subscribed to the topic without changing the offset. `None` while no member subscribes.
     unchanged_since: Option<Monotonic>,
@@ -57,14 +57,14 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// How long subscribed members have left the offset at `committed`.
-    pub(crate) fn stalled_for(&self, committed: i64, now: Monotonic) -> Duration {
+    pub fn stalled_for(&self, committed: i64, now: Monotonic) -> Duration {
         self.unchanged_since
             .filter(|_| committed == self.offset)
             .map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// How far `committed` is past the oldest mark, or `None` if the offset is newer than that mark.
-    pub(crate) fn consumed(&self, committed: i64) -> Option<u64> {
+    pub fn consumed(&self, committed: i64) -> Option<u64> {
         let [oldest, ..] = self.marks;
         Some(u64::try_from(committed.saturating_sub(oldest?)).unwrap_or(0))
     }
@@ -72,13 +72,13 @@ impl Progress {
 
 /// The recent activity of one group.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GroupActivity {
+pub struct GroupActivity {
     generation: i32,
     /// The most members that the group has had.
     members_max: usize,
     /// The samples that found a new generation, except those in which the group reached a new size.
-    pub(crate) rebalances: VecDeque<Monotonic>,
-    pub(crate) offsets: HashMap<TopicPartition, Progress>,
+    pub rebalances: VecDeque<Monotonic>,
+    pub offsets: HashMap<TopicPartition, Progress>,
 }
 
 /// The activity of all groups that this broker coordinates.
@@ -128,13 +128,13 @@ impl GroupTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::PARTITION;
+    use crate::fixture::PARTITION;
 
     fn at(second: u64) -> Monotonic {
         Monotonic(Duration::from_secs(second))
     }
 
-    fn record(tracker: &mut GroupTracker, second: u64, (generation, members): (i32, usize), offset: i64) {
+    fn record(tracker: &mut GroupTracker, second: u64, generation: i32, members: usize, offset: i64) {
         let offsets = vec![(PARTITION, offset, members > 0)];
         tracker.record(
             at(second),
@@ -146,13 +146,13 @@ mod tests {
     #[test]
     fn growth_is_not_counted_as_a_rebalance_and_old_ones_expire() {
         let mut tracker = GroupTracker::default();
-        for (second, group) in
+        for (second, (generation, members)) in
             [(0, (7, 1)), (5, (8, 2)), (10, (9, 3)), (15, (10, 2)), (20, (11, 3)), (25, (11, 3))]
         {
-            record(&mut tracker, second, group, 0);
+            record(&mut tracker, second, generation, members, 0);
         }
         assert_eq!(tracker.activity("g").rebalances, [at(15), at(20)]);
-        record(&mut tracker, 618, (11, 3), 0);
+        record(&mut tracker, 618, 11, 3, 0);
         assert_eq!(tracker.activity("g").rebalances, [at(20)]);
         tracker.record(at(620), Vec::new(), false);
         assert!(tracker.groups.is_empty());
@@ -162,13 +162,13 @@ mod tests {
     fn stall_counts_only_time_with_a_subscriber_and_an_unchanged_offset() {
         let mut tracker = GroupTracker::default();
         let progress = |tracker: &GroupTracker| tracker.activity("g").offsets[&PARTITION];
-        record(&mut tracker, 0, (1, 0), 5);
-        record(&mut tracker, 50, (2, 1), 5);
+        record(&mut tracker, 0, 1, 0, 5);
+        record(&mut tracker, 50, 2, 1, 5);
         assert_eq!(progress(&tracker).consumed(5), None);
-        record(&mut tracker, 55, (2, 1), 5);
+        record(&mut tracker, 55, 2, 1, 5);
         assert_eq!(progress(&tracker).stalled_for(5, at(60)), Duration::from_secs(10));
         assert_eq!(progress(&tracker).stalled_for(6, at(60)), Duration::ZERO);
-        record(&mut tracker, 65, (2, 1), 9);
+        record(&mut tracker, 65, 2, 1, 9);
         assert_eq!(progress(&tracker).stalled_for(9, at(66)), Duration::from_secs(1));
         assert_eq!(progress(&tracker).consumed(9), Some(4));
     }

@@ -1,7 +1,7 @@
 //! A bounded history of a broker's activity at two resolutions: every sample of the last hour, and one sum per five
 //! minutes for 25 hours, which allows a comparison with the same time on the previous day. Does no I/O.
 
-use crate::service::Totals;
+use crate::Totals;
 use cairn_base::clock::Monotonic;
 use std::{collections::VecDeque, time::Duration};
 
@@ -13,12 +13,12 @@ const LONG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Counters, either since startup or for one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counters {
-    pub(crate) records: u64,
-    pub(crate) syncs: u64,
-    pub(crate) sync_time: Duration,
-    pub(crate) produces: u64,
-    pub(crate) produce_time: Duration,
+pub struct Counters {
+    pub records: u64,
+    pub syncs: u64,
+    pub sync_time: Duration,
+    pub produces: u64,
+    pub produce_time: Duration,
 }
 
 impl From<Totals> for Counters {
@@ -29,20 +29,20 @@ impl From<Totals> for Counters {
 
 /// Values at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gauges {
-    pub(crate) free_bytes: u64,
+pub struct Gauges {
+    pub free_bytes: u64,
     /// The unread records of the groups that this broker coordinates.
-    pub(crate) lag: u64,
+    pub lag: u64,
 }
 
 /// The activity during one interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sample {
-    pub(crate) end: Monotonic,
-    pub(crate) interval: Duration,
+pub struct Sample {
+    pub end: Monotonic,
+    pub interval: Duration,
     /// The values at `end`.
-    pub(crate) gauges: Gauges,
-    pub(crate) counters: Counters,
+    pub gauges: Gauges,
+    pub counters: Counters,
 }
 
 /// The latest samples at one resolution, oldest first.
@@ -57,7 +57,8 @@ impl Series {
     /// Ends the current interval if it has lasted at least `interval_min`.
     fn record(
         &mut self,
-        (now, counters): (Monotonic, Counters),
+        now: Monotonic,
+        counters: Counters,
         gauges: Gauges,
         interval_min: Duration,
         samples_max: usize,
@@ -93,8 +94,8 @@ pub(super) struct History {
 impl History {
     /// Adds a reading of the counters since startup.
     pub(super) fn record(&mut self, now: Monotonic, gauges: Gauges, counters: Counters) {
-        self.recent.record((now, counters), gauges, Duration::ZERO, RECENT_SAMPLES_MAX);
-        self.long.record((now, counters), gauges, LONG_INTERVAL, LONG_SAMPLES_MAX);
+        self.recent.record(now, counters, gauges, Duration::ZERO, RECENT_SAMPLES_MAX);
+        self.long.record(now, counters, gauges, LONG_INTERVAL, LONG_SAMPLES_MAX);
     }
 
     pub(super) fn recent(&self) -> Vec<Sample> {

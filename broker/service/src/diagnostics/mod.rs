@@ -8,14 +8,14 @@ mod history;
 mod placement;
 mod traffic;
 
-pub(crate) use crashes::recent_crashes;
-pub(crate) use groups::GroupActivity;
-pub(crate) use history::Sample;
-pub(crate) use placement::{Shortage, TopicPlacement, shortages};
-pub(crate) use traffic::Produced;
+pub use crashes::recent_crashes;
+pub use groups::GroupActivity;
+pub use history::Sample;
+pub use placement::{Shortage, TopicPlacement, shortages};
+pub use traffic::Produced;
 
 use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
-use crate::service::Access;
+use crate::Access;
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -41,7 +41,7 @@ const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// Samples one broker and builds its reports. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Monitor {
+pub struct Monitor {
     broker: Broker,
     state: Arc<Mutex<State>>,
 }
@@ -57,44 +57,44 @@ struct State {
 
 /// The state of the data directory.
 #[derive(Debug)]
-pub(crate) struct DiskState {
-    pub(crate) path: PathBuf,
-    pub(crate) free_bytes: u64,
-    pub(crate) is_full: bool,
-    pub(crate) status: ReplicasStatus,
-    pub(crate) corruptions_found: u64,
-    pub(crate) last_corruption: Monotonic,
+pub struct DiskState {
+    pub path: PathBuf,
+    pub free_bytes: u64,
+    pub is_full: bool,
+    pub status: ReplicasStatus,
+    pub corruptions_found: u64,
+    pub last_corruption: Monotonic,
 }
 
 /// A broker's report about itself.
 #[derive(Debug)]
-pub(crate) struct SelfReport {
-    pub(crate) now: Monotonic,
-    pub(crate) wall_ms: i64,
-    pub(crate) uptime: Duration,
-    pub(crate) image: Arc<ClusterState>,
-    pub(crate) settings: Vec<BrokerSetting>,
+pub struct SelfReport {
+    pub now: Monotonic,
+    pub wall_ms: i64,
+    pub uptime: Duration,
+    pub image: Arc<ClusterState>,
+    pub settings: Vec<BrokerSetting>,
     /// `None` if reading it timed out.
-    pub(crate) disk: Option<DiskState>,
-    pub(crate) sync_in_flight: Option<Duration>,
-    pub(crate) recent_history: Vec<Sample>,
-    pub(crate) long_history: Vec<Sample>,
+    pub disk: Option<DiskState>,
+    pub sync_in_flight: Option<Duration>,
+    pub recent_history: Vec<Sample>,
+    pub long_history: Vec<Sample>,
     /// Client traffic since startup.
-    pub(crate) topic_traffic: BTreeMap<TopicId, Traffic>,
+    pub topic_traffic: BTreeMap<TopicId, Traffic>,
     /// The period that `partition_traffic` covers.
-    pub(crate) traffic_window: Duration,
-    pub(crate) partition_traffic: Vec<(TopicPartition, Produced)>,
-    pub(crate) groups: Vec<(GroupStats, GroupActivity)>,
+    pub traffic_window: Duration,
+    pub partition_traffic: Vec<(TopicPartition, Produced)>,
+    pub groups: Vec<(GroupStats, GroupActivity)>,
 }
 
 impl Monitor {
     /// Creates a monitor with an empty history.
-    pub(crate) fn new(broker: Broker) -> Self {
+    pub fn new(broker: Broker) -> Self {
         Self { broker, state: Arc::default() }
     }
 
     /// Samples the broker until the future is dropped. Only the HTTP API shows the lag, so measuring it is optional.
-    pub(crate) async fn run(self, measures_lag: bool) {
+    pub async fn run(self, measures_lag: bool) {
         let (mut lag, mut skips) = (0, 0);
         loop {
             if skips > 0 {
@@ -113,7 +113,7 @@ impl Monitor {
     }
 
     /// Returns the samples of the last hour, oldest first.
-    pub(crate) fn last_hour(&self, context: &Context) -> Result<Vec<Sample>, AdmissionError> {
+    pub fn last_hour(&self, context: &Context) -> Result<Vec<Sample>, AdmissionError> {
         self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
         Ok(self.state.lock().history.last_hour())
     }
@@ -122,13 +122,13 @@ impl Monitor {
     ///
     /// # Errors
     /// The broker is shutting down.
-    pub(crate) fn image(&self, context: &Context) -> Result<Arc<ClusterState>, AdmissionError> {
+    pub fn image(&self, context: &Context) -> Result<Arc<ClusterState>, AdmissionError> {
         self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
         Ok(self.broker.image())
     }
 
     /// Builds a report. The caller has passed admission control in [`Self::image`].
-    pub(crate) async fn report(&self, image: Arc<ClusterState>) -> SelfReport {
+    pub async fn report(&self, image: Arc<ClusterState>) -> SelfReport {
         let (broker, monitor) = (&self.broker, self.clone());
         let disk = with_timeout(DISK_TIMEOUT, spawn_blocking(move || monitor.disk_state()));
         let (disk, groups) = tokio::join!(disk, broker.group_stats());

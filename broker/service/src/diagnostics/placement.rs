@@ -10,16 +10,16 @@ const EXAMPLES_MAX: usize = 3;
 
 /// Counts of one topic's partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct TopicPlacement {
-    pub(crate) single_replica: u32,
+pub struct TopicPlacement {
+    pub single_replica: u32,
     /// Partitions with several replicas, all in one named rack.
-    pub(crate) single_rack: u32,
+    pub single_rack: u32,
     /// Partitions with a replica on the reporting broker.
-    pub(crate) local: u32,
+    pub local: u32,
 }
 
 impl TopicPlacement {
-    pub(crate) fn of(topic: &Topic, image: &ClusterState, own_id: BrokerId) -> Self {
+    pub fn of(topic: &Topic, image: &ClusterState, own_id: BrokerId) -> Self {
         let mut counts = Self::default();
         for record in &topic.partitions {
             let mut racks = record.replicas.iter().map(|broker| image.broker(broker)?.rack.as_deref());
@@ -36,11 +36,11 @@ impl TopicPlacement {
 
 /// What a partition lacks.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Shortage {
-    pub(crate) leader: Option<BrokerId>,
+pub struct Shortage {
+    pub leader: Option<BrokerId>,
     /// Brokers whose replica is out of sync or corrupt, ascending. Excludes replicas that a reassignment is adding.
-    pub(crate) missing: Vec<BrokerId>,
-    pub(crate) under_min_isr: bool,
+    pub missing: Vec<BrokerId>,
+    pub under_min_isr: bool,
 }
 
 impl Shortage {
@@ -61,7 +61,7 @@ impl Shortage {
 }
 
 /// Groups the degraded partitions by what they lack. Each group has a count and the names of its first few partitions.
-pub(crate) fn shortages(image: &ClusterState) -> BTreeMap<Shortage, (u64, Vec<String>)> {
+pub fn shortages(image: &ClusterState) -> BTreeMap<Shortage, (u64, Vec<String>)> {
     let mut groups: BTreeMap<Shortage, (u64, Vec<String>)> = BTreeMap::new();
     for topic in image.topics.values() {
         for (partition, record) in topic.numbered() {
@@ -79,7 +79,7 @@ pub(crate) fn shortages(image: &ClusterState) -> BTreeMap<Shortage, (u64, Vec<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, fence, three_brokers};
 
     #[test]
     fn fenced_broker_is_the_missing_replica() {

@@ -13,9 +13,9 @@ pub(super) const MARKS_MAX: usize = 3;
 
 /// What clients produced to one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Produced {
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
+pub struct Produced {
+    pub records: u64,
+    pub bytes: u64,
 }
 
 /// The marks, oldest first.
@@ -57,7 +57,7 @@ impl TrafficWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::PARTITION;
+    use crate::fixture::PARTITION;
 
     #[test]
     fn window_covers_30_to_45_seconds_and_omits_idle_partitions() {

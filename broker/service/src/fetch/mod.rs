@@ -9,8 +9,8 @@ pub(super) mod offsets;
 pub(super) mod once;
 pub(super) mod ready_queue;
 
-use super::{AdmissionError, Broker, admission::Context};
-use crate::service::Access;
+use super::{AdmissionError, Broker, Context};
+use crate::Access;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest, Residency};
 use ready_queue::ReadyQueue;

@@ -1,8 +1,7 @@
 //! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
 //! of a request run on one blocking thread, under one read permit.
 
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, ListenerKind, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, ListenerKind, with_timeout};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery, Residency};
 

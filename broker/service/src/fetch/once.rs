@@ -6,8 +6,7 @@
 //! disk I/O counts as having no new data and does not delay the others.
 
 use super::{BLOCKED_RETRY, ready_queue::ReadyQueue};
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context};
+use crate::{Access, AdmissionError, Broker, Context};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};

@@ -8,25 +8,25 @@ use tokio::sync::Notify;
 
 /// A FIFO queue of tokens. A token appears at most once per registered wait.
 #[derive(Debug, Default)]
-pub(in crate::service) struct ReadyQueue {
+pub(crate) struct ReadyQueue {
     tokens: Mutex<VecDeque<u64>>,
     pushed: Notify,
 }
 
 impl ReadyQueue {
     /// Removes the oldest token.
-    pub(in crate::service) fn pop(&self) -> Option<u64> {
+    pub(crate) fn pop(&self) -> Option<u64> {
         self.tokens.lock().pop_front()
     }
 
     /// Appends a token and notifies the session.
-    pub(in crate::service) fn push(&self, token: u64) {
+    pub(crate) fn push(&self, token: u64) {
         self.tokens.lock().push_back(token);
         self.pushed.notify_one();
     }
 
     /// Returns once a token has been pushed since the last wait. Cancel-safe.
-    pub(in crate::service) async fn pushed(&self) {
+    pub(crate) async fn pushed(&self) {
         self.pushed.notified().await;
     }
 }

@@ -9,8 +9,9 @@ pub(super) mod once;
 pub(super) mod producer_ids;
 
 use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
-use crate::service::Access;
+use crate::Access;
 use cairn_access::Operation;
+use cairn_base::clock::Monotonic;
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,6 +20,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Debug)]
 pub struct ReplySlot {
     _permit: OwnedSemaphorePermit,
+}
+
+/// One batch's share of the memory limits of its stream and of the broker.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct BatchPermits {
+    stream_permit: OwnedSemaphorePermit,
+    memory: MemoryPermit,
 }
 
 /// One producer's stream.
@@ -59,15 +68,25 @@ impl Broker {
         let writer = TransactionalWriter { transactional_id: id.into(), registers: true, is_internal: false };
         Ok(ProduceSession { writer: Some(writer), ..self.produce(context)? })
     }
-}
 
-impl Broker {
-    /// Hands a client's batch to its partition. `done` is called exactly once.
-    pub(super) fn append(
+    /// Hands a client's batch to its partition, and records the produce metrics. `done` is called exactly once.
+    fn append(
         &self,
-        (request, writer): (ProduceRequest, Option<TransactionalWriter>),
+        request: ProduceRequest,
+        writer: Option<TransactionalWriter>,
+        admitted: Monotonic,
         done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
     ) {
+        self.metrics().produce_requests.inc();
+        self.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
+        let broker = self.clone();
+        let done = move |outcome: Result<Produced, ProduceError>| {
+            if let Some(histogram) = &broker.metrics().produce_seconds {
+                histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
+            }
+            broker.maintenance().wake();
+            done(outcome);
+        };
         let is_internal = |images: &AppliedImages| {
             images.borrow().topic(request.partition.topic).is_some_and(|topic| topic.internal)
         };
@@ -113,26 +132,19 @@ impl ProduceSession {
     }
 
     /// Like [`Self::send`], for a caller that has already acquired the batch's [permits](Self::permits).
-    pub(crate) fn send_with(
+    #[doc(hidden)]
+    pub fn send_with(
         &self,
-        (stream_permit, memory): (OwnedSemaphorePermit, MemoryPermit),
+        BatchPermits { stream_permit, memory }: BatchPermits,
         mut request: ProduceRequest,
         done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
     ) {
         request.batch = memory.attach(request.batch);
-        let broker = self.broker.clone();
-        let admitted = broker.clock().now();
-        broker.metrics().produce_requests.inc();
-        broker.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
         let complete = move |outcome: Result<Produced, ProduceError>| {
             drop(stream_permit);
-            if let Some(histogram) = &broker.metrics().produce_seconds {
-                histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
-            }
-            broker.maintenance().wake();
             done(outcome);
         };
-        self.broker.append((request, self.writer.clone()), complete);
+        self.broker.append(request, self.writer.clone(), self.broker.clock().now(), complete);
     }
 
     /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.
@@ -147,10 +159,8 @@ impl ProduceSession {
 
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need. A
     /// batch above the stream's limit takes all of the stream's memory, so it is in flight alone.
-    pub(crate) async fn permits(
-        &self,
-        bytes: usize,
-    ) -> Result<(OwnedSemaphorePermit, MemoryPermit), AdmissionError> {
+    #[doc(hidden)]
+    pub async fn permits(&self, bytes: usize) -> Result<BatchPermits, AdmissionError> {
         let max = self.broker.limits().produce_stream_bytes_max;
         let draining = self.broker.admission().draining();
         let stream_permit = tokio::select! {
@@ -158,6 +168,6 @@ impl ProduceSession {
             stream_permit = acquire_bytes(&self.bytes, bytes.min(max), max) => stream_permit?,
             () = draining.cancelled() => return Err(AdmissionError::ShuttingDown),
         };
-        Ok((stream_permit, self.broker.admission().request_memory(bytes).await?))
+        Ok(BatchPermits { stream_permit, memory: self.broker.admission().request_memory(bytes).await? })
     }
 }

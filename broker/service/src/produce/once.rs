@@ -3,9 +3,7 @@
 //!
 //! Invariant: each batch completes exactly once, even if the caller has stopped waiting.
 
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context};
-use cairn_base::clock::Monotonic;
+use crate::{Access, AdmissionError, Broker, Context};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -42,7 +40,8 @@ impl Broker {
     }
 
     /// Like [`Broker::produce_batches`], for a caller that has checked the permission for the writer's transactional id.
-    pub(crate) fn produce_batches_as(
+    #[doc(hidden)]
+    pub fn produce_batches_as(
         &self,
         context: &Context,
         requests: Vec<ProduceRequest>,
@@ -56,12 +55,10 @@ impl Broker {
         let on_complete = (missing > 0).then_some(sender);
         let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete }));
         for (index, request) in requests.into_iter().enumerate() {
-            let metrics = self.metrics();
-            metrics.produce_requests.inc();
-            metrics.produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
-            let (broker, shared) = (self.clone(), Arc::clone(&shared));
-            let done = move |outcome| broker.record_outcome(&shared, (index, outcome), admitted);
-            self.append((request, writer.cloned()), done);
+            let shared = Arc::clone(&shared);
+            self.append(request, writer.cloned(), admitted, move |outcome| {
+                record_outcome(&shared, index, outcome)
+            });
         }
         Ok(PendingBatches { shared, complete })
     }
@@ -70,28 +67,19 @@ impl Broker {
     pub fn record_rejection(&self, batch: &[u8]) {
         self.replicas().record_rejection(batch);
     }
+}
 
-    fn record_outcome(
-        &self,
-        shared: &Mutex<Shared>,
-        (index, outcome): (usize, Outcome),
-        admitted: Monotonic,
-    ) {
-        if let Some(histogram) = &self.metrics().produce_seconds {
-            histogram.observe(self.clock().now().since(admitted).as_secs_f64());
-        }
-        self.maintenance().wake();
-        let mut shared = shared.lock();
-        if let Some(slot) = shared.outcomes.get_mut(index) {
-            *slot = Some(outcome);
-        }
-        shared.missing = shared.missing.saturating_sub(1);
-        let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
-        drop(shared);
-        if let Some(sender) = finished {
-            // The send fails if the client has disconnected.
-            let _ = sender.send(());
-        }
+fn record_outcome(shared: &Mutex<Shared>, index: usize, outcome: Outcome) {
+    let mut shared = shared.lock();
+    if let Some(slot) = shared.outcomes.get_mut(index) {
+        *slot = Some(outcome);
+    }
+    shared.missing = shared.missing.saturating_sub(1);
+    let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
+    drop(shared);
+    if let Some(sender) = finished {
+        // The send fails if the client has disconnected.
+        let _ = sender.send(());
     }
 }
 

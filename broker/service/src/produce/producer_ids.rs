@@ -1,13 +1,11 @@
 //! Issues ids to idempotent producers from blocks allocated through the metadata log. No id is issued twice.
 
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context, with_timeout};
 use cairn_base::{
     ids::{LogId, ProducerId},
     levels::FeatureLevel,
 };
-use cairn_metadata::ProposeError;
-use cairn_metadata::{ClusterState, Command, Outcome};
+use cairn_metadata::{ClusterState, Command, Outcome, ProposeError};
 use std::{
     ops::Range,
     sync::atomic::{AtomicI64, Ordering},
@@ -24,7 +22,7 @@ const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// The unused ids of the current block.
 #[derive(Debug, Default)]
-pub(in crate::service) struct ProducerIds {
+pub(crate) struct ProducerIds {
     block: Mutex<Block>,
     /// The end of the blocks allocated to this broker. The published image may briefly lag behind it.
     issued_below: AtomicI64,
@@ -116,7 +114,8 @@ impl Broker {
     }
 
     /// Like [`Self::init_producer_id`], for a caller that needs `access`.
-    pub(crate) async fn issue_producer_id(
+    #[doc(hidden)]
+    pub async fn issue_producer_id(
         &self,
         context: &Context,
         access: Access<'_>,
@@ -148,7 +147,7 @@ impl Broker {
         }
     }
 
-    pub(in crate::service) async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
+    pub(crate) async fn next_producer_id(&self) -> Result<ProducerId, ProposeError> {
         let mut block = self.producer_ids().block.lock().await;
         let is_outdated = block.predates_a_topic(&self.image()) && self.metadata().has_quorum_contact();
         if !is_outdated && let Some(id) = block.ids.next() {

@@ -2,7 +2,8 @@
 //! writes. Repeated logins and denials are summed, and a full queue drops lines and reports how many.
 
 use super::Client;
-use crate::{service::Principal, telemetry::tracing::timestamp};
+use crate::Principal;
+use cairn_telemetry::tracing::timestamp;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
@@ -138,7 +139,7 @@ impl Queue {
 
 /// A handle to the audit log. Without a file it still detects repeats, for the broker's own log. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     path: Option<Arc<PathBuf>>,
     shared: Arc<(Mutex<Queue>, Notify)>,
 }
@@ -151,7 +152,7 @@ impl std::fmt::Debug for AuditLog {
 
 impl AuditLog {
     /// Creates the file if necessary, and checks that it is writable.
-    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
+    pub fn open(path: PathBuf) -> io::Result<Self> {
         append(&path, &[])?;
         Ok(Self { path: Some(Arc::new(path)), ..Self::default() })
     }

@@ -2,7 +2,7 @@
 //! and superusers pass.
 
 use super::{AuditEntry, Security};
-use crate::service::Principal;
+use crate::Principal;
 use cairn_access::{AclMode, Operation, Pattern, Permission, ResourceType};
 use cairn_metadata::{SecurityState, Subject};
 use std::{fmt, sync::Arc};
@@ -27,19 +27,23 @@ pub enum Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    pub(crate) fn cluster(operation: Operation) -> Self {
+    #[doc(hidden)]
+    pub fn cluster(operation: Operation) -> Self {
         Self::Resource(operation, ResourceType::Cluster, Pattern::CLUSTER_NAME)
     }
 
-    pub(crate) fn topic(operation: Operation, name: &'a str) -> Self {
+    #[doc(hidden)]
+    pub fn topic(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::Topic, name)
     }
 
-    pub(crate) fn group(operation: Operation, name: &'a str) -> Self {
+    #[doc(hidden)]
+    pub fn group(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::Group, name)
     }
 
-    pub(crate) fn transactional_id(operation: Operation, name: &'a str) -> Self {
+    #[doc(hidden)]
+    pub fn transactional_id(operation: Operation, name: &'a str) -> Self {
         Self::Resource(operation, ResourceType::TransactionalId, name)
     }
 }
@@ -49,8 +53,9 @@ impl<'a> Access<'a> {
 pub struct Denial {
     principal: String,
     operation: Operation,
-    pub(crate) resource_type: ResourceType,
-    pub(super) name: String,
+    #[doc(hidden)]
+    pub resource_type: ResourceType,
+    pub(crate) name: String,
     /// Whether an ACL denies the operation, as opposed to none allowing it.
     is_explicit: bool,
 }
@@ -76,7 +81,7 @@ impl fmt::Display for Denial {
 impl std::error::Error for Denial {}
 
 /// One principal's permissions at one moment.
-pub(crate) struct Permissions<'a> {
+pub struct Permissions<'a> {
     security: &'a Security,
     principal: &'a Principal,
     state: Arc<SecurityState>,
@@ -86,7 +91,8 @@ pub(crate) struct Permissions<'a> {
 type Missing<'a> = (Operation, (ResourceType, &'a str), Option<Permission>);
 
 impl Security {
-    pub(crate) fn permissions<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
+    #[doc(hidden)]
+    pub fn permissions<'a>(&'a self, principal: &'a Principal) -> Permissions<'a> {
         self.permissions_in(self.state(), principal)
     }
 
@@ -98,7 +104,8 @@ impl Security {
         Permissions { security: self, principal, state }
     }
 
-    pub(crate) fn is_super_user(&self, state: &SecurityState, principal: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_super_user(&self, state: &SecurityState, principal: &str) -> bool {
         state.super_users.contains(principal) || self.0.options.super_users.contains(principal)
     }
 }
@@ -112,7 +119,7 @@ impl Permissions<'_> {
     }
 
     /// Decides without a record, for filtering a list.
-    pub(crate) fn allows(&self, access: Access<'_>) -> bool {
+    pub fn allows(&self, access: Access<'_>) -> bool {
         self.state.acl_mode != AclMode::Enforce || self.has(access)
     }
 
@@ -122,7 +129,7 @@ impl Permissions<'_> {
     }
 
     /// Decides, and records a denial. In the audit mode it records what it would deny, and allows it.
-    pub(crate) fn check(&self, access: Access<'_>) -> Result<(), Box<Denial>> {
+    pub fn check(&self, access: Access<'_>) -> Result<(), Box<Denial>> {
         let Some((operation, (resource_type, name), decision)) = self.missing(access) else { return Ok(()) };
         let (principal, name) =
             (self.principal.name().to_owned(), name.chars().take(NAME_CHARACTERS_MAX).collect());
@@ -133,12 +140,7 @@ impl Permissions<'_> {
     }
 
     /// Returns the allowed ones of `operations` as Kafka's bit field.
-    pub(crate) fn operation_bits(
-        &self,
-        operations: &[Operation],
-        resource_type: ResourceType,
-        name: &str,
-    ) -> i32 {
+    pub fn operation_bits(&self, operations: &[Operation], resource_type: ResourceType, name: &str) -> i32 {
         let allowed = operations
             .iter()
             .filter(|operation| self.allows(Access::Resource(**operation, resource_type, name)));

@@ -2,7 +2,7 @@
 //! connections use the last set that was usable.
 
 use super::ListenerPolicy;
-use crate::service::ListenerKind;
+use crate::ListenerKind;
 use cairn_base::clock::SharedClock;
 use cairn_security::{
     rustls::{ClientConfig, ServerConfig},
@@ -27,7 +27,7 @@ const INTERNAL: Profile = (ClientCertificates::Required, true);
 
 /// How brokers use TLS between themselves. A running cluster moves through the steps in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum InternalTls {
+pub enum InternalTls {
     #[default]
     Off,
     /// Accepts both, and connects in plain text.
@@ -39,10 +39,10 @@ pub(crate) enum InternalTls {
 
 /// The PEM files of one set.
 #[derive(Clone, Debug)]
-pub(crate) struct TlsFiles {
-    pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
-    pub(crate) authorities: Option<PathBuf>,
+pub struct TlsFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    pub authorities: Option<PathBuf>,
 }
 
 /// Whether a listener asks for certificates, and whether it speaks gRPC.
@@ -161,7 +161,8 @@ impl Set {
 pub struct Certificates {
     public: Option<Arc<Set>>,
     internal: Option<Arc<Set>>,
-    pub(crate) internal_mode: InternalTls,
+    #[doc(hidden)]
+    pub internal_mode: InternalTls,
 }
 
 impl fmt::Debug for Certificates {
@@ -172,9 +173,12 @@ impl fmt::Debug for Certificates {
 
 impl Certificates {
     /// Reads the files of the listeners that use TLS. Blocks.
-    pub(crate) fn load(
-        (public, listeners): (Option<TlsFiles>, &[Arc<ListenerPolicy>]),
-        (internal, internal_mode): (Option<TlsFiles>, InternalTls),
+    #[doc(hidden)]
+    pub fn load(
+        public: Option<TlsFiles>,
+        listeners: &[Arc<ListenerPolicy>],
+        internal: Option<TlsFiles>,
+        internal_mode: InternalTls,
         clock: &SharedClock,
     ) -> Result<Self, String> {
         let profiles =
@@ -186,7 +190,8 @@ impl Certificates {
     }
 
     /// Reads the files again at intervals, until `stop` is cancelled.
-    pub(crate) async fn reload_periodically(self, clock: SharedClock, stop: CancellationToken) {
+    #[doc(hidden)]
+    pub async fn reload_periodically(self, clock: SharedClock, stop: CancellationToken) {
         while self.sets().next().is_some()
             && stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some()
         {
@@ -211,12 +216,14 @@ impl Certificates {
     }
 
     /// The settings for a connection to another broker, if it must use TLS.
-    pub(crate) fn internal_client_config(&self) -> Option<Arc<ClientConfig>> {
+    #[doc(hidden)]
+    pub fn internal_client_config(&self) -> Option<Arc<ClientConfig>> {
         self.internal.as_ref().filter(|_| self.internal_mode >= InternalTls::Dial)?.current().client.clone()
     }
 
     /// Each file in use, with its expiry in seconds since the Unix epoch.
-    pub(crate) fn expiries(&self) -> std::collections::BTreeMap<String, i64> {
+    #[doc(hidden)]
+    pub fn expiries(&self) -> std::collections::BTreeMap<String, i64> {
         let expiries = self.sets().flat_map(|set| set.current().expiries.clone());
         expiries.map(|(path, expiry)| (path.display().to_string(), expiry)).collect()
     }

@@ -1,7 +1,7 @@
 //! Turns credentials into a session. Every attempt ends in [`Security::conclude`], which audits it and delays a failure.
 
 use super::{ANONYMOUS, AuditEntry, Client, Security, Session};
-use crate::service::ListenerKind;
+use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
@@ -17,7 +17,7 @@ const ADDRESSES_MAX: usize = 10_000;
 
 /// Why a client is not logged in. Clients see these messages, so they do not reveal whether a user exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LoginError {
+pub enum LoginError {
     #[error("this listener needs credentials ({0})")]
     Missing(super::AuthMethods),
     /// The user is set if it exists. An unknown name is never logged, because it may be a password in the wrong field.
@@ -39,7 +39,7 @@ pub(crate) enum LoginError {
 
 impl LoginError {
     /// Whether the same credentials may work later. Clients give up after any other failure.
-    pub(crate) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self, Self::Busy | Self::TooManyConnections)
     }
 }
@@ -81,7 +81,8 @@ impl Security {
     }
 
     /// Authenticates one gRPC or HTTP request by its `authorization` header, or else by its connection.
-    pub(crate) async fn authenticate_request(
+    #[doc(hidden)]
+    pub async fn authenticate_request(
         &self,
         client: &Client,
         header: Option<&[u8]>,

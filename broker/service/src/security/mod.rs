@@ -4,6 +4,8 @@
 mod audit_log;
 mod authorizer;
 mod certificates;
+mod connections;
+mod context;
 mod login;
 mod passwords;
 mod quotas;
@@ -11,23 +13,24 @@ mod sasl;
 mod session;
 mod tickets;
 mod tokens;
-mod view;
 
-pub(crate) use audit_log::{AuditEntry, AuditLog};
-pub(crate) use authorizer::Permissions;
+pub(crate) use audit_log::AuditEntry;
+pub use audit_log::AuditLog;
+pub use authorizer::Permissions;
 pub use authorizer::{Access, Denial};
 pub use certificates::Certificates;
-pub(crate) use certificates::{InternalTls, TlsFiles};
-pub(crate) use login::LoginError;
-pub(crate) use sasl::{SaslExchange, SaslStep};
-pub(crate) use session::{ANONYMOUS, Client, SessionEnd};
-pub use session::{AuthMethods, ListenerPolicy, Session};
-pub(crate) use tokens::Tokens;
-pub(crate) use view::{ClusterView, TopicAccessError};
+pub use certificates::{InternalTls, TlsFiles};
+pub use context::{Context, Principal};
+pub use login::LoginError;
+pub use sasl::{SaslExchange, SaslStep};
+pub(crate) use session::ANONYMOUS;
+pub use session::{AuthMethods, ListenerKind, ListenerPolicy, Session};
+pub use session::{Client, SessionEnd};
+pub use tokens::Tokens;
 
-use crate::telemetry::metrics::Metrics;
 use cairn_base::clock::SharedClock;
 use cairn_metadata::{ClusterState, SecurityState};
+use cairn_telemetry::metrics::Metrics;
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -35,16 +38,16 @@ use tokio_util::sync::CancellationToken;
 
 /// The broker's own security settings.
 #[derive(Debug, Default)]
-pub(crate) struct SecurityOptions {
-    pub(crate) listeners: Vec<Arc<ListenerPolicy>>,
+pub struct SecurityOptions {
+    pub listeners: Vec<Arc<ListenerPolicy>>,
     /// The listeners beyond loopback that lack TLS or authentication.
-    pub(crate) open_listeners: Vec<String>,
-    pub(crate) certificates: Certificates,
-    pub(crate) tokens: Option<Tokens>,
-    pub(crate) audit: AuditLog,
-    pub(crate) super_users: BTreeSet<String>,
+    pub open_listeners: Vec<String>,
+    pub certificates: Certificates,
+    pub tokens: Option<Tokens>,
+    pub audit: AuditLog,
+    pub super_users: BTreeSet<String>,
     /// A client must authenticate again after this long.
-    pub(crate) session_max: Option<Duration>,
+    pub session_max: Option<Duration>,
 }
 
 /// The security state of one broker. Cheap to clone.
@@ -60,7 +63,7 @@ struct Inner {
     failures: Mutex<login::Failures>,
     pending_logins: session::PendingLogins,
     buckets: Mutex<quotas::Buckets>,
-    connections: quotas::ConnectionCounts,
+    connections: connections::ConnectionCounts,
     /// Wakes the sessions of users, which need not wake for other metadata changes.
     changes: watch::Sender<()>,
 }
@@ -72,7 +75,8 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         options: SecurityOptions,
         images: watch::Receiver<Arc<ClusterState>>,
         clock: SharedClock,
@@ -87,13 +91,14 @@ impl Security {
             failures: Mutex::default(),
             pending_logins: session::PendingLogins::default(),
             buckets: Mutex::default(),
-            connections: quotas::ConnectionCounts::default(),
+            connections: connections::ConnectionCounts::default(),
             changes: watch::Sender::new(()),
         }))
     }
 
     /// Writes the audit log, refreshes the token keys and wakes sessions, until `stop` is cancelled.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    #[doc(hidden)]
+    pub async fn run(self, stop: CancellationToken) {
         let keys = async {
             if let Some(tokens) = &self.0.options.tokens {
                 tokens.refresh_periodically().await;
@@ -111,23 +116,28 @@ impl Security {
         }
     }
 
-    pub(crate) fn state(&self) -> Arc<SecurityState> {
+    #[doc(hidden)]
+    pub fn state(&self) -> Arc<SecurityState> {
         Arc::clone(&self.0.images.borrow().security)
     }
 
-    pub(crate) fn listeners(&self) -> &[Arc<ListenerPolicy>] {
+    #[doc(hidden)]
+    pub fn listeners(&self) -> &[Arc<ListenerPolicy>] {
         &self.0.options.listeners
     }
 
-    pub(crate) fn open_listeners(&self) -> &[String] {
+    #[doc(hidden)]
+    pub fn open_listeners(&self) -> &[String] {
         &self.0.options.open_listeners
     }
 
-    pub(crate) fn certificates(&self) -> &Certificates {
+    #[doc(hidden)]
+    pub fn certificates(&self) -> &Certificates {
         &self.0.options.certificates
     }
 
-    pub(crate) fn audit_log(&self) -> &AuditLog {
+    #[doc(hidden)]
+    pub fn audit_log(&self) -> &AuditLog {
         &self.0.options.audit
     }
 }

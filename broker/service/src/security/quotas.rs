@@ -1,12 +1,14 @@
 //! Enforces quotas on this broker, with token buckets that all protocols share. A request is charged after the fact, and its
 //! client then pauses until the debt is paid.
 
-use super::{Client, LoginError, Security};
-use crate::service::Context;
+use super::{
+    Client, LoginError, Security,
+    connections::{ConnectionPermit, Holder},
+};
+use crate::Context;
 use cairn_access::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 use cairn_base::clock::Monotonic;
-use parking_lot::Mutex;
-use std::{collections::HashMap, future::poll_fn, net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use std::{collections::HashMap, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 /// An idle client may use this much of its rate at once.
@@ -58,41 +60,6 @@ impl Buckets {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Holder {
-    User(Arc<str>),
-    Address(IpAddr),
-}
-
-/// The open connections of each user and address.
-#[derive(Debug, Default)]
-pub(super) struct ConnectionCounts(Arc<Mutex<HashMap<Holder, u32>>>);
-
-/// Counts one connection until it is dropped.
-#[derive(Debug)]
-pub(super) struct ConnectionPermit(Arc<Mutex<HashMap<Holder, u32>>>, Holder);
-
-impl ConnectionCounts {
-    fn add(&self, holder: Holder, max: Option<QuotaValue>) -> Result<ConnectionPermit, LoginError> {
-        let mut counts = self.0.lock();
-        let count = counts.get(&holder).copied().unwrap_or(0);
-        if max.is_some_and(|max| f64::from(count) >= max.get()) {
-            return Err(LoginError::TooManyConnections);
-        }
-        counts.insert(holder.clone(), count + 1);
-        Ok(ConnectionPermit(Arc::clone(&self.0), holder))
-    }
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        let mut counts = self.0.lock();
-        if let Some(count) = counts.remove(&self.1).filter(|count| *count > 1) {
-            counts.insert(self.1.clone(), count - 1);
-        }
-    }
-}
-
 fn user_name(principal: &str) -> &str {
     principal.strip_prefix("User:").unwrap_or(principal)
 }
@@ -102,8 +69,7 @@ impl Security {
     pub(crate) async fn admit_connection(&self, client: &Client) -> Result<(), QuotaKey> {
         let (state, address) = (self.state(), client.address.ip().to_canonical());
         let max = state.quotas.of_address(QuotaKey::ConnectionsMax, address);
-        let permit =
-            self.0.connections.add(Holder::Address(address), max).or(Err(QuotaKey::ConnectionsMax))?;
+        let permit = self.0.connections.add(Holder::Address(address), max).ok_or(QuotaKey::ConnectionsMax)?;
         client.state.lock().address_permit = Some(permit);
         let key = QuotaKey::ConnectionCreationRate;
         if let Some(rate) = state.quotas.of_address(key, address) {
@@ -127,7 +93,10 @@ impl Security {
 
     pub(super) fn count_user_connection(&self, principal: &Arc<str>) -> Result<ConnectionPermit, LoginError> {
         let quota = self.state().quotas.of_client(QuotaKey::ConnectionsMax, user_name(principal), "");
-        self.0.connections.add(Holder::User(Arc::clone(principal)), quota.map(|(_, max)| max))
+        self.0
+            .connections
+            .add(Holder::User(Arc::clone(principal)), quota.map(|(_, max)| max))
+            .ok_or(LoginError::TooManyConnections)
     }
 
     fn quota(&self, context: &Context, key: QuotaKey) -> Option<(QuotaEntity, QuotaValue)> {
@@ -145,7 +114,8 @@ impl Security {
     }
 
     /// Charges produced or fetched bytes, and returns how long the client must pause.
-    pub(crate) fn charge_bytes(&self, context: &Context, key: QuotaKey, bytes: usize) -> Duration {
+    #[doc(hidden)]
+    pub fn charge_bytes(&self, context: &Context, key: QuotaKey, bytes: usize) -> Duration {
         self.charge(context, key, u32::try_from(bytes).map_or(f64::from(u32::MAX), f64::from))
     }
 
@@ -155,7 +125,8 @@ impl Security {
     }
 
     /// How long the client must still pause because of earlier requests.
-    pub(crate) fn debt(&self, context: &Context, key: QuotaKey) -> Duration {
+    #[doc(hidden)]
+    pub fn debt(&self, context: &Context, key: QuotaKey) -> Duration {
         self.charge(context, key, 0.0)
     }
 
@@ -165,16 +136,14 @@ impl Security {
         clippy::cast_sign_loss,
         reason = "the cast saturates, and a quota is positive"
     )]
-    pub(crate) fn fetch_bytes_max(&self, context: &Context) -> usize {
+    #[doc(hidden)]
+    pub fn fetch_bytes_max(&self, context: &Context) -> usize {
         self.quota(context, QuotaKey::ConsumerByteRate).map_or(usize::MAX, |(_, rate)| rate.get() as usize)
     }
 
     /// Runs a request and charges the time for which it is polled, which excludes its waits. Returns how long the client must pause.
-    pub(crate) async fn run_metered<F: Future>(
-        &self,
-        context: &Context,
-        request: F,
-    ) -> (F::Output, Duration) {
+    #[doc(hidden)]
+    pub async fn run_metered<F: Future>(&self, context: &Context, request: F) -> (F::Output, Duration) {
         let is_metered = self.quota(context, QuotaKey::RequestPercentage).is_some();
         let (clock, mut request, mut working) = (&self.0.clock, pin!(request), Duration::ZERO);
         let output = poll_fn(|task| {
@@ -188,7 +157,8 @@ impl Security {
     }
 
     /// Returns when a pause of `delay` from now ends, or `None` if there is no pause.
-    pub(crate) fn pause_for(&self, delay: Duration) -> Option<Monotonic> {
+    #[doc(hidden)]
+    pub fn pause_for(&self, delay: Duration) -> Option<Monotonic> {
         (!delay.is_zero()).then(|| {
             self.0.metrics.throttled_micros.inc_by(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
             Monotonic(self.0.clock.now().0.saturating_add(delay))
@@ -196,12 +166,14 @@ impl Security {
     }
 
     /// Waits until the client has paid its debt for `key`.
-    pub(crate) async fn await_quota(&self, context: &Context, key: QuotaKey) {
+    #[doc(hidden)]
+    pub async fn await_quota(&self, context: &Context, key: QuotaKey) {
         self.pause(context, self.pause_for(self.debt(context, key))).await;
     }
 
     /// Waits until `end`, or until a changed quota leaves the client without debt. Cancel-safe.
-    pub(crate) async fn pause(&self, context: &Context, end: Option<Monotonic>) {
+    #[doc(hidden)]
+    pub async fn pause(&self, context: &Context, end: Option<Monotonic>) {
         let Some(end) = end else { return };
         let keys = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate, QuotaKey::RequestPercentage];
         loop {

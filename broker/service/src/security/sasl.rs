@@ -13,7 +13,7 @@ const OAUTHBEARER: &str = "OAUTHBEARER";
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// The message that the server expects next.
-pub(crate) enum SaslExchange {
+pub enum SaslExchange {
     Plain,
     ScramFirst(Mechanism),
     ScramFinal(Box<Challenge>),
@@ -23,7 +23,7 @@ pub(crate) enum SaslExchange {
 }
 
 /// The server's response to a message.
-pub(crate) enum SaslStep {
+pub enum SaslStep {
     Continue(SaslExchange, String),
     /// The client now has a session.
     Done(String),
@@ -32,7 +32,8 @@ pub(crate) enum SaslStep {
 
 impl AuthMethods {
     /// The names of the SASL mechanisms.
-    pub(crate) fn mechanisms(self) -> Vec<&'static str> {
+    #[doc(hidden)]
+    pub fn mechanisms(self) -> Vec<&'static str> {
         let scram = Mechanism::ALL.iter().map(|mechanism| (self.scram, mechanism.name()));
         scram
             .chain([(self.plain, PLAIN), (self.oauth, OAUTHBEARER)])
@@ -43,7 +44,7 @@ impl AuthMethods {
 
 impl SaslExchange {
     /// Returns `None` if the listener does not offer the mechanism.
-    pub(crate) fn begin(methods: AuthMethods, mechanism: &str) -> Option<Self> {
+    pub fn begin(methods: AuthMethods, mechanism: &str) -> Option<Self> {
         match methods.mechanisms().into_iter().find(|name| *name == mechanism)? {
             PLAIN => Some(Self::Plain),
             OAUTHBEARER => Some(Self::Bearer),
@@ -52,7 +53,7 @@ impl SaslExchange {
     }
 
     /// Handles the client's next message.
-    pub(crate) async fn step(self, security: &Security, client: &Client, message: &[u8]) -> SaslStep {
+    pub async fn step(self, security: &Security, client: &Client, message: &[u8]) -> SaslStep {
         let (method, identity, last_message) = match self {
             Self::Plain => {
                 let identity = async {

@@ -1,7 +1,6 @@
 //! Listeners, the connections that arrive on them, and the sessions that a login creates.
 
-use super::{Security, quotas::ConnectionPermit};
-use crate::service::ListenerKind;
+use super::{Security, connections::ConnectionPermit};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 use cairn_metadata::DEFAULT_LISTENER;
 use parking_lot::Mutex;
@@ -36,12 +35,14 @@ pub struct AuthMethods {
 }
 
 impl AuthMethods {
-    pub(crate) fn is_none(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_none(self) -> bool {
         self == Self::default()
     }
 
     /// Whether a client can log in after the TLS handshake.
-    pub(crate) fn has_login(self) -> bool {
+    #[doc(hidden)]
+    pub fn has_login(self) -> bool {
         self.scram || self.plain || self.oauth
     }
 }
@@ -57,6 +58,39 @@ impl fmt::Display for AuthMethods {
         ];
         let names: Vec<&str> = all.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)).collect();
         f.write_str(&names.join(","))
+    }
+}
+
+/// The listener that received a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ListenerKind {
+    /// The gRPC listener for clients.
+    Grpc,
+    /// The listener for clients of the Kafka protocol.
+    Kafka,
+    /// The listener for probes, metrics, the HTTP API and the console.
+    Http,
+}
+
+impl ListenerKind {
+    /// The configuration key that sets the addresses of such listeners.
+    #[doc(hidden)]
+    pub fn listen_key(self) -> &'static str {
+        match self {
+            Self::Grpc => "listen-grpc",
+            Self::Kafka => "listen-kafka",
+            Self::Http => "listen-http",
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Grpc => "grpc",
+            Self::Kafka => "kafka",
+            Self::Http => "http",
+        }
     }
 }
 
@@ -77,11 +111,18 @@ pub struct ListenerPolicy {
 }
 
 impl ListenerPolicy {
-    pub(crate) fn is_default(&self) -> bool {
+    #[doc(hidden)]
+    pub fn new(kind: ListenerKind, name: String, address: String, tls: bool, auth: AuthMethods) -> Self {
+        Self { kind, name, address, tls, auth }
+    }
+
+    #[doc(hidden)]
+    pub fn is_default(&self) -> bool {
         self.name == DEFAULT_LISTENER
     }
 
-    pub(crate) fn is_secure(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_secure(&self) -> bool {
         self.tls && !self.auth.is_none()
     }
 }
@@ -95,10 +136,13 @@ impl fmt::Display for ListenerPolicy {
 /// An established identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    pub(crate) principal: Arc<str>,
+    #[doc(hidden)]
+    pub principal: Arc<str>,
     /// `None` for another broker.
-    pub(crate) origin: Option<(Arc<ListenerPolicy>, SocketAddr)>,
-    pub(crate) ends_at: Option<Monotonic>,
+    #[doc(hidden)]
+    pub origin: Option<(Arc<ListenerPolicy>, SocketAddr)>,
+    #[doc(hidden)]
+    pub ends_at: Option<Monotonic>,
     /// For a login with a password, the command that created the user.
     pub(super) user_created: Option<MetadataIndex>,
     /// Whether the client sent credentials after the TLS handshake.
@@ -107,7 +151,8 @@ pub struct Session {
 
 impl Session {
     /// The session of another broker, which has already authorized and metered the call that it forwards.
-    pub(crate) fn of_broker() -> Self {
+    #[doc(hidden)]
+    pub fn of_broker() -> Self {
         Self {
             principal: "Broker".into(),
             origin: None,
@@ -118,7 +163,8 @@ impl Session {
     }
 
     /// The session of one call that another broker makes for a client of its HTTP listener.
-    pub(crate) fn delegated(principal: &str, listener: String, client: SocketAddr) -> Self {
+    #[doc(hidden)]
+    pub fn delegated(principal: &str, listener: String, client: SocketAddr) -> Self {
         let (kind, address, auth) = (ListenerKind::Http, String::new(), AuthMethods::default());
         let policy = ListenerPolicy { kind, name: listener, address, tls: false, auth };
         Self { principal: principal.into(), origin: Some((Arc::new(policy), client)), ..Self::of_broker() }
@@ -131,11 +177,11 @@ impl Session {
 
 /// One connection of a client.
 #[derive(Debug)]
-pub(crate) struct Client {
-    pub(crate) listener: Arc<ListenerPolicy>,
-    pub(crate) address: SocketAddr,
+pub struct Client {
+    pub listener: Arc<ListenerPolicy>,
+    pub address: SocketAddr,
     /// The principal of a verified client certificate.
-    pub(crate) certificate: OnceLock<Arc<str>>,
+    pub certificate: OnceLock<Arc<str>>,
     pub(super) state: Mutex<ClientState>,
     evicted: CancellationToken,
 }
@@ -149,18 +195,18 @@ pub(super) struct ClientState {
 }
 
 impl Client {
-    pub(crate) fn new(listener: Arc<ListenerPolicy>, address: SocketAddr) -> Arc<Self> {
+    pub fn new(listener: Arc<ListenerPolicy>, address: SocketAddr) -> Arc<Self> {
         let (certificate, state, evicted) = (OnceLock::new(), Mutex::default(), CancellationToken::new());
         Arc::new(Self { listener, address, certificate, state, evicted })
     }
 
     /// The latest session, if the client has logged in.
-    pub(crate) fn session(&self) -> Option<Arc<Session>> {
+    pub fn session(&self) -> Option<Arc<Session>> {
         self.state.lock().login.as_ref().map(|(session, _)| Arc::clone(session))
     }
 
     /// Completes if the client has not logged in after `timeout`, or when newer connections need its place.
-    pub(crate) async fn login_overdue(&self, timeout: Duration) {
+    pub async fn login_overdue(&self, timeout: Duration) {
         self.evicted.run_until_cancelled(sleep(timeout)).await;
         if self.session().is_some() {
             pending::<()>().await;
@@ -206,7 +252,7 @@ impl Drop for PendingLogin {
 
 /// Why a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SessionEnd {
+pub enum SessionEnd {
     #[error("the session has expired: authenticate again")]
     Expired,
     #[error("the user was deleted")]
@@ -215,7 +261,8 @@ pub(crate) enum SessionEnd {
 
 impl Security {
     /// Checks that a session has not ended.
-    pub(crate) fn check_session(&self, session: &Session) -> Result<(), SessionEnd> {
+    #[doc(hidden)]
+    pub fn check_session(&self, session: &Session) -> Result<(), SessionEnd> {
         if self.is_user_deleted(session) {
             return Err(SessionEnd::UserDeleted);
         }
@@ -234,7 +281,8 @@ impl Security {
     }
 
     /// Completes when the session's user is deleted.
-    pub(crate) async fn user_deleted(&self, session: &Session) {
+    #[doc(hidden)]
+    pub async fn user_deleted(&self, session: &Session) {
         if session.user_created.is_none() {
             return pending().await;
         }
@@ -243,7 +291,8 @@ impl Security {
     }
 
     /// Completes when the session ends.
-    pub(crate) async fn session_ended(&self, session: &Session) -> SessionEnd {
+    #[doc(hidden)]
+    pub async fn session_ended(&self, session: &Session) -> SessionEnd {
         let Some(end) = session.ends_at else {
             self.user_deleted(session).await;
             return SessionEnd::UserDeleted;

@@ -41,10 +41,12 @@ fn verify(
 
 impl Security {
     /// Checks a password, and returns a ticket with its lifetime.
-    pub(crate) async fn ticket_for_password(
+    #[doc(hidden)]
+    pub async fn ticket_for_password(
         &self,
         client: &Client,
-        (user, password): (&str, &str),
+        user: &str,
+        password: &str,
     ) -> Result<(String, Duration), LoginError> {
         if !client.listener.auth.plain {
             return Err(LoginError::Missing(client.listener.auth));
@@ -58,7 +60,8 @@ impl Security {
     }
 
     /// Checks a token, and returns a ticket with the longest time to keep it.
-    pub(crate) async fn ticket_for_token(
+    #[doc(hidden)]
+    pub async fn ticket_for_token(
         &self,
         client: &Client,
         token: &str,
@@ -90,13 +93,15 @@ impl Security {
     }
 
     /// Starts the session of a ticket. An expired ticket is normal, so it does not count as a failed login.
-    pub(crate) async fn redeem_ticket(&self, client: &Client, ticket: &str) -> Option<Arc<Session>> {
+    #[doc(hidden)]
+    pub async fn redeem_ticket(&self, client: &Client, ticket: &str) -> Option<Arc<Session>> {
         let identity = self.check_ticket(client, ticket).await?;
         self.conclude(client, "cookie", Ok(identity)).await.ok()
     }
 
     /// Whether a ticket is still valid.
-    pub(crate) async fn is_ticket_valid(&self, client: &Client, ticket: &str) -> bool {
+    #[doc(hidden)]
+    pub async fn is_ticket_valid(&self, client: &Client, ticket: &str) -> bool {
         self.check_ticket(client, ticket).await.is_some()
     }
 }

@@ -2,10 +2,10 @@
 //! refresh leaves the last good set in use.
 
 use super::LoginError;
-use crate::telemetry::https;
 use bytes::Bytes;
 use cairn_base::clock::{Monotonic, SharedClock};
 use cairn_security::jwt::{Expected, KeySet, Token, TokenError};
+use cairn_telemetry::https;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 /// The token settings and the current keys.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub struct Tokens {
     source: String,
     expected: Expected,
     keys: Mutex<Option<Arc<KeySet>>>,
@@ -37,7 +37,7 @@ pub(crate) struct Tokens {
 
 impl Tokens {
     /// Reads a key file now. A URL is fetched later, so that the broker starts while the issuer is down.
-    pub(crate) async fn new(source: String, expected: Expected) -> Result<Self, String> {
+    pub async fn new(source: String, expected: Expected) -> Result<Self, String> {
         let tokens = Self {
             source,
             expected,

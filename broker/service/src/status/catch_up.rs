@@ -5,7 +5,7 @@
 //! check is never made again, so later lag or a new replica does not make it unready.
 
 use super::partition_list;
-use crate::service::Broker;
+use crate::Broker;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::ClusterState;
 use std::time::Duration;
@@ -87,7 +87,7 @@ impl Broker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, fence, three_brokers};
 
     #[test]
     fn only_replicas_of_partitions_with_a_leader_are_awaited() {

@@ -1,11 +1,9 @@
 //! Derives the cluster's gauges from a metadata image, and counts elections and ISR changes between images.
 
-use crate::{
-    service::Broker,
-    telemetry::metrics::{BrokerState, ClusterValues, PartitionChanges},
-};
+use crate::Broker;
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{BrokerRecord, BrokerSet, ClusterState};
+use cairn_telemetry::metrics::{BrokerState, ClusterValues, PartitionChanges};
 use imbl::ordmap::DiffItem;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -77,7 +75,7 @@ fn state_of(record: &BrokerRecord) -> BrokerState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{fence, three_brokers};
+    use crate::fixture::{fence, three_brokers};
 
     #[test]
     fn gauges_worsen_with_each_fenced_broker() {

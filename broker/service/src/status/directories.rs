@@ -27,11 +27,13 @@ impl fmt::Debug for DirectoryInfo {
 
 impl DirectoryInfo {
     /// Space left on its file system, if that responds.
-    pub(crate) fn free_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.path).ok()
     }
 
-    pub(crate) fn total_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn total_bytes(&self) -> Option<u64> {
         self.disk.total_bytes(&self.path).ok()
     }
 }
@@ -59,12 +61,14 @@ pub struct DirectoryUsage {
 }
 
 impl Directories {
-    pub(crate) fn all(&self) -> impl Iterator<Item = &DirectoryInfo> {
+    #[doc(hidden)]
+    pub fn all(&self) -> impl Iterator<Item = &DirectoryInfo> {
         std::iter::once(&self.first).chain(&self.extra)
     }
 
     /// Queries the file systems, and visits every log.
-    pub(crate) fn usage(&self, replicas: &Replicas) -> Vec<DirectoryUsage> {
+    #[doc(hidden)]
+    pub fn usage(&self, replicas: &Replicas) -> Vec<DirectoryUsage> {
         let directories = self.all().zip(replicas.directories());
         directories
             .map(|(directory, status)| DirectoryUsage {

@@ -8,7 +8,7 @@ mod measurements;
 
 pub use measurements::{GroupStats, PartitionLag};
 
-use crate::service::{Broker, with_timeout};
+use crate::{Broker, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_metadata::ClusterState;
 use cairn_quorum::PeerAddress;
@@ -35,7 +35,7 @@ pub trait LagSource: Send + Sync {
 
 /// The latest measurements, and the requests that will update them.
 #[derive(Default)]
-pub(in crate::service) struct LagTracker {
+pub(crate) struct LagTracker {
     measurements: Arc<Mutex<Measurements>>,
     /// These tasks hold no `Broker`, so dropping the broker aborts them.
     requests: Mutex<JoinSet<()>>,
@@ -66,7 +66,8 @@ impl Broker {
     }
 
     /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
-    pub(crate) async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
+    #[doc(hidden)]
+    pub async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
         let (broker, image) = (self.clone(), self.image());
         let all = tokio::task::spawn_blocking(move || broker.coordinator().summaries());
         let mut groups = all.await.unwrap_or_default();

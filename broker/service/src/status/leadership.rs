@@ -3,7 +3,7 @@
 //!
 //! Invariant: a broker never names itself in a hint. If it knows of no other leader, it sends no hint.
 
-use crate::service::{Broker, with_timeout};
+use crate::{Broker, with_timeout};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Endpoints};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
@@ -73,7 +73,8 @@ impl Broker {
     }
 
     /// Whether this broker is cut off from the cluster, so that clients should get their metadata from another one.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_cut_off(&self) -> bool {
         self.replicas().is_broker_cut_off()
     }
 
@@ -106,11 +107,7 @@ impl Broker {
 impl Broker {
     /// Maps `UnknownPartition` to `NotLeader` if the partition exists on other brokers, so that clients look for its
     /// leader instead of giving up.
-    pub(in crate::service) fn map_not_leader(
-        &self,
-        partition: TopicPartition,
-        error: FetchError,
-    ) -> FetchError {
+    pub(crate) fn map_not_leader(&self, partition: TopicPartition, error: FetchError) -> FetchError {
         match error {
             FetchError::UnknownPartition if self.metadata().image().partition(partition).is_some() => {
                 FetchError::NotLeader
@@ -125,7 +122,8 @@ impl Broker {
     pub fn replica_in_rack(
         &self,
         image: &ClusterState,
-        (partition, offset): (TopicPartition, Offset),
+        partition: TopicPartition,
+        offset: Offset,
         rack: &str,
     ) -> Option<BrokerId> {
         let has_offset = |broker| self.replicas().follower_has(partition, broker, offset);
@@ -133,18 +131,19 @@ impl Broker {
     }
 }
 
-impl crate::service::security::ClusterView<'_> {
+impl crate::ClusterView<'_> {
     /// See [`Broker::replica_in_rack`]. The replica must also have the caller's Kafka listener.
-    pub(crate) fn replica_in_rack(
+    pub fn replica_in_rack(
         &self,
         broker: &Broker,
-        position: (TopicPartition, Offset),
+        partition: TopicPartition,
+        offset: Offset,
         rack: &str,
     ) -> Option<BrokerId> {
         let has_listener = |id: &BrokerId| {
             self.broker(*id).is_some_and(|record| record.endpoints.kafka_at(self.listener).is_some())
         };
-        broker.replica_in_rack(&self.image, position, rack).filter(has_listener)
+        broker.replica_in_rack(&self.image, partition, offset, rack).filter(has_listener)
     }
 }
 
@@ -183,7 +182,7 @@ fn remote_leader(image: &ClusterState, own: BrokerId, partition: TopicPartition)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, fence, three_brokers};
 
     #[test]
     fn hint_names_the_leader_and_never_this_broker() {

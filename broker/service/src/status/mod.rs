@@ -6,6 +6,7 @@ mod cluster_metrics;
 pub(super) mod directories;
 pub(super) mod group_lag;
 pub(super) mod leadership;
+pub(super) mod quorum;
 pub(super) mod readiness;
 mod safe_to_stop;
 pub(super) mod scrape;
@@ -13,16 +14,14 @@ pub(super) mod summary;
 pub(super) mod waiting;
 pub(super) mod watch;
 
-use super::{
-    AdmissionError, Broker, Context,
-    admin::quorum::{absent_voters, roll_call_problems},
-};
-use crate::service::Access;
+use super::{AdmissionError, Broker, Context};
+use crate::Access;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
 use cairn_replication::Replicas;
 use directories::{Directories, DirectoryInfo, DirectoryUsage};
+use quorum::{absent_voters, roll_call_problems};
 use std::{sync::Arc, time::Duration};
 use summary::PartitionSummary;
 

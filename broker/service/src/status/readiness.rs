@@ -51,21 +51,22 @@ impl Readiness {
     }
 
     /// Records that the broker has caught up since its start. This is never undone.
-    pub(in crate::service) fn set_caught_up(&self) {
+    pub(crate) fn set_caught_up(&self) {
         self.caught_up.store(true, Ordering::Relaxed);
     }
 
-    pub(in crate::service) fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         self.caught_up.load(Ordering::Relaxed)
     }
 
     /// Records that the broker will stop as soon as that is safe. It keeps serving but is not ready, so that an orchestrator does
     /// not count on it and stop another broker.
-    pub(crate) fn set_stop_pending(&self) {
+    #[doc(hidden)]
+    pub fn set_stop_pending(&self) {
         self.stop_pending.store(true, Ordering::Relaxed);
     }
 
-    pub(in crate::service) fn pending_stop_reason(&self) -> Option<String> {
+    pub(crate) fn pending_stop_reason(&self) -> Option<String> {
         self.stop_pending.load(Ordering::Relaxed).then(|| "waiting until it is safe to stop".into())
     }
 

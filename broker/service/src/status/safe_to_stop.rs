@@ -5,7 +5,7 @@
 //! is still in the ISR, and then commits a command that changes nothing, which brings its image up to date.
 
 use super::partition_list;
-use crate::service::{Broker, with_timeout};
+use crate::{Broker, with_timeout};
 use cairn_base::ids::{BrokerId, LogId, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, Command, DiskCondition, PartitionRecord};
 use cairn_quorum::{QuorumHealth, VoterHealth};
@@ -145,7 +145,7 @@ impl StopCheck<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::{apply, epoch, fence, three_brokers};
+    use crate::fixture::{apply, epoch, fence, three_brokers};
 
     fn roll(voters: &[VoterHealth]) -> QuorumHealth {
         let voters = (1..).map(BrokerId).zip(voters.iter().copied()).collect();

@@ -1,16 +1,14 @@
 //! Collects the values of a metrics scrape from the broker's components.
 
 use super::{cluster_metrics::cluster_values, group_lag::GroupStats, milliseconds};
-use crate::{
-    service::Broker,
-    telemetry::metrics::{
-        ClusterValues, Format, GroupValues, LagValues, Limited, PartitionScrape, ProcessUsage, RequestMeters,
-        Scrape, Snapshot, TopicValues,
-    },
-};
+use crate::Broker;
 use cairn_base::ids::{TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
-use cairn_replication::ReplicasStatus;
+use cairn_replication::{Replicas, ReplicasStatus};
+use cairn_telemetry::metrics::{
+    ClusterValues, Format, GroupValues, LagValues, Limited, PartitionScrape, ProcessUsage, RequestMeters,
+    Scrape, Snapshot, TopicValues,
+};
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 /// Cumulative totals since startup.
@@ -31,22 +29,29 @@ pub struct Totals {
     pub records: u64,
 }
 
-impl Broker {
-    /// Returns the totals since startup. Takes no lock and never blocks.
-    pub fn totals(&self) -> Totals {
-        let (syncs, produces) = (self.replicas().sync_stats(), self.requests().produce_durations());
-        Totals {
+impl Totals {
+    pub(crate) fn read(replicas: &Replicas, requests: &RequestMeters) -> Self {
+        let (syncs, produces) = (replicas.sync_stats(), requests.produce_durations());
+        Self {
             syncs: syncs.durations.count,
             sync_time: syncs.durations.sum,
             sync_in_flight: syncs.in_flight,
             produces: produces.count,
             produce_time: produces.sum,
-            records: self.replicas().produced_records(),
+            records: replicas.produced_records(),
         }
+    }
+}
+
+impl Broker {
+    /// Returns the totals since startup. Takes no lock and never blocks.
+    pub fn totals(&self) -> Totals {
+        Totals::read(self.replicas(), self.requests())
     }
 
     /// The request counters of the client listeners.
-    pub(crate) fn requests(&self) -> &RequestMeters {
+    #[doc(hidden)]
+    pub fn requests(&self) -> &RequestMeters {
         &self.inner.requests
     }
 
@@ -59,13 +64,10 @@ impl Broker {
     }
 
     /// Returns one scrape in `format`, with or without the series of individual partitions.
-    pub(crate) async fn scrape_as(
-        &self,
-        format: Format,
-        with_partitions: bool,
-    ) -> Result<String, fmt::Error> {
+    #[doc(hidden)]
+    pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
         let (broker, groups) = (self.clone(), self.group_stats().await);
-        let recommended_brokers = self.balancer_progress().await.recommended_brokers;
+        let recommended_brokers = self.balancer().progress().await.recommended_brokers;
         let render = move || {
             let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
             snapshot.cluster.recommended_brokers = recommended_brokers;

@@ -2,7 +2,7 @@
 //! waiting for.
 
 use super::{PartitionSummary, StatusInput, describe};
-use crate::service::{ClusterStatus, Directories, admin::quorum::quorum_view};
+use crate::{ClusterStatus, Directories, status::quorum::quorum_view};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
@@ -31,7 +31,7 @@ pub struct WaitingBroker {
     /// The data directories, for status reports.
     pub directories: Directories,
     /// Authenticates clients against the last known metadata.
-    pub security: crate::service::Security,
+    pub security: crate::Security,
 }
 
 impl fmt::Debug for WaitingBroker {

@@ -2,8 +2,7 @@
 //! applied images, so no client is routed to this broker before it is ready. A slow client skips to the newest image
 //! and never misses the latest state.
 
-use crate::service::Access;
-use crate::service::{AdmissionError, Broker, Context, Principal, Security};
+use crate::{Access, AdmissionError, Broker, Context, Principal, Security};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::{BrokerRecord, ClusterState, SecurityState, Topic};
@@ -84,7 +83,7 @@ impl WatchSession {
             // Permissions come from the newest image, which may be ahead of the applied one.
             let acls = self.security.state();
             let before = self.seen.replace((image.clone(), acls.clone()));
-            let update = self.update(before.as_ref().map(|(image, acls)| (&**image, acls)), (image, &acls));
+            let update = self.update(before.as_ref().map(|(image, acls)| (&**image, acls)), image, &acls);
             if before.is_none()
                 || !(update.brokers.is_empty() && update.topics.is_empty() && update.missing.is_empty())
             {
@@ -97,7 +96,8 @@ impl WatchSession {
     fn update(
         &self,
         before: Option<(&ClusterState, &Arc<SecurityState>)>,
-        (image, acls): (Arc<ClusterState>, &Arc<SecurityState>),
+        image: Arc<ClusterState>,
+        acls: &Arc<SecurityState>,
     ) -> MetadataUpdate {
         let (before, earlier_acls) = before.unzip();
         let permissions = |acls| self.security.permissions_in(Arc::clone(acls), &self.principal);

@@ -2,7 +2,7 @@
 //! a reader of a published image can rely on this broker acting on it. The applier also reports the replicas' changes
 //! to the metadata log, so that the loss of a log is detected later.
 
-use crate::service::{DefaultsReporter, LevelRecorder, offsets_topic};
+use crate::{DefaultsReporter, LevelRecorder, offsets_topic};
 use cairn_metadata::{ClusterState, Command};
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;

@@ -2,8 +2,10 @@
 //! window shrinks while this broker's produce requests or journal syncs are slower than before the catch-up, and is largest
 //! while the broker has no other work.
 
-use crate::service::{Broker, Totals};
-use std::time::Duration;
+use crate::{AppliedImages, Totals};
+use cairn_replication::Replicas;
+use cairn_telemetry::metrics::RequestMeters;
+use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -80,18 +82,27 @@ impl Controller {
     }
 }
 
-impl Broker {
+/// Samples this broker's latencies and sets the window.
+pub(super) struct CatchUpControl {
+    pub(super) replicas: Replicas,
+    pub(super) requests: Arc<RequestMeters>,
+}
+
+impl CatchUpControl {
+    fn totals(&self) -> Totals {
+        Totals::read(&self.replicas, &self.requests)
+    }
+
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
-    pub(crate) async fn adapt_catch_up(self, stop: CancellationToken) {
+    pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let adapt = async {
-            let (mut images, mut controller, mut interval) =
-                (self.images(), Controller::default(), IDLE_INTERVAL);
+            let (mut controller, mut interval) = (Controller::default(), IDLE_INTERVAL);
             while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
-                let (totals, sent) = (self.totals(), self.replicas().catch_up_bytes_sent());
+                let (totals, sent) = (self.totals(), self.replicas.catch_up_bytes_sent());
                 sleep(interval).await;
-                let is_catching_up = self.replicas().catch_up_bytes_sent() > sent;
+                let is_catching_up = self.replicas.catch_up_bytes_sent() > sent;
                 let sample = Sample::between(&totals, &self.totals(), is_catching_up);
-                self.replicas().set_catch_up_window(controller.update(sample));
+                self.replicas.set_catch_up_window(controller.update(sample));
                 interval = if is_catching_up { INTERVAL } else { IDLE_INTERVAL };
             }
         };
@@ -104,7 +115,7 @@ mod tests {
     use super::*;
 
     /// Runs the controller while each MiB of its window adds `cost` to a latency of `base`. Returns the last windows.
-    fn run(controller: &mut Controller, is_catching_up: bool, (base, cost): (f64, f64)) -> Vec<u64> {
+    fn run(controller: &mut Controller, is_catching_up: bool, base: f64, cost: f64) -> Vec<u64> {
         let step = |_| {
             let latency = base + cost * controller.window_bytes as f64 / f64::from(1 << 20);
             controller.update(Sample { is_catching_up, latencies: [Some(latency), None] })
@@ -115,10 +126,10 @@ mod tests {
     #[test]
     fn window_stays_near_the_size_that_the_foreground_tolerates() {
         let mut controller = Controller::default();
-        run(&mut controller, false, (1.0, 0.0));
-        let windows = run(&mut controller, true, (1.0, 1.0));
+        run(&mut controller, false, 1.0, 0.0);
+        let windows = run(&mut controller, true, 1.0, 1.0);
         assert!(windows.iter().all(|bytes| (256 << 10..=576 << 10).contains(bytes)), "{windows:?}");
-        assert_eq!(run(&mut controller, true, (1.0, 0.0)), [WINDOW_BYTES_MAX; 50], "separate disks");
+        assert_eq!(run(&mut controller, true, 1.0, 0.0), [WINDOW_BYTES_MAX; 50], "separate disks");
     }
 
     #[test]
@@ -126,14 +137,14 @@ mod tests {
         let mut controller = Controller::default();
         let idle = |is_catching_up| Sample { is_catching_up, latencies: [None; 2] };
         assert_eq!(controller.update(idle(false)), WINDOW_BYTES_MAX);
-        assert_eq!(run(&mut controller, false, (1.0, 0.0)), [WINDOW_BYTES_MIN; 50]);
+        assert_eq!(run(&mut controller, false, 1.0, 0.0), [WINDOW_BYTES_MIN; 50]);
         assert_eq!((0..6).map(|_| controller.update(idle(true))).max(), Some(WINDOW_BYTES_MAX));
     }
 
     #[test]
     fn heavier_foreground_load_does_not_starve_the_follower() {
         let mut controller = Controller::default();
-        run(&mut controller, false, (1.0, 0.0));
-        assert_eq!(run(&mut controller, true, (20.0, 1.0)), [WINDOW_BYTES_MAX; 50]);
+        run(&mut controller, false, 1.0, 0.0);
+        assert_eq!(run(&mut controller, true, 20.0, 1.0), [WINDOW_BYTES_MAX; 50]);
     }
 }

@@ -1,14 +1,13 @@
 //! This broker's part in raising the feature level: it records the cluster's level in its data directory, and proposes the
 //! raise itself when there is no other broker.
 
-use crate::service::Broker;
+use crate::Broker;
 use cairn_base::{
     ids::{BrokerEpoch, BrokerId},
     levels::FeatureLevel,
 };
 use cairn_disk::LevelFile;
-use cairn_metadata::ProposeError;
-use cairn_metadata::{ClusterState, plan::plan_level_alone};
+use cairn_metadata::{ClusterState, ProposeError, plan::plan_level_alone};
 use cairn_quorum::Handle;
 use cairn_replication::{Replicas, record_level};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ impl Broker {
     }
 }
 
-/// Keeps a registered broker at the cluster's level. The [`Applier`](crate::service::Applier) calls it before each image.
+/// Keeps a registered broker at the cluster's level. The [`Applier`](crate::Applier) calls it before each image.
 pub struct LevelRecorder {
     registration: (BrokerId, BrokerEpoch),
     file: LevelFile,
@@ -35,13 +34,13 @@ impl LevelRecorder {
     }
 
     /// Whether [`Self::reconcile`] failed and must be called again, even without a new image.
-    pub(in crate::service) fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         self.is_failing
     }
 
     /// Raises the level if this broker is alone, and records it. Returns `image`, or a later one that has the raised level.
     /// After a failure the broker keeps working at its previous level.
-    pub(in crate::service) async fn reconcile(
+    pub(crate) async fn reconcile(
         &mut self,
         metadata: &Handle,
         replicas: &Replicas,

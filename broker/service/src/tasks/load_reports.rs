@@ -1,11 +1,11 @@
 //! Reports the speed and the usage of the data directory to the controller, which moves leadership away from a slow disk and
 //! rebuilds replicas only where there is room.
 
-use crate::service::Broker;
+use crate::{AppliedImages, Directories};
 use cairn_base::histogram::Distribution;
 use cairn_metadata::DiskLoad;
 use cairn_quorum::Heartbeats;
-use cairn_replication::SyncStats;
+use cairn_replication::{Replicas, SyncStats};
 use futures_util::FutureExt as _;
 use std::{collections::VecDeque, time::Duration};
 use tokio::{task::JoinSet, time::sleep};
@@ -23,11 +23,19 @@ fn sync_time(before: &Distribution, now: &SyncStats) -> Option<Duration> {
     now.durations.sum.saturating_sub(before.sum).checked_div(count).max(now.in_flight)
 }
 
-impl Broker {
+/// Adds the disk's load to this broker's heartbeats.
+#[derive(Clone)]
+pub(super) struct LoadReporter {
+    pub(super) replicas: Replicas,
+    pub(super) directories: Directories,
+    pub(super) heartbeats: Heartbeats,
+}
+
+impl LoadReporter {
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
-    pub(crate) async fn report_disk_load(self, heartbeats: Heartbeats, stop: CancellationToken) {
+    pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let report = async {
-            let (mut images, mut window, mut load) = (self.images(), VecDeque::new(), DiskLoad::default());
+            let (mut window, mut load) = (VecDeque::new(), DiskLoad::default());
             // The loop never waits for a measurement, which a slow disk may block.
             let mut measurement = JoinSet::new();
             for round in (0..USAGE_INTERVALS).cycle() {
@@ -35,25 +43,25 @@ impl Broker {
                     return;
                 }
                 if round == 0 && measurement.is_empty() {
-                    let broker = self.clone();
-                    measurement.spawn_blocking(move || broker.disk_usage());
+                    let reporter = self.clone();
+                    measurement.spawn_blocking(move || reporter.disk_usage());
                 }
                 window.truncate(WINDOW_INTERVALS - 1);
-                window.push_front(self.replicas().sync_stats().durations);
+                window.push_front(self.replicas.sync_stats().durations);
                 sleep(INTERVAL).await;
                 if let Some(Some(Ok(usage))) = measurement.join_next().now_or_never() {
                     load = usage;
                 }
-                let time = window.back().and_then(|before| sync_time(before, &self.replicas().sync_stats()));
+                let time = window.back().and_then(|before| sync_time(before, &self.replicas.sync_stats()));
                 load.sync_us = time.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-                heartbeats.set_load(load);
+                self.heartbeats.set_load(load);
             }
         };
         stop.run_until_cancelled(report).await;
     }
 
     fn disk_usage(&self) -> DiskLoad {
-        let usage = self.directories().usage(self.replicas());
+        let usage = self.directories.usage(&self.replicas);
         let working = usage.iter().filter(|usage| usage.failure.is_none());
         DiskLoad {
             sync_us: None,

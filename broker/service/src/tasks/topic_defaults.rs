@@ -6,7 +6,7 @@ use cairn_base::{
 };
 use cairn_metadata::{ClusterState, Command, topic_config::Values};
 
-/// Keeps the metadata's record of this broker's `topic-defaults` current. The [`Applier`](crate::service::Applier) calls
+/// Keeps the metadata's record of this broker's `topic-defaults` current. The [`Applier`](crate::Applier) calls
 /// it for each image, so a single broker's defaults are in force before it serves clients.
 pub struct DefaultsReporter {
     broker: BrokerId,
@@ -23,7 +23,7 @@ impl DefaultsReporter {
     }
 
     /// Returns the command to propose, if any.
-    pub(in crate::service) fn reconcile(&mut self, image: &ClusterState) -> Option<Command> {
+    pub(crate) fn reconcile(&mut self, image: &ClusterState) -> Option<Command> {
         let report = image.defaults_report(self.broker, self.epoch, &self.values);
         if report.is_none() {
             let pending = match self.values.is_empty() || image.feature_level.allows(Feature::TopicDefaults) {

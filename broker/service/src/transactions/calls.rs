@@ -1,7 +1,7 @@
 //! Carries the calls between partition leaders and transaction coordinators. Calls that are waiting together and go to
 //! the same broker share one request, and calls to this broker need none.
 
-use crate::service::Broker;
+use crate::Broker;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::transaction::{Outgoing, Route, TransactionCoordinator, route};
 use cairn_quorum::PeerAddress;
@@ -26,7 +26,8 @@ pub trait TransactionPeers: Send + Sync {
 }
 
 /// Starts serving calls that were routed to this broker. The future yields one result per call.
-pub(crate) fn serve_calls(coordinator: &TransactionCoordinator, calls: Vec<PeerCall>) -> Exchanged {
+#[doc(hidden)]
+pub fn serve_calls(coordinator: &TransactionCoordinator, calls: Vec<PeerCall>) -> Exchanged {
     let receivers = coordinator.serve(calls);
     Box::pin(async move {
         let mut timeout = std::pin::pin!(tokio::time::sleep(SERVE_TIMEOUT));

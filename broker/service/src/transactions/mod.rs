@@ -4,8 +4,9 @@
 mod calls;
 mod offsets;
 
-pub(crate) use calls::serve_calls;
+pub use calls::serve_calls;
 pub use calls::{Exchanged, TransactionPeers};
+pub use offsets::TransactionRef;
 
 use super::{
     Access, AdmissionError, Broker, Context, TopicError, admin::audit::Audit, offsets_topic, with_timeout,
@@ -50,12 +51,14 @@ impl From<TopicError> for TransactionCallError {
 }
 
 impl Broker {
-    pub(crate) fn transactions(&self) -> &TransactionCoordinator {
+    #[doc(hidden)]
+    pub fn transactions(&self) -> &TransactionCoordinator {
         &self.inner.parts.transactions
     }
 
     /// The cluster's feature level.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
+    #[doc(hidden)]
+    pub fn feature_level(&self) -> FeatureLevel {
         self.image().feature_level
     }
 
@@ -212,17 +215,17 @@ impl Broker {
         let partitions = self.limits().offsets_topic_partitions.min(ProducerId::SHARDS_MAX);
         let mut configs = offsets_topic::configs();
         configs.insert("segment.bytes".into(), SEGMENT_BYTES.to_string());
-        Ok(self.ensure_internal_topic((TRANSACTION_TOPIC, partitions, configs), timeout).await?)
+        Ok(self.ensure_internal_topic(TRANSACTION_TOPIC, partitions, configs, timeout).await?)
     }
 
     /// Returns the values for metrics. Takes each shard's lock briefly.
-    pub(super) fn transaction_values(&self) -> crate::telemetry::metrics::TransactionValues {
+    pub(super) fn transaction_values(&self) -> cairn_telemetry::metrics::TransactionValues {
         let (partitions, now_ms) = (self.replicas().open_transactions(), self.clock().wall_ms());
         let oldest_ms =
             partitions.iter().flat_map(|partition| partition.open.first()).map(|open| open.started_ms).min();
         let lag =
             |partition: &OpenTransactions| partition.high_watermark.get() - partition.stable_offset.get();
-        crate::telemetry::metrics::TransactionValues {
+        cairn_telemetry::metrics::TransactionValues {
             counts: self.transactions().counts(),
             oldest_open: Duration::from_millis(
                 oldest_ms.and_then(|ms| (now_ms - ms).try_into().ok()).unwrap_or(0),

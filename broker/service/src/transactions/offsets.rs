@@ -1,6 +1,6 @@
 //! A group's offsets in transactions: committing them, and fetching only those that are final.
 
-use crate::service::{Access, Broker, Context, GroupCallError, groups::timeout_error, with_timeout};
+use crate::{Access, Broker, Context, GroupCallError, groups::timeout_error, with_timeout};
 use cairn_access::Operation;
 use cairn_base::ids::TopicPartition;
 use cairn_coordinator::{
@@ -12,6 +12,18 @@ use std::time::Duration;
 
 /// How long a fetch waits for the marker of a transaction that holds a requested offset.
 const STABLE_WAIT: Duration = Duration::from_millis(500);
+
+/// The transaction that receives a group's offsets.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct TransactionRef<'a> {
+    /// The transactional id.
+    pub id: &'a str,
+    /// The producer's id and epoch.
+    pub producer: Identity,
+    /// Whether the commit also adds the group to the transaction.
+    pub registers: bool,
+}
 
 impl Broker {
     /// Returns the partition of the offsets topic that stores a group, for a producer that adds it to its transaction.
@@ -35,16 +47,16 @@ impl Broker {
             .ok_or_else(|| CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()))?)
     }
 
-    /// Adds offsets to a producer's transaction; they are durable when this returns. With `registers`, the producer need not
-    /// have added the group to its transaction.
+    /// Adds offsets to a producer's transaction; they are durable when this returns.
     ///
     /// # Errors
     /// See [`GroupCallError`].
     pub async fn commit_offsets_in_transaction(
         &self,
         context: &Context,
-        (group, member): (&str, &MemberRef),
-        (id, producer, registers): (&str, Identity, bool),
+        group: &str,
+        member: &MemberRef,
+        TransactionRef { id, producer, registers }: TransactionRef<'_>,
         offsets: CommittedOffsets,
     ) -> Result<(), GroupCallError> {
         self.admission().admit(context, Access::transactional_id(Operation::Write, id))?;

@@ -5,14 +5,14 @@ use super::{
     client::{TIMEOUT, TestClient, batch, request, values_of},
     config, runtime,
 };
-use crate::{
-    node::Node,
-    service::{Context, FetchOnce, ListenerKind, Principal},
-};
+use crate::node::Node;
 use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
-use cairn_disk::OsDisk;
-use cairn_disk::testing::{DiskOp, Stall};
+use cairn_disk::{
+    OsDisk,
+    testing::{DiskOp, Stall},
+};
 use cairn_replication::{Acks, ProduceRequest, ReadRequest};
+use cairn_service::{Context, FetchOnce, ListenerKind, Principal};
 use std::{sync::Arc, time::Duration};
 
 /// A fetch from offset 0 with a minimum of one byte.

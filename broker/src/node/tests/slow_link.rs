@@ -4,8 +4,8 @@ use super::{
     client::{batch, request},
     runtime, start,
 };
-use crate::peers::GrpcRangeSource;
 use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_grpc::peers::GrpcRangeSource;
 use cairn_metadata::ClusterState;
 use cairn_replication::{RangeRequest, RangeSource as _};
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};

@@ -168,7 +168,7 @@ fn transactions(out: &mut Writer<'_>, values: &TransactionValues) -> fmt::Result
 
 #[rustfmt::skip]
 fn groups(out: &mut Writer<'_>, groups: &[GroupValues], lags: &[LagValues]) -> fmt::Result {
-    out.section("Consumer groups", "Only a group's coordinator reports it, for all its partitions. See [group lag](monitoring.md#group-lag).")?;
+    out.section("Consumer groups", "Only a group's coordinator reports it, for all its partitions. See [group lag](../operate/monitoring.md#group-lag).")?;
     let records = lags.iter().filter_map(|lag| Some(([Text(&lag.group), Text(&lag.topic)], Gauge(lag.records?))));
     out.family("cairn_group_lag_records", "Readable records after the committed offsets, summed over the partitions", ["group", "topic"], records)?;
     let seconds = lags.iter().filter_map(|lag| Some(([Text(&lag.group), Text(&lag.topic)], Gauge(lag.age?.as_secs_f64()))));
@@ -183,7 +183,7 @@ fn groups(out: &mut Writer<'_>, groups: &[GroupValues], lags: &[LagValues]) -> f
 
 #[rustfmt::skip]
 fn security(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot) -> fmt::Result {
-    out.section("Security", "See [security](security.md).")?;
+    out.section("Security", "See [security](../operate/security.md).")?;
     let logins = [("succeeded", &metrics.logins), ("failed", &metrics.login_failures)].map(|(outcome, count)| ([Text(outcome)], Counter(count.get())));
     out.family("cairn_logins_total", "Attempts to authenticate, by outcome: succeeded or failed", ["outcome"], logins)?;
     let denials = [("enforce", &metrics.denials), ("audit", &metrics.audited_denials)].map(|(mode, count)| ([Text(mode)], Counter(count.get())));

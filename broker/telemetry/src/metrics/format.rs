@@ -2,7 +2,8 @@
 
 /// An exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+#[doc(hidden)]
+pub enum Format {
     OpenMetrics,
     /// The Prometheus text format, version 0.0.4.
     Prometheus,
@@ -11,13 +12,15 @@ pub(crate) enum Format {
 impl Format {
     /// Chooses the format that an `Accept` header gives the higher quality. On a tie, a format that the header names
     /// wins over one that matches a wildcard. Otherwise the result is OpenMetrics, which the first release always sent.
-    pub(crate) fn negotiate(accept: &str) -> Self {
+    #[doc(hidden)]
+    pub fn negotiate(accept: &str) -> Self {
         let prometheus = preference(accept, ["*/*", "text/*", "text/plain"]);
         let open_metrics = preference(accept, ["*/*", "application/*", "application/openmetrics-text"]);
         if prometheus > open_metrics { Self::Prometheus } else { Self::OpenMetrics }
     }
 
-    pub(crate) fn content_type(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn content_type(self) -> &'static str {
         match self {
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
             Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
@@ -26,7 +29,8 @@ impl Format {
 
     /// Converts OpenMetrics text to this format. The samples are the same in both. The Prometheus format has no `UNIT`
     /// and `EOF` lines, and it declares a counter under the name of its samples, with `_total`.
-    pub(crate) fn convert(self, open_metrics: String) -> String {
+    #[doc(hidden)]
+    pub fn convert(self, open_metrics: String) -> String {
         if self == Self::OpenMetrics {
             return open_metrics;
         }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// The values of the standard `process_*` metrics.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct ProcessUsage {
+#[doc(hidden)]
+pub struct ProcessUsage {
     pub(super) cpu: Duration,
     pub(super) threads: u64,
     pub(super) virtual_bytes: u64,
@@ -22,7 +23,7 @@ pub(crate) struct ProcessUsage {
 
 impl ProcessUsage {
     /// Returns `None` if `/proc` is not mounted, or no descriptor is free to read it.
-    pub(crate) fn read() -> Option<Self> {
+    pub fn read() -> Option<Self> {
         let open = |path| open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok();
         let mut buffer = [0; 2048];
         let length = rustix::io::read(open("/proc/self/stat")?, &mut buffer).ok()?;

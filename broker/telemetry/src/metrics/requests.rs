@@ -14,7 +14,8 @@ use std::{
 
 /// The counters of one API of one listener.
 #[derive(Debug, Default)]
-pub(crate) struct ApiMeter {
+#[doc(hidden)]
+pub struct ApiMeter {
     durations: Histogram,
     untimed: AtomicU64,
     errors: Mutex<BTreeMap<&'static str, u64>>,
@@ -22,13 +23,13 @@ pub(crate) struct ApiMeter {
 
 impl ApiMeter {
     /// Counts a request that took `duration`, and its error if it had one.
-    pub(crate) fn record(&self, duration: Duration, error: Option<&'static str>) {
+    pub fn record(&self, duration: Duration, error: Option<&'static str>) {
         self.durations.record(duration);
         self.count_error(error);
     }
 
     /// Counts a response that the broker pushed without a request, so that it has no duration.
-    pub(crate) fn record_push(&self, error: Option<&'static str>) {
+    pub fn record_push(&self, error: Option<&'static str>) {
         self.untimed.fetch_add(1, Ordering::Relaxed);
         self.count_error(error);
     }
@@ -42,7 +43,8 @@ impl ApiMeter {
 
 /// The totals of one [`ApiMeter`].
 #[derive(Debug)]
-pub(crate) struct ApiTotals {
+#[doc(hidden)]
+pub struct ApiTotals {
     pub(super) listener: &'static str,
     pub(super) api: String,
     pub(super) requests: u64,
@@ -52,10 +54,11 @@ pub(crate) struct ApiTotals {
 
 /// The meters of one listener, by API name.
 #[derive(Debug)]
-pub(crate) struct ListenerMeters {
+#[doc(hidden)]
+pub struct ListenerMeters {
     listener: &'static str,
-    pub(crate) produce: Arc<ApiMeter>,
-    pub(crate) fetch: Arc<ApiMeter>,
+    pub produce: Arc<ApiMeter>,
+    pub fetch: Arc<ApiMeter>,
     by_api: Mutex<BTreeMap<String, Arc<ApiMeter>>>,
 }
 
@@ -68,7 +71,7 @@ impl ListenerMeters {
 
     /// Returns the meter of an API. Meters are never removed, so `api` must be an API that the listener serves, and not
     /// an unchecked name from a client.
-    pub(crate) fn meter(&self, api: &str) -> Arc<ApiMeter> {
+    pub fn meter(&self, api: &str) -> Arc<ApiMeter> {
         let mut by_api = self.by_api.lock();
         by_api.get(api).cloned().unwrap_or_else(|| Arc::clone(by_api.entry(api.to_owned()).or_default()))
     }
@@ -88,23 +91,26 @@ impl ListenerMeters {
 
 /// The meters of both client listeners.
 #[derive(Debug)]
-pub(crate) struct RequestMeters {
-    pub(crate) grpc: ListenerMeters,
-    pub(crate) kafka: ListenerMeters,
+#[doc(hidden)]
+pub struct RequestMeters {
+    pub grpc: ListenerMeters,
+    pub kafka: ListenerMeters,
+}
+
+impl Default for RequestMeters {
+    fn default() -> Self {
+        Self { grpc: ListenerMeters::new("grpc"), kafka: ListenerMeters::new("kafka") }
+    }
 }
 
 impl RequestMeters {
-    pub(crate) fn new() -> Self {
-        Self { grpc: ListenerMeters::new("grpc"), kafka: ListenerMeters::new("kafka") }
-    }
-
     /// Returns the totals of `Produce`, `Fetch` and every other API that has been called.
-    pub(crate) fn totals(&self) -> Vec<ApiTotals> {
+    pub fn totals(&self) -> Vec<ApiTotals> {
         self.grpc.totals().into_iter().chain(self.kafka.totals()).collect()
     }
 
     /// Returns the durations of the produce requests on both listeners. Takes no lock.
-    pub(crate) fn produce_durations(&self) -> Distribution {
+    pub fn produce_durations(&self) -> Distribution {
         self.grpc.produce.durations.read().merged(self.kafka.produce.durations.read())
     }
 }

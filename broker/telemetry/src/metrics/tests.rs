@@ -5,7 +5,7 @@
 use super::{values::LABEL_SETS_MAX, *};
 use std::time::Duration;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
 
 /// The metrics of release 9c815cd, as that release declared them.
 const RELEASED: &str = "produce_requests counter, produce_bytes counter, produce_duration_seconds histogram, \
@@ -28,10 +28,10 @@ fn reference_page_matches_the_catalog() {
         cairn_base::histogram::Histogram::bounds().map(|bound| bound.to_string()).collect();
     let mut generated = format!(
         "# Metrics reference\n\n\
-         Every metric that a broker serves at `/metrics`. [Monitoring](monitoring.md) explains how to scrape and use them.\n\
+         Every metric that a broker serves at `/metrics`. [Monitoring](../operate/monitoring.md) explains how to scrape and use them.\n\
          The upper bounds of all histograms' buckets are {} seconds.\n\n\
-         This page is generated from `broker/src/telemetry/metrics/catalog.rs`: \
-         `WRITE_METRICS_PAGE=1 cargo test -p cairn-broker --lib reference`.\n",
+         This page is generated from `broker/telemetry/src/metrics/catalog.rs`: \
+         `WRITE_METRICS_PAGE=1 cargo test -p cairn-telemetry --lib reference`.\n",
         bounds.join(", ")
     );
     catalog::write(&mut Writer::Reference(&mut generated), &Metrics::new(), &Snapshot::default())
@@ -81,7 +81,7 @@ fn scrape_shows_counters_gauges_and_only_existing_partitions() {
 
 #[test]
 fn prometheus_format_has_the_same_samples_and_declares_counters_with_total() {
-    let meters = RequestMeters::new();
+    let meters = RequestMeters::default();
     meters.kafka.meter("Metadata").record(Duration::from_millis(3), Some("UNKNOWN_TOPIC_OR_PARTITION"));
     let open_metrics = render(Snapshot { requests: meters.totals(), ..Snapshot::default() });
     let prometheus = Format::Prometheus.convert(open_metrics.clone());

@@ -69,65 +69,69 @@ pub struct PartitionScrape {
 
 /// The transactions that a broker coordinates, and those that are open in the partitions that it leads.
 #[derive(Debug, Default)]
-pub(crate) struct TransactionValues {
-    pub(crate) counts: cairn_coordinator::transaction::TransactionCounts,
-    pub(crate) oldest_open: Duration,
+#[doc(hidden)]
+pub struct TransactionValues {
+    pub counts: cairn_coordinator::transaction::TransactionCounts,
+    pub oldest_open: Duration,
     /// The offsets between the last stable offsets and the high watermarks.
-    pub(crate) unstable_records: i64,
+    pub unstable_records: i64,
 }
 
 /// Everything that one scrape reports, other than the counters in [`Metrics`](super::Metrics).
 #[derive(Debug, Default)]
-pub(crate) struct Snapshot {
-    pub(crate) scrape: Scrape,
+#[doc(hidden)]
+pub struct Snapshot {
+    pub scrape: Scrape,
     /// Leaves out the series of individual partitions.
-    pub(crate) omit_partitions: bool,
-    pub(crate) broker: BrokerId,
-    pub(crate) cluster_id: String,
-    pub(crate) cluster: ClusterValues,
-    pub(crate) is_controller: bool,
-    pub(crate) leader_partitions: usize,
-    pub(crate) transactions: TransactionValues,
-    pub(crate) changes: PartitionChanges,
-    pub(crate) followers: BTreeMap<BrokerId, FollowerLag>,
-    pub(crate) produced_records: u64,
-    pub(crate) syncs: SyncStats,
-    pub(crate) directory_size_bytes: u64,
-    pub(crate) requests: Vec<ApiTotals>,
-    pub(crate) topics: Limited<TopicValues>,
-    pub(crate) groups: Limited<GroupValues>,
-    pub(crate) lags: Limited<LagValues>,
+    pub omit_partitions: bool,
+    pub broker: BrokerId,
+    pub cluster_id: String,
+    pub cluster: ClusterValues,
+    pub is_controller: bool,
+    pub leader_partitions: usize,
+    pub transactions: TransactionValues,
+    pub changes: PartitionChanges,
+    pub followers: BTreeMap<BrokerId, FollowerLag>,
+    pub produced_records: u64,
+    pub syncs: SyncStats,
+    pub directory_size_bytes: u64,
+    pub requests: Vec<ApiTotals>,
+    pub topics: Limited<TopicValues>,
+    pub groups: Limited<GroupValues>,
+    pub lags: Limited<LagValues>,
     /// Each certificate file with its expiry in seconds since the Unix epoch.
-    pub(crate) certificates: BTreeMap<String, i64>,
+    pub certificates: BTreeMap<String, i64>,
     /// `None` if `/proc` cannot be read.
-    pub(crate) process: Option<ProcessUsage>,
+    pub process: Option<ProcessUsage>,
     /// Time from the Unix epoch to the broker's startup.
-    pub(crate) start_time: Duration,
+    pub start_time: Duration,
 }
 
 /// The state of the whole cluster, according to this broker's metadata.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClusterValues {
-    pub(crate) brokers: Vec<(BrokerId, BrokerState)>,
-    pub(crate) topics: usize,
-    pub(crate) partitions: usize,
-    pub(crate) offline: usize,
-    pub(crate) under_min_isr: usize,
-    pub(crate) under_replicated: usize,
-    pub(crate) reassigning: usize,
-    pub(crate) not_on_preferred_leader: usize,
-    pub(crate) controller: Option<BrokerId>,
-    pub(crate) term: u64,
-    pub(crate) voters: usize,
-    pub(crate) feature_level: u32,
-    pub(crate) is_rebalancing: bool,
+#[doc(hidden)]
+pub struct ClusterValues {
+    pub brokers: Vec<(BrokerId, BrokerState)>,
+    pub topics: usize,
+    pub partitions: usize,
+    pub offline: usize,
+    pub under_min_isr: usize,
+    pub under_replicated: usize,
+    pub reassigning: usize,
+    pub not_on_preferred_leader: usize,
+    pub controller: Option<BrokerId>,
+    pub term: u64,
+    pub voters: usize,
+    pub feature_level: u32,
+    pub is_rebalancing: bool,
     /// Known only to the controller.
-    pub(crate) recommended_brokers: Option<u32>,
+    pub recommended_brokers: Option<u32>,
 }
 
 /// Each registered broker is in exactly one of these states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BrokerState {
+#[doc(hidden)]
+pub enum BrokerState {
     Live,
     ShuttingDown,
     Fenced,
@@ -135,36 +139,40 @@ pub(crate) enum BrokerState {
 
 /// Changes of the partitions that this broker led once the change was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PartitionChanges {
-    pub(crate) elections: usize,
-    pub(crate) isr_shrinks: usize,
-    pub(crate) isr_expands: usize,
+#[doc(hidden)]
+pub struct PartitionChanges {
+    pub elections: usize,
+    pub isr_shrinks: usize,
+    pub isr_expands: usize,
 }
 
 /// A topic that has replicas on this broker.
 #[derive(Debug, Default)]
-pub(crate) struct TopicValues {
-    pub(crate) topic: String,
-    pub(crate) traffic: Traffic,
-    pub(crate) size_bytes: u64,
+#[doc(hidden)]
+pub struct TopicValues {
+    pub topic: String,
+    pub traffic: Traffic,
+    pub size_bytes: u64,
 }
 
 /// A group that this broker coordinates.
 #[derive(Debug, Default)]
-pub(crate) struct GroupValues {
-    pub(crate) group: String,
-    pub(crate) members: usize,
-    pub(crate) rebalances: u64,
+#[doc(hidden)]
+pub struct GroupValues {
+    pub group: String,
+    pub members: usize,
+    pub rebalances: u64,
 }
 
 /// One group's lag in one topic. A value is `None` if it is known for no partition.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct LagValues {
-    pub(crate) group: String,
-    pub(crate) topic: String,
-    pub(crate) records: Option<u64>,
-    pub(crate) age: Option<Duration>,
-    pub(crate) unknown_partitions: usize,
+#[doc(hidden)]
+pub struct LagValues {
+    pub group: String,
+    pub topic: String,
+    pub records: Option<u64>,
+    pub age: Option<Duration>,
+    pub unknown_partitions: usize,
 }
 
 /// The most label sets that a metric with topic or group names has on one broker.
@@ -172,14 +180,15 @@ pub(super) const LABEL_SETS_MAX: usize = 10_000;
 
 /// At most [`LABEL_SETS_MAX`] entries, and the number of those that did not fit.
 #[derive(Debug, Default)]
-pub(crate) struct Limited<T> {
+#[doc(hidden)]
+pub struct Limited<T> {
     pub(super) kept: Vec<T>,
     pub(super) omitted: usize,
 }
 
 impl<T> Limited<T> {
     /// Keeps the entries with the greatest `rank`, and of those with equal rank the earlier ones.
-    pub(crate) fn new<K: Ord>(mut entries: Vec<T>, rank: impl Fn(&T) -> K) -> Self {
+    pub fn new<K: Ord>(mut entries: Vec<T>, rank: impl Fn(&T) -> K) -> Self {
         let omitted = entries.len().saturating_sub(LABEL_SETS_MAX);
         if omitted > 0 {
             entries.sort_by_key(|entry| std::cmp::Reverse(rank(entry)));

@@ -90,7 +90,7 @@ impl Writer<'_> {
 
     /// Writes a metric without labels, which has no sample while its value is unknown.
     pub(super) fn optional<S: Sample>(&mut self, name: &str, help: &str, sample: Option<S>) -> fmt::Result {
-        self.declare(name, help, (S::TYPE, &[]), |encoder| {
+        self.declare(name, help, S::TYPE, &[], |encoder| {
             sample.map_or(Ok(()), |sample| sample.write(encoder))
         })
     }
@@ -103,7 +103,7 @@ impl Writer<'_> {
         labels: [&str; N],
         series: impl IntoIterator<Item = ([Label<'v>; N], S)>,
     ) -> fmt::Result {
-        self.declare(name, help, (S::TYPE, &labels), |mut encoder| {
+        self.declare(name, help, S::TYPE, &labels, |mut encoder| {
             let mut pairs = labels.map(|label| (label, Label::Text("")));
             for (values, sample) in series {
                 pairs.iter_mut().zip(values).for_each(|(pair, value)| pair.1 = value);
@@ -121,14 +121,15 @@ impl Writer<'_> {
         labels: &[&str],
         metric: &impl EncodeMetric,
     ) -> fmt::Result {
-        self.declare(name, help, (metric.metric_type(), labels), |encoder| metric.encode(encoder))
+        self.declare(name, help, metric.metric_type(), labels, |encoder| metric.encode(encoder))
     }
 
     fn declare(
         &mut self,
         name: &str,
         help: &str,
-        (kind, labels): (MetricType, &[&str]),
+        kind: MetricType,
+        labels: &[&str],
         write_samples: impl FnOnce(MetricEncoder<'_>) -> fmt::Result,
     ) -> fmt::Result {
         match self {

@@ -1,7 +1,7 @@
 //! Sets up the OTLP exporter from the standard `OTEL_*` variables. The library reads most of them. This module decides whether
 //! tracing is on, and runs the exports on the broker's runtime.
 
-use crate::telemetry::https;
+use crate::https;
 use opentelemetry::KeyValue;
 use opentelemetry_http::hyper::HyperClient;
 use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _, WithTonicConfig as _};

@@ -1,19 +1,26 @@
 //! The `Balancer` service: the balancer's settings, rebalances, and decommissioning.
 
-use crate::{
-    listener::grpc::{Services, error_code::ToErrorCode as _},
-    service::{
-        TopicError,
-        admin::balancer::{BalancerStatus, NamedPlan},
-    },
-};
+use crate::listener::{Services, error_code::ToErrorCode as _, service_macro::grpc_service};
 use cairn_balancer::{BrokerChange, Move, Usage};
 use cairn_base::ids::{BrokerId, MetadataIndex, PartitionIndex};
 use cairn_proto::v1::{self, balancer_server::Balancer};
+use cairn_service::{
+    TopicError,
+    admin::balancer::{BalancerStatus, NamedPlan},
+};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl Balancer for Services {
+grpc_service! {
+    impl Balancer for Services {
+        fn describe_balancer(v1::DescribeBalancerRequest) -> v1::DescribeBalancerResponse;
+        fn alter_balancer(v1::AlterBalancerRequest) -> v1::BalancerChangeResponse;
+        fn plan_rebalance(v1::PlanRebalanceRequest) -> v1::PlanRebalanceResponse;
+        fn rebalance(v1::RebalanceRequest) -> v1::BalancerChangeResponse;
+        fn decommission_broker(v1::DecommissionBrokerRequest) -> v1::BalancerChangeResponse;
+    }
+}
+
+impl Services {
     async fn describe_balancer(
         &self,
         request: Request<v1::DescribeBalancerRequest>,

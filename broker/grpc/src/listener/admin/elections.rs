@@ -1,16 +1,14 @@
 //! Handles leader elections that an operator requests.
 
-use crate::{
-    listener::grpc::{
-        Services,
-        cluster::broker_id_or_unknown,
-        convert::invalid,
-        error_code::{ToErrorCode, success},
-    },
-    service::{Context, ElectionError, NamedPartition, UncleanElection},
+use crate::listener::{
+    Services,
+    cluster::broker_id_or_unknown,
+    convert::invalid,
+    error_code::{ToErrorCode, success},
 };
 use cairn_base::ids::{BrokerId, PartitionEpoch, PartitionIndex};
 use cairn_proto::v1::{self, ErrorCode};
+use cairn_service::{Context, ElectionError, NamedPartition, UncleanElection};
 
 impl ToErrorCode for ElectionError {
     fn code(&self) -> ErrorCode {

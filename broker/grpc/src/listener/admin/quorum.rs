@@ -1,14 +1,12 @@
 //! Handles requests to describe the metadata quorum and change its voters.
 
-use crate::{
-    listener::grpc::{
-        Services, cluster,
-        error_code::{ToErrorCode, success},
-    },
-    service::{Context, VoterError},
+use crate::listener::{
+    Services, cluster,
+    error_code::{ToErrorCode, success},
 };
 use cairn_base::ids::BrokerId;
 use cairn_proto::v1::{self, ErrorCode};
+use cairn_service::{Context, VoterError};
 
 impl ToErrorCode for VoterError {
     fn code(&self) -> ErrorCode {

@@ -1,15 +1,13 @@
 //! Handles requests to start, cancel and list partition reassignments, and to drain brokers.
 
-use crate::{
-    listener::grpc::{
-        Services,
-        error_code::{ToErrorCode as _, success},
-    },
-    service::{Context, Placement, Reassignment, TopicError},
+use crate::listener::{
+    Services,
+    error_code::{ToErrorCode as _, success},
 };
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{BrokerSet, Reason};
 use cairn_proto::v1::{self, ErrorCode};
+use cairn_service::{Context, Placement, Reassignment, TopicError};
 use std::sync::Arc;
 
 pub(super) fn broker_ids(brokers: &BrokerSet) -> Vec<u32> {

@@ -1,19 +1,24 @@
 //! The `Telemetry` service: this broker's event timeline and log level.
 
-use crate::{
-    listener::grpc::{Services, call::rejection_status},
-    service::{Access, admin::audit::Audit},
-    telemetry::{
-        timeline::{self, Cursor, Event},
-        tracing::{self, LogLevel, LogLevelError},
-    },
-};
+use crate::listener::{Services, call::rejection_status, service_macro::grpc_service};
 use cairn_access::Operation;
 use cairn_proto::v1::{self, telemetry_server::Telemetry};
+use cairn_service::{Access, admin::audit::Audit};
+use cairn_telemetry::{
+    timeline::{self, Cursor, Event},
+    tracing::{self, LogLevel, LogLevelError},
+};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl Telemetry for Services {
+grpc_service! {
+    impl Telemetry for Services {
+        fn list_events(v1::ListEventsRequest) -> v1::ListEventsResponse;
+        fn get_log_level(v1::GetLogLevelRequest) -> v1::LogLevelResponse;
+        fn set_log_level(v1::SetLogLevelRequest) -> v1::LogLevelResponse;
+    }
+}
+
+impl Services {
     async fn list_events(
         &self,
         request: Request<v1::ListEventsRequest>,

@@ -2,7 +2,6 @@
 //! coordinator stores it.
 
 use super::super::convert::{self, InvalidField, invalid};
-use crate::service::security::ClusterView;
 use cairn_base::ids::TopicId;
 use cairn_coordinator::{
     CommittedOffsets,
@@ -12,6 +11,7 @@ use cairn_coordinator::{
     record::CommittedOffset,
 };
 use cairn_proto::v1;
+use cairn_service::ClusterView;
 use std::time::Duration;
 
 /// The maximum length of member ids, instance ids and topic names.
@@ -62,7 +62,7 @@ pub(super) fn heartbeat(
 }
 
 /// Returns the offsets to commit, and separately the partitions that do not exist.
-pub(in crate::listener::grpc) fn offsets(
+pub(in crate::listener) fn offsets(
     given: Vec<v1::OffsetToCommit>,
     view: &ClusterView<'_>,
     now_ms: i64,
@@ -92,7 +92,7 @@ pub(in crate::listener::grpc) fn offsets(
 
 /// Expands the topics into partitions, each with a copy of the topic name. The caller must check the count first,
 /// because a short message can name very many.
-pub(in crate::listener::grpc) fn partition_keys(
+pub(in crate::listener) fn partition_keys(
     topics: Vec<v1::TopicPartitions>,
 ) -> Result<Vec<PartitionKey>, InvalidField> {
     let mut keys = Vec::new();

@@ -31,7 +31,7 @@ pub(super) fn directive(directive: AssignmentUpdate) -> v1::GroupHeartbeatRespon
     }
 }
 
-pub(in crate::listener::grpc) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
+pub(in crate::listener) fn offsets(found: CommittedOffsets) -> Vec<v1::FetchedOffset> {
     let encode =
         |((topic, partition), committed): (PartitionKey, cairn_coordinator::record::CommittedOffset)| {
             Some(v1::FetchedOffset {
@@ -47,7 +47,7 @@ pub(in crate::listener::grpc) fn offsets(found: CommittedOffsets) -> Vec<v1::Fet
     found.into_iter().filter_map(encode).collect()
 }
 
-pub(in crate::listener::grpc) fn places(
+pub(in crate::listener) fn places(
     places: impl IntoIterator<Item = PartitionKey>,
 ) -> Vec<v1::TopicPartitions> {
     let mut topics: BTreeMap<String, Vec<u32>> = BTreeMap::new();

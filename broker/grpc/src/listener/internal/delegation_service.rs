@@ -1,14 +1,20 @@
 //! Serves the calls that another broker makes for a client of its HTTP API, with that client's permissions.
 
 use super::InternalServices;
-use crate::service::{Context, ListenerKind, Principal, Session};
+use crate::listener::service_macro::grpc_service;
 use cairn_proto::internal_v1::{DelegatedCall, Envelope, delegation_server::Delegation};
+use cairn_service::{Context, ListenerKind, Principal, Session};
 use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl Delegation for InternalServices {
-    async fn call(&self, request: Request<DelegatedCall>) -> Result<Response<Envelope>, Status> {
+grpc_service! {
+    impl Delegation for InternalServices {
+        fn call(DelegatedCall) -> Envelope = delegated_call;
+    }
+}
+
+impl InternalServices {
+    async fn delegated_call(&self, request: Request<DelegatedCall>) -> Result<Response<Envelope>, Status> {
         let services = self.forwarded.delegated().ok_or_else(|| Status::unavailable("it is starting"))?;
         let DelegatedCall { principal, client_address, listener, client_id, method, request, timeout_ms } =
             request.into_inner();
@@ -19,7 +25,7 @@ impl Delegation for InternalServices {
             listener: ListenerKind::Http,
             deadline: None,
         };
-        let payload = services.call(context, (&method, request), Duration::from_millis(timeout_ms.into()));
+        let payload = services.call(context, &method, request, Duration::from_millis(timeout_ms.into()));
         Ok(Response::new(Envelope { payload: payload.await? }))
     }
 }

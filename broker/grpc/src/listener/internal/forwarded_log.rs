@@ -1,10 +1,8 @@
 //! The `Log` service on the internal listener. It serves the calls that another broker has authorized and forwards for its
 //! clients of the `Records` service.
 
-use crate::{
-    listener::grpc::{DelegatedServices, ENVELOPE_BYTES_MAX, Services, guard, streams::LogService},
-    service::{Broker, Principal, Session},
-};
+use crate::listener::{DelegatedServices, ENVELOPE_BYTES_MAX, Services, guard, streams::LogService};
+use cairn_service::{Broker, Principal, Session};
 use std::{
     convert::Infallible,
     future::ready,
@@ -25,7 +23,8 @@ pub struct ForwardedLog(Arc<OnceLock<(LogService, DelegatedServices)>>);
 
 impl ForwardedLog {
     /// Starts serving. The streams end when the broker starts to shut down.
-    pub(crate) fn open(&self, delegated: DelegatedServices, request_bytes_max: usize) {
+    #[doc(hidden)]
+    pub fn open(&self, delegated: DelegatedServices, request_bytes_max: usize) {
         let services = Services { broker: delegated.broker.clone(), streams: TaskTracker::new() };
         let log = LogService::new(services, request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX));
         self.0.get_or_init(|| (log, delegated));

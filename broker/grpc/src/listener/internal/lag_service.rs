@@ -1,13 +1,19 @@
 //! Serves the lag queries of group coordinators, for the partitions that this broker leads.
 
 use super::InternalServices;
+use crate::listener::service_macro::grpc_service;
 use cairn_base::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_proto::internal_v1::{self as wire, UnreadRequest, UnreadResponse, lag_server::Lag};
 use cairn_replication::{Unread, UnreadQuery};
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl Lag for InternalServices {
+grpc_service! {
+    impl Lag for InternalServices {
+        fn get_unread(UnreadRequest) -> UnreadResponse;
+    }
+}
+
+impl InternalServices {
     async fn get_unread(&self, request: Request<UnreadRequest>) -> Result<Response<UnreadResponse>, Status> {
         let queries: Option<Vec<_>> = request.get_ref().queries.iter().map(decode_unread_query).collect();
         let queries = queries.ok_or_else(|| Status::invalid_argument("a lag query has no valid topic id"))?;

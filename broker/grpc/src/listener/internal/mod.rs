@@ -14,16 +14,11 @@ pub use forwarded_log::ForwardedLog;
 
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADER_BYTES_MAX, STREAM_WINDOW_BYTES,
-    connection::{self, Connection},
+    connection::{self, Connection, ServerSocket},
     identity,
+    service_macro::grpc_service,
 };
-use crate::{
-    listener::{Acceptor, ConnectionLimits},
-    peers::decode_range_request,
-    service::Certificates,
-    socket::{LazySocket, accept_broker},
-    telemetry::metrics::Metrics,
-};
+use crate::peers::decode_range_request;
 use cairn_base::ids::BrokerId;
 use cairn_proto::internal_v1::{
     self as wire, Envelope,
@@ -35,6 +30,13 @@ use cairn_proto::internal_v1::{
 };
 use cairn_quorum::{BoxStream, Handle};
 use cairn_replication::Replicas;
+use cairn_service::{
+    Certificates,
+    accept::{Acceptor, ConnectionLimits},
+    socket::{LazySocket, accept_broker},
+};
+use cairn_telemetry::metrics::Metrics;
+use futures_util::future::BoxFuture;
 use replica_service::ReplicaService;
 use std::{
     sync::{Arc, OnceLock},
@@ -85,7 +87,17 @@ pub struct PeerLimits {
 ///
 /// # Errors
 /// The server as a whole failed. The failure of a single connection is not an error.
-pub async fn serve(
+pub fn serve(
+    listener: TcpListener,
+    services: InternalServices,
+    limits: PeerLimits,
+    metrics: Metrics,
+    stop: CancellationToken,
+) -> BoxFuture<'static, Result<(), String>> {
+    Box::pin(run_server(listener, services, limits, metrics, stop))
+}
+
+async fn run_server(
     listener: TcpListener,
     services: InternalServices,
     PeerLimits { connections_max, open_files_max }: PeerLimits,
@@ -99,11 +111,11 @@ pub async fn serve(
     let certificates = services.certificates.clone();
     let incoming = accepted.map(move |accepted| {
         let ((stream, slot), certificates) = (accepted?, certificates.clone());
-        let wrap = |stream| Connection::new((stream, slot), HANDSHAKE_TIMEOUT);
-        std::io::Result::Ok(LazySocket::new(
+        let wrap = |stream| Connection::new(stream, slot, HANDSHAKE_TIMEOUT);
+        std::io::Result::Ok(ServerSocket(LazySocket::new(
             async move { accept_broker(stream, wrap, &certificates).await },
             HANDSHAKE_TIMEOUT,
-        ))
+        )))
     });
     let peer = PeerServer::new(services.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -141,11 +153,19 @@ impl InternalServices {
     }
 }
 
-#[tonic::async_trait]
-impl Peer for InternalServices {
-    type ConverseStream = BoxStream<Result<Envelope, Status>>;
+type ConverseStream = BoxStream<Result<Envelope, Status>>;
 
-    async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
+grpc_service! {
+    impl Peer for InternalServices {
+        type ConverseStream = ConverseStream;
+        fn call(Envelope) -> Envelope = peer_call;
+        fn converse(Streaming<Envelope>) -> ConverseStream;
+        fn read_range(wire::RangeRequest) -> wire::Range;
+    }
+}
+
+impl InternalServices {
+    async fn peer_call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let response = self.metadata.serve(request.into_inner().payload).await;
         response.map(|payload| Response::new(Envelope { payload })).map_err(Status::failed_precondition)
     }
@@ -153,7 +173,7 @@ impl Peer for InternalServices {
     async fn converse(
         &self,
         request: Request<Streaming<Envelope>>,
-    ) -> Result<Response<Self::ConverseStream>, Status> {
+    ) -> Result<Response<ConverseStream>, Status> {
         // A broken connection ends the peer stream like a closed one.
         let incoming = request.into_inner().map_while(Result::ok).map(|envelope| envelope.payload);
         let responses = self.metadata.serve_peer_stream(Box::pin(incoming)).map(|response| match response {

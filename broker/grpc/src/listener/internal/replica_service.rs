@@ -3,7 +3,7 @@
 
 use super::InternalServices;
 use crate::{
-    listener::grpc::push_body::{PushBody, WithBatches},
+    listener::push_body::{PushBody, WithBatches},
     peers::{self, Messages, NotifyWaker},
 };
 use bytes::Bytes;
@@ -126,7 +126,7 @@ impl FollowerStream {
         let drained = Notify::new();
         tokio::select! {
             ended = receive(&sender, reports, &drained) => ended,
-            ended = send_from_memory(&sender, (&waker, &drained), &to_follower) => ended,
+            ended = send_from_memory(&sender, &waker, &drained, &to_follower) => ended,
             ended = send_from_disk(&sender, &waker, &to_follower) => ended,
         }
     }
@@ -172,7 +172,8 @@ async fn receive(
 
 async fn send_from_memory(
     sender: &ReplicaSender,
-    (waker, drained): (&NotifyWaker, &Notify),
+    waker: &NotifyWaker,
+    drained: &Notify,
     to_follower: &ToFollower,
 ) -> Result<(), Status> {
     loop {

@@ -2,16 +2,22 @@
 
 use super::InternalServices;
 use crate::{
+    listener::service_macro::grpc_service,
     peers::{decode_call, encode_result},
-    service::serve_calls,
 };
 use cairn_proto::internal_v1::{
     TransactionCalls, TransactionResults, transaction_peer_server::TransactionPeer,
 };
+use cairn_service::serve_calls;
 use tonic::{Request, Response, Status};
 
-#[tonic::async_trait]
-impl TransactionPeer for InternalServices {
+grpc_service! {
+    impl TransactionPeer for InternalServices {
+        fn exchange(TransactionCalls) -> TransactionResults;
+    }
+}
+
+impl InternalServices {
     async fn exchange(
         &self,
         request: Request<TransactionCalls>,

@@ -43,7 +43,8 @@ pub(super) struct Unreadable {
 /// Returns the records of `batches` from `start` on, except those of the `aborted` transactions. Fails only if the first
 /// of them is unreadable.
 pub(super) fn records(
-    (batches, aborted): (Bytes, &[v1::AbortedTransaction]),
+    batches: Bytes,
+    aborted: &[v1::AbortedTransaction],
     start: Position,
     bounds: Bounds,
 ) -> Result<Page, Unreadable> {
@@ -151,7 +152,7 @@ mod tests {
     }
 
     fn read(batches: &[Vec<u8>], offset: i64, bounds: Bounds) -> Result<Summary, (i64, i64)> {
-        let page = records((batches.concat().into(), &[]), Position { offset, last_epoch: None }, bounds);
+        let page = records(batches.concat().into(), &[], Position { offset, last_epoch: None }, bounds);
         let page = page.map_err(|unreadable| (unreadable.from, unreadable.to))?;
         Ok((
             page.records.iter().map(|record| record.offset).collect(),

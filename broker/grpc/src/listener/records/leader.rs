@@ -6,9 +6,8 @@
 
 use super::{Call, Failure};
 use crate::{
-    listener::grpc::{convert::saturating_u32, error_code::ToErrorCode as _},
+    listener::{convert::saturating_u32, error_code::ToErrorCode as _},
     peers::{ForwardError, LeaderClient},
-    service::{AdmissionError, FetchOnce, NotLeader, OffsetRequest},
 };
 use bytes::Bytes;
 use cairn_base::{
@@ -18,6 +17,7 @@ use cairn_base::{
 use cairn_proto::v1::{self, ErrorCode, offset_query::At};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Acks, FetchError, Isolation, OffsetQuery, ProduceRequest, ReadRequest};
+use cairn_service::{AdmissionError, FetchOnce, NotLeader, OffsetRequest};
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -72,7 +72,7 @@ impl Call<'_> {
             async move {
                 let outcome = match route {
                     Route::Local => self.append_locally(partition, batch, sent).await,
-                    Route::Remote(leader) => self.append_remotely(&leader, (partition, batch), sent).await,
+                    Route::Remote(leader) => self.append_remotely(&leader, partition, batch, sent).await,
                 };
                 sent.store(false, Ordering::Relaxed);
                 outcome
@@ -111,7 +111,8 @@ impl Call<'_> {
     async fn append_remotely(
         &self,
         leader: &Leader,
-        (partition, batch): (TopicPartition, Bytes),
+        partition: TopicPartition,
+        batch: Bytes,
         sent: &AtomicBool,
     ) -> Result<Appended, Failure> {
         let request = v1::ProduceRequest {
@@ -173,12 +174,13 @@ impl Call<'_> {
     pub(super) async fn fetch(
         &self,
         partition: TopicPartition,
-        (position, bytes_max): (Position, usize),
+        position: Position,
+        bytes_max: usize,
         wait: &(impl Fn() -> Duration + Sync),
     ) -> Result<v1::FetchResponse, Failure> {
         let attempt = |route: Route| async move {
             let response = match route {
-                Route::Local => self.fetch_locally(partition, (position, bytes_max), wait()).await?,
+                Route::Local => self.fetch_locally(partition, position, bytes_max, wait()).await?,
                 Route::Remote(leader) => {
                     let subscribe = v1::Subscribe {
                         isolation: v1::Isolation::ReadCommitted.into(),
@@ -208,7 +210,8 @@ impl Call<'_> {
     async fn fetch_locally(
         &self,
         partition: TopicPartition,
-        (position, bytes_max): (Position, usize),
+        position: Position,
+        bytes_max: usize,
         wait_max: Duration,
     ) -> Result<v1::FetchResponse, Failure> {
         let request = ReadRequest {
@@ -232,7 +235,7 @@ impl Call<'_> {
                 (response.log_start_offset, response.high_watermark) =
                     (read.log_start.get(), read.high_watermark.get());
                 (response.aborted, response.batches) =
-                    (crate::listener::grpc::convert::aborted(&read.aborted), read.batches);
+                    (crate::listener::convert::aborted(&read.aborted), read.batches);
             }
             Err(error) if error.is_not_leader() => {
                 return Err(Failure::new(ErrorCode::NotLeader, error.to_string()));

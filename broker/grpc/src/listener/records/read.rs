@@ -6,7 +6,7 @@ use super::{
     leader::{Lookup, Position},
     partition_count, unknown_partition,
 };
-use crate::listener::grpc::convert;
+use crate::listener::convert;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
@@ -30,7 +30,7 @@ impl Call<'_> {
         let partition = TopicPartition { topic: topic.id, partition: PartitionIndex(request.partition) };
         let position = self.start_position(partition, request).await?;
         let bounds = self.bounds(request);
-        let fetched = self.fetch(partition, (position, bounds.bytes_max), &wait_left).await?;
+        let fetched = self.fetch(partition, position, bounds.bytes_max, &wait_left).await?;
         self.broker().security().charge_bytes(
             &self.context,
             QuotaKey::ConsumerByteRate,
@@ -48,7 +48,7 @@ impl Call<'_> {
         }
         Ok(
             match self
-                .convert(move || Ok(decode::records((fetched.batches, &fetched.aborted), position, bounds)))
+                .convert(move || Ok(decode::records(fetched.batches, &fetched.aborted, position, bounds)))
                 .await?
             {
                 Ok(page) => v1::ReadRecordsResponse {

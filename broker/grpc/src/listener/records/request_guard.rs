@@ -2,7 +2,7 @@
 //! hundred in memory, so the size limit alone does not bound the decoded request.
 
 use super::{Failure, HEADERS_MAX, Handler, RECORDS_MAX, send};
-use crate::listener::grpc::{
+use crate::listener::{
     SMALL_REQUEST_BYTES_MAX, Services,
     produce::{PROGRESS_BYTES, PROGRESS_INTERVAL},
     streams,
@@ -88,7 +88,7 @@ async fn read_until(
 
 /// The `Records` service with admission control for `Send`.
 #[derive(Clone, Debug)]
-pub(in crate::listener::grpc) struct RecordsService {
+pub(in crate::listener) struct RecordsService {
     handler: Arc<Handler>,
     /// The size limit of a `Send` request.
     bytes_max: usize,
@@ -99,7 +99,7 @@ pub(in crate::listener::grpc) struct RecordsService {
 }
 
 impl RecordsService {
-    pub(in crate::listener::grpc) fn new(services: Services, bytes_max: usize) -> Self {
+    pub(in crate::listener) fn new(services: Services, bytes_max: usize) -> Self {
         let memory_bytes_max = services.broker.limits().request_memory_bytes_max;
         let memory = Arc::new(Semaphore::new(memory_bytes_max));
         Self { handler: Arc::new(Handler::new(services)), bytes_max, memory, memory_bytes_max }

@@ -1,10 +1,10 @@
 //! Sends the balancer's queries to other brokers.
 
 use super::{Channel, GrpcTransport, MESSAGE_BYTES_MAX, Purpose};
-use crate::service::{BalancerPeers, BalancerProgress, LoadReport};
 use cairn_balancer::{Disk, Load, Progress};
 use cairn_proto::internal_v1::{self as wire, balancing_client::BalancingClient};
 use cairn_quorum::PeerAddress;
+use cairn_service::{BalancerPeers, BalancerProgress, LoadReport};
 use futures_util::future::BoxFuture;
 use tonic::{Response, Status};
 

@@ -1,12 +1,12 @@
 //! Sends a group coordinator's lag queries to partition leaders.
 
 use super::{GrpcTransport, Purpose};
-use crate::service::{LagSource, UnreadResults};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_proto::internal_v1::{self as wire, lag_client::LagClient};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
+use cairn_service::{LagSource, UnreadResults};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,16 +2,14 @@
 //! a connection of its own, so records in flight do not delay it and an established connection cannot hide a firewall.
 
 use super::GrpcTransport;
-use crate::{
-    peers::{
-        channels::{Channel, expecting},
-        dialer::Dialer,
-    },
-    service::Certificates,
+use crate::peers::{
+    channels::{Channel, expecting},
+    dialer::Dialer,
 };
 use cairn_base::clock::SharedClock;
 use cairn_proto::identity::is_misrouted;
 use cairn_quorum::PeerAddress;
+use cairn_service::Certificates;
 use std::{error::Error, time::Duration};
 use tonic::{Code, transport::Endpoint};
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};

@@ -1,13 +1,11 @@
 //! Sends the calls between partition leaders and transaction coordinators.
 
 use super::{GrpcTransport, Purpose};
-use crate::{
-    peers::transactions::{decode_result, encode_call},
-    service::{Exchanged, TransactionPeers},
-};
+use crate::peers::transactions::{decode_result, encode_call};
 use cairn_proto::internal_v1::{TransactionCalls, transaction_peer_client::TransactionPeerClient};
 use cairn_quorum::PeerAddress;
 use cairn_replication::PeerCall;
+use cairn_service::{Exchanged, TransactionPeers};
 use std::time::Duration;
 
 /// Longer than the receiver waits for its partitions.

@@ -1,7 +1,7 @@
 //! Tests which reassignments are accepted, and the reasons given for the others.
 
 use super::*;
-use crate::service::fixture::{PARTITION, apply, epoch, fence, registration, three_brokers};
+use crate::fixture::{PARTITION, apply, epoch, fence, registration, three_brokers};
 use cairn_base::ids::{IncarnationId, TopicId};
 use cairn_metadata::Registration;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ fn stuck_drain_reports_its_reasons() {
 
 fn plan(state: &ClusterState, to: &Placement) -> Result<Option<Command>, Rejection> {
     let record = state.partition(PARTITION).expect("there");
-    plan_reassignment(state, (PARTITION, record), to).map(|(_, command)| command)
+    plan_reassignment(state, PARTITION, record, to).map(|(_, command)| command)
 }
 
 /// Reassigns the partition to `brokers`, then sets its ISR to `isr`.

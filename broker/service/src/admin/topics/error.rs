@@ -1,7 +1,7 @@
 //! Errors of topic operations.
 
-use crate::service::{AdmissionError, ConfigChangeError};
-use cairn_metadata::ProposeError;
+use crate::AdmissionError;
+use cairn_metadata::{ConfigError, ProposeError};
 
 /// Why a topic could not be created, altered, deleted or described.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -61,4 +61,24 @@ impl TopicError {
             | Self::NothingToChange => false,
         }
     }
+}
+
+/// Why a change to a topic's settings was rejected before its values were validated.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigChangeError {
+    /// The request names a setting twice.
+    #[error("the request names the setting {name:?} twice")]
+    Duplicate {
+        /// The setting's name, truncated if it is long.
+        name: String,
+    },
+    /// The request appends to or subtracts from a setting that is not a list.
+    #[error("{name} is not a list: it can only be set or reset to its default")]
+    NotAList {
+        /// The setting's name.
+        name: &'static str,
+    },
+    /// No such setting.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
 }

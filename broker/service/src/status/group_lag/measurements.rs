@@ -186,7 +186,7 @@ impl Measurements {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::fixture::PARTITION;
+    use crate::fixture::PARTITION;
 
     const START: Monotonic = Monotonic(Duration::ZERO);
 
@@ -202,7 +202,8 @@ mod tests {
     /// Measures a log that holds offsets `log_start` to 10. Returns the query's known offset and the resulting lag.
     fn measure(
         measurements: &mut Measurements,
-        (committed, log_start): (i64, i64),
+        committed: i64,
+        log_start: i64,
         timestamp_ms: Option<i64>,
     ) -> (Option<Offset>, u64, Option<Duration>) {
         let request = begin(measurements, committed).expect("a request");
@@ -217,21 +218,21 @@ mod tests {
     fn timestamp_is_reused_until_the_first_unread_offset_moves() {
         let measurements = &mut Measurements::default();
         let seconds = |count| Some(Duration::from_secs(count));
-        assert_eq!(measure(measurements, (3, 0), Some(1_000)), (None, 7, seconds(8)));
-        assert_eq!(measure(measurements, (3, 0), None), (Some(Offset(3)), 7, seconds(8)));
+        assert_eq!(measure(measurements, 3, 0, Some(1_000)), (None, 7, seconds(8)));
+        assert_eq!(measure(measurements, 3, 0, None), (Some(Offset(3)), 7, seconds(8)));
         assert_eq!(
-            measure(measurements, (3, 5), None),
+            measure(measurements, 3, 5, None),
             (Some(Offset(3)), 5, None),
             "retention passed the group"
         );
-        assert_eq!(measure(measurements, (6, 5), Some(99_000)), (None, 4, seconds(0)), "a future timestamp");
-        assert_eq!(measure(measurements, (12, 5), None), (Some(Offset(6)), 0, seconds(0)));
+        assert_eq!(measure(measurements, 6, 5, Some(99_000)), (None, 4, seconds(0)), "a future timestamp");
+        assert_eq!(measure(measurements, 12, 5, None), (Some(Offset(6)), 0, seconds(0)));
     }
 
     #[test]
     fn unresponsive_leader_has_one_request_and_its_measurements_expire() {
         let measurements = &mut Measurements::default();
-        measure(measurements, (3, 0), Some(1_000));
+        measure(measurements, 3, 0, Some(1_000));
         let request = begin(measurements, 3).expect("a request");
         assert!(begin(measurements, 3).is_none());
         measurements.finish_request(request, Vec::new(), START);

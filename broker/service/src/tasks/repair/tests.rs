@@ -1,7 +1,7 @@
 //! Tests the repair of a corrupt replica when the other replicas have no data.
 
 use super::*;
-use crate::service::fixture::{PARTITION, apply, epoch, fence, three_brokers};
+use crate::fixture::{PARTITION, apply, epoch, fence, three_brokers};
 use cairn_base::{
     clock::SystemClock,
     ids::{BrokerId, LeaderEpoch},

@@ -13,14 +13,16 @@ use tracing_subscriber::fmt::{
 
 /// A message with its level and fields.
 #[derive(Clone, Debug)]
-pub(crate) struct Line {
-    pub(crate) level: Level,
-    pub(crate) message: String,
-    pub(crate) fields: Vec<(&'static str, Value)>,
+#[doc(hidden)]
+pub struct Line {
+    pub level: Level,
+    pub message: String,
+    pub fields: Vec<(&'static str, Value)>,
 }
 
 /// The current time in RFC 3339 format, in UTC.
-pub(crate) fn timestamp() -> String {
+#[doc(hidden)]
+pub fn timestamp() -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut text));
@@ -29,7 +31,7 @@ pub(crate) fn timestamp() -> String {
 
 impl Line {
     /// A line without fields.
-    pub(crate) fn new(level: Level, message: impl Into<String>) -> Self {
+    pub fn new(level: Level, message: impl Into<String>) -> Self {
         Self { level, message: message.into(), fields: Vec::new() }
     }
 
@@ -40,13 +42,13 @@ impl Line {
     }
 
     /// Adds a field, unless its value is `None`.
-    pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.fields.extend(Some((name, value.into())).filter(|(_, value)| !value.is_null()));
         self
     }
 
     /// The value of the field `event`.
-    pub(crate) fn kind(&self) -> Option<&str> {
+    pub fn kind(&self) -> Option<&str> {
         self.fields.iter().find(|(name, _)| *name == "event")?.1.as_str()
     }
 

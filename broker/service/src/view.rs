@@ -1,17 +1,22 @@
 //! The cluster as one caller may see it. Listeners get topics only from here, and the view checks permission before existence,
 //! so a denial does not reveal whether a topic exists.
 
-use super::{Access, Denial, Permissions};
-use crate::service::{AdmissionError, Broker, Context};
+use crate::{
+    AdmissionError, Broker, Context,
+    security::{Access, Denial, Permissions},
+};
 use cairn_access::Operation;
-use cairn_base::ids::{BrokerId, MetadataIndex, TopicId, TopicPartition};
-use cairn_base::levels::FeatureLevel;
+use cairn_base::{
+    ids::{BrokerId, MetadataIndex, TopicId, TopicPartition},
+    levels::FeatureLevel,
+};
 use cairn_metadata::{BrokerRecord, ClusterState, Topic};
 use std::{ops::Bound, sync::Arc};
 
 /// Why a caller gets no topic.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum TopicAccessError {
+#[doc(hidden)]
+pub enum TopicAccessError {
     #[error("there is no such topic: refresh the metadata")]
     Unknown,
     #[error(transparent)]
@@ -19,23 +24,26 @@ pub(crate) enum TopicAccessError {
 }
 
 /// One metadata image, with one caller's permissions.
-pub(crate) struct ClusterView<'a> {
-    pub(in crate::service) image: Arc<ClusterState>,
-    pub(crate) permissions: Permissions<'a>,
+#[doc(hidden)]
+pub struct ClusterView<'a> {
+    pub(crate) image: Arc<ClusterState>,
+    pub permissions: Permissions<'a>,
     /// The name of the listener that the caller uses.
-    pub(crate) listener: &'a str,
+    pub listener: &'a str,
 }
 
 impl Broker {
     /// Returns the caller's view of the image that this broker has applied.
-    pub(crate) fn view<'a>(&'a self, context: &'a Context) -> Result<ClusterView<'a>, AdmissionError> {
+    #[doc(hidden)]
+    pub fn view<'a>(&'a self, context: &'a Context) -> Result<ClusterView<'a>, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
         let permissions = self.security().permissions(&context.principal);
         Ok(ClusterView { image: self.image(), permissions, listener: context.principal.listener_name() })
     }
 
     /// Checks an operation on a topic that the caller names by id. Only a restricted caller needs the topic to be known.
-    pub(crate) fn authorize_topic(
+    #[doc(hidden)]
+    pub fn authorize_topic(
         &self,
         context: &Context,
         operation: Operation,
@@ -53,17 +61,13 @@ impl Broker {
 
 impl ClusterView<'_> {
     /// Returns the named topic if the caller may perform `operation` on it.
-    pub(crate) fn topic(&self, operation: Operation, name: &str) -> Result<&Arc<Topic>, TopicAccessError> {
+    pub fn topic(&self, operation: Operation, name: &str) -> Result<&Arc<Topic>, TopicAccessError> {
         self.permissions.check(Access::topic(operation, name))?;
         self.image.topic_by_name(name).ok_or(TopicAccessError::Unknown)
     }
 
     /// Like `topic`. A denial names the topic only if the caller may describe it.
-    pub(crate) fn topic_by_id(
-        &self,
-        operation: Operation,
-        id: TopicId,
-    ) -> Result<&Arc<Topic>, TopicAccessError> {
+    pub fn topic_by_id(&self, operation: Operation, id: TopicId) -> Result<&Arc<Topic>, TopicAccessError> {
         let topic = self.image.topic(id).ok_or(TopicAccessError::Unknown)?;
         self.permissions.check(Access::topic(operation, &topic.name)).map_err(|mut denial| {
             if !self.is_visible(topic) {
@@ -75,17 +79,17 @@ impl ClusterView<'_> {
     }
 
     /// Returns the topic if the caller may describe it, and records no denial.
-    pub(crate) fn visible_topic(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub fn visible_topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.image.topic_by_name(name).filter(|topic| self.is_visible(topic))
     }
 
     /// Like `visible_topic`.
-    pub(crate) fn visible_topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+    pub fn visible_topic_by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.image.topic(id).filter(|topic| self.is_visible(topic))
     }
 
     /// The topics that the caller may describe, by name, from `start` on.
-    pub(crate) fn visible_topics(&self, start: Bound<&str>) -> impl Iterator<Item = &Arc<Topic>> {
+    pub fn visible_topics(&self, start: Bound<&str>) -> impl Iterator<Item = &Arc<Topic>> {
         let names = self.image.names.range::<_, str>((start, Bound::Unbounded));
         names.filter_map(|(_, id)| self.visible_topic_by_id(*id))
     }
@@ -95,32 +99,32 @@ impl ClusterView<'_> {
     }
 
     /// The leader of a partition that the caller has already been given. The outer `None` means that it was deleted.
-    pub(crate) fn leader_of(&self, partition: TopicPartition) -> Option<Option<BrokerId>> {
+    pub fn leader_of(&self, partition: TopicPartition) -> Option<Option<BrokerId>> {
         self.image.partition(partition).map(|record| record.leader)
     }
 
     /// Whether any group can exist yet.
-    pub(crate) fn has_groups(&self) -> bool {
+    pub fn has_groups(&self) -> bool {
         self.image.names.contains_key(cairn_coordinator::OFFSETS_TOPIC)
     }
 
-    pub(crate) fn broker(&self, id: BrokerId) -> Option<&BrokerRecord> {
+    pub fn broker(&self, id: BrokerId) -> Option<&BrokerRecord> {
         self.image.broker(id)
     }
 
-    pub(crate) fn brokers(&self) -> impl Iterator<Item = (&BrokerId, &BrokerRecord)> {
+    pub fn brokers(&self) -> impl Iterator<Item = (&BrokerId, &BrokerRecord)> {
         self.image.brokers.iter()
     }
 
-    pub(crate) fn cluster_id(&self) -> String {
+    pub fn cluster_id(&self) -> String {
         self.image.cluster.map(|cluster| cluster.to_string()).unwrap_or_default()
     }
 
-    pub(crate) fn index(&self) -> MetadataIndex {
+    pub fn index(&self) -> MetadataIndex {
         self.image.index
     }
 
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
+    pub fn feature_level(&self) -> FeatureLevel {
         self.image.feature_level
     }
 }

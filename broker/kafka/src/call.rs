@@ -1,0 +1,118 @@
+//! What a handler receives and returns.
+
+use super::Shared;
+use cairn_base::clock::Monotonic;
+use cairn_proto::kafka::{
+    DecodeError, EncodeError, ExtendedRequest, ExtendedResponse, Frame, RequestBody, ResponseBody,
+};
+use cairn_service::{Access, AdmissionError, ClusterView, Context, Denial, MemoryPermit};
+use parking_lot::Mutex;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+/// Why a request gets no response. The connection must close.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DispatchError {
+    #[error("API {api} version {version} is not supported")]
+    Unsupported { api: i16, version: i16 },
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("cannot encode the response: {0}")]
+    Encode(#[from] EncodeError),
+    #[error("a batch with acks=0 was rejected")]
+    NoAckRejected,
+    #[error("an EndTxn request came on an older connection than its transaction")]
+    StaleConnection,
+    #[error(transparent)]
+    Rejected(#[from] AdmissionError),
+}
+
+/// The body of a request.
+pub(super) enum Body {
+    Original(RequestBody),
+    Extended(ExtendedRequest),
+    /// `ApiVersions` in a version that this broker does not know.
+    UnknownApiVersions,
+}
+
+/// The body of a response.
+pub(super) enum Response {
+    Original(ResponseBody),
+    Extended(ExtendedResponse),
+}
+
+impl Response {
+    pub(super) fn frame(&self, header: ReplyHeader) -> Result<Frame, EncodeError> {
+        match self {
+            Self::Original(body) => body.frame(header.correlation_id, header.version),
+            Self::Extended(body) => body.frame(header.correlation_id, header.version),
+        }
+    }
+}
+
+/// Identifies the request that a response belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplyHeader {
+    pub(super) correlation_id: i32,
+    pub(super) version: i16,
+}
+
+/// The value of `throttle_time_ms`.
+pub(super) fn throttle_time_ms(delay: Duration) -> i32 {
+    i32::try_from(delay.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// The context that a handler needs.
+pub(super) struct Call {
+    pub(super) shared: Arc<Shared>,
+    pub(super) context: Context,
+    pub(super) version: i16,
+    /// A number that is higher for each new connection.
+    pub(super) connection: u64,
+    pub(super) correlation_id: i32,
+    pub(super) api: i16,
+    /// The request's memory permit, unless a handler has taken it.
+    pub(super) memory: Mutex<Option<MemoryPermit>>,
+    pub(super) is_stale: AtomicBool,
+}
+
+impl Call {
+    /// The cluster as the client may see it.
+    pub(super) fn view(&self) -> Result<ClusterView<'_>, AdmissionError> {
+        self.shared.broker.view(&self.context)
+    }
+
+    /// The client's address as Kafka's tools display it for a group member.
+    pub(super) fn client_host(&self) -> String {
+        let address = self.context.principal.address();
+        address.map(|peer| format!("/{}", peer.ip().to_canonical())).unwrap_or_default()
+    }
+
+    /// Checks a permission of the client.
+    pub(super) fn authorize(&self, access: Access<'_>) -> Result<(), Box<Denial>> {
+        self.shared.broker.security().permissions(&self.context.principal).check(access)
+    }
+
+    /// The call's context with the client's timeout as its deadline. A timeout of 0 or less sets no deadline.
+    pub(super) fn context_with_timeout(&self, timeout_ms: i32) -> Context {
+        let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
+        let end =
+            |timeout_ms| self.shared.broker.clock().now().0.saturating_add(Duration::from_millis(timeout_ms));
+        Context { deadline: timeout.map(|timeout_ms| Monotonic(end(timeout_ms))), ..self.context.clone() }
+    }
+
+    /// Takes the request's memory permit, for a handler that passes it on with the request.
+    pub(super) fn take_memory(&self) -> Option<MemoryPermit> {
+        self.memory.lock().take()
+    }
+
+    /// Closes the connection instead of responding. A client that still uses it repeats the request on a new one.
+    pub(super) fn close_connection(&self) {
+        self.is_stale.store(true, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,55 @@
+//! Identifies the caller of a request, and the listener that received it.
+
+use super::{ANONYMOUS, ListenerKind, Session};
+use cairn_base::clock::Monotonic;
+use std::{net::SocketAddr, sync::Arc};
+
+/// The caller's identity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Principal {
+    /// A call from within the process. ACLs treat it as `User:ANONYMOUS`.
+    Anonymous,
+    /// A client of a listener. On a listener without authentication its name is `User:ANONYMOUS`.
+    Session(Arc<Session>),
+}
+
+impl Principal {
+    #[doc(hidden)]
+    pub fn session(&self) -> Option<&Arc<Session>> {
+        match self {
+            Self::Anonymous => None,
+            Self::Session(session) => Some(session),
+        }
+    }
+
+    /// The name in ACLs.
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
+        self.session().map_or(ANONYMOUS, |session| &session.principal)
+    }
+
+    #[doc(hidden)]
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.session()?.origin.as_ref().map(|(_, address)| *address)
+    }
+
+    #[doc(hidden)]
+    pub fn listener_name(&self) -> &str {
+        let origin = self.session().and_then(|session| session.origin.as_ref());
+        origin.map_or(cairn_metadata::DEFAULT_LISTENER, |(listener, _)| &listener.name)
+    }
+}
+
+/// Per-call information that does not depend on the request type.
+#[derive(Clone, Debug)]
+pub struct Context {
+    /// The caller's identity.
+    pub principal: Principal,
+    /// The client's self-reported name, for display only.
+    pub client_id: Arc<str>,
+    /// The listener that received the call.
+    pub listener: ListenerKind,
+    /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
+    pub deadline: Option<Monotonic>,
+}

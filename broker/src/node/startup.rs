@@ -1,0 +1,341 @@
+//! The phases of a broker's startup. [`run_phases`] gives their order.
+
+use super::{
+    Node, StartError,
+    cluster_tasks::{ClusterTasks, Member},
+    components::{self, BrokerSetup},
+    descriptors::FileBudget,
+    events,
+    http_options::http_options,
+    registration::{self, Registered, RegistrationSetup},
+    security::{self, Announcement},
+    sockets::{Bound, Sockets},
+    stores::{self, Stores, StoresSetup},
+};
+use crate::{
+    config::Config,
+    http::{self, HttpState},
+};
+use cairn_access::Bootstrap;
+use cairn_base::clock::{SharedClock, SystemClock};
+use cairn_disk::{DataDirectory, LastShutdown, SharedDisk, dir::ExtraDirectory};
+use cairn_grpc::listener::{self as grpc, GrpcOptions};
+use cairn_kafka::KafkaOptions;
+use cairn_metadata::Endpoints;
+use cairn_quorum::Heartbeats;
+use cairn_service::{
+    AppliedImages, Applier, Broker, Certificates, DefaultsReporter, Directories, LevelRecorder, Phase,
+    Security, WaitingBroker, diagnostics::Monitor, security::SecurityOptions, socket::BoundListener,
+};
+use cairn_telemetry::metrics::Metrics;
+use futures_util::future::BoxFuture;
+use std::{convert::Infallible, mem::take, sync::Arc, time::Duration};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// Starts a broker. The future is boxed, so that a program that embeds a broker does not compile it again.
+pub(super) fn start(disk: SharedDisk, config: Config) -> BoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(run_phases(disk, Arc::new(config)))
+}
+
+async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, StartError> {
+    let topic_defaults = config.parsed_topic_defaults().map_err(StartError::Process)?;
+    let budget = FileBudget::for_process(&config)?;
+    let clock = SystemClock::shared();
+    let mut sockets = Sockets::from_config(&config).await?;
+    let (mut security_options, bootstrap) = security::load(&config, sockets.policies(), &clock).await?;
+    security_options.open_listeners = take(&mut sockets.open_listeners);
+    let certificates = security_options.certificates.clone();
+    let (directory, extra, last_shutdown) =
+        stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
+    let bound = sockets.bind().await?;
+
+    let mut startup = Startup::new(disk, config, budget, clock, bound, &directory, certificates.clone());
+    startup.serve_http(certificates)?;
+    let recovered = startup.recover(&directory, &extra, security_options).await?;
+    let registered = startup.register(&recovered, directory, extra, last_shutdown).await?;
+    let defaults =
+        DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
+    let joined = startup.join(&recovered.stores, &registered, defaults, bootstrap).await?;
+    startup.serve(recovered, registered, joined).await
+}
+
+/// The state that the phases share. Dropping it aborts the tasks that they started.
+struct Startup {
+    disk: SharedDisk,
+    config: Arc<Config>,
+    budget: FileBudget,
+    clock: SharedClock,
+    metrics: Metrics,
+    grpc_options: GrpcOptions,
+    kafka_options: KafkaOptions,
+    /// Each phase takes the sockets that it serves.
+    bound: Bound,
+    state: HttpState,
+    console_url: Option<String>,
+    cluster_tasks: ClusterTasks,
+    stop: CancellationToken,
+    listeners: JoinSet<Result<(), String>>,
+    peers: JoinSet<Result<(), String>>,
+    stop_tasks: CancellationToken,
+    tasks: JoinSet<()>,
+}
+
+/// The result of [`Startup::recover`].
+struct Recovered {
+    stores: Stores,
+    security: Security,
+    directories: Directories,
+}
+
+/// The result of [`Startup::join`].
+struct Joined {
+    images: AppliedImages,
+    heartbeats: Heartbeats,
+}
+
+impl Startup {
+    fn new(
+        disk: SharedDisk,
+        config: Arc<Config>,
+        budget: FileBudget,
+        clock: SharedClock,
+        bound: Bound,
+        directory: &DataDirectory,
+        certificates: Certificates,
+    ) -> Self {
+        let (grpc_options, kafka_options) = components::listener_options(&config, budget);
+        let metrics = Metrics::new();
+        Self {
+            cluster_tasks: ClusterTasks::new(directory.meta().broker, &config, metrics.clone(), certificates),
+            disk,
+            config,
+            budget,
+            clock,
+            metrics,
+            grpc_options,
+            kafka_options,
+            bound,
+            state: HttpState::default(),
+            console_url: None,
+            stop: CancellationToken::new(),
+            listeners: JoinSet::new(),
+            peers: JoinSet::new(),
+            stop_tasks: CancellationToken::new(),
+            tasks: JoinSet::new(),
+        }
+    }
+
+    /// Sets the reason that the readiness probe reports.
+    fn report(&self, activity: &'static str) {
+        self.state.readiness.set(Phase::Starting(activity.into()));
+    }
+
+    /// Starts the HTTP listeners, so that probes work during recovery, and the reloading of certificates.
+    fn serve_http(&mut self, certificates: Certificates) -> Result<(), StartError> {
+        for BoundListener { policy, sockets } in take(&mut self.bound.http) {
+            for socket in sockets {
+                let address = socket.local_addr().map_err(|error| StartError::Address(error.to_string()))?;
+                let options = http_options(
+                    &self.config,
+                    Arc::clone(&policy),
+                    address,
+                    certificates.clone(),
+                    self.budget,
+                );
+                if self.console_url.is_none() {
+                    self.console_url = options.site.as_ref().map(|site| site.console_url(address));
+                }
+                self.listeners.spawn(http::serve(socket, options, self.state.clone(), self.stop.clone()));
+            }
+        }
+        self.tasks.spawn(certificates.reload_periodically(Arc::clone(&self.clock), self.stop_tasks.clone()));
+        Ok(())
+    }
+
+    /// Recovers the stores. The internal listener starts as soon as the metadata is open.
+    async fn recover(
+        &mut self,
+        directory: &DataDirectory,
+        extra: &[ExtraDirectory],
+        security: SecurityOptions,
+    ) -> Result<Recovered, StartError> {
+        self.report("recovering the data directory");
+        let setup = StoresSetup {
+            disk: Arc::clone(&self.disk),
+            config: &self.config,
+            budget: self.budget,
+            clock: Arc::clone(&self.clock),
+            directory,
+            extra,
+            internal_address: self.bound.endpoints.internal.clone().unwrap_or_default(),
+            transport: self.cluster_tasks.transport(),
+        };
+        let stores = stores::open_stores(setup, |metadata| {
+            if let Some(listener) = self.bound.internal.take() {
+                self.peers.spawn(self.cluster_tasks.serve(listener, metadata.clone(), self.budget));
+            }
+        })
+        .await?;
+        cairn_telemetry::tracing::name_topics_from(stores.metadata.watch());
+        self.cluster_tasks.set_replicas(&stores.replicas);
+        let security =
+            Security::new(security, stores.metadata.watch(), Arc::clone(&self.clock), self.metrics.clone());
+        self.tasks.spawn(security.clone().run(self.stop_tasks.clone()));
+        Ok(Recovered { stores, security, directories: components::directories(directory, extra, &self.disk) })
+    }
+
+    /// Starts the controller and obtains the broker epoch.
+    async fn register(
+        &mut self,
+        Recovered { stores, security, directories }: &Recovered,
+        directory: DataDirectory,
+        extra: Vec<ExtraDirectory>,
+        last_shutdown: LastShutdown,
+    ) -> Result<Registered, StartError> {
+        self.report("registering the broker");
+        self.cluster_tasks.spawn_controller(&mut self.tasks, &stores.metadata, &self.clock, &self.stop_tasks);
+        let waiting = components::waiting_broker(
+            stores,
+            &directory,
+            directories.clone(),
+            &self.clock,
+            security.clone(),
+        );
+        let setup = RegistrationSetup {
+            directory,
+            extra,
+            last_shutdown,
+            // `join` announces the named listeners, once the feature level allows them.
+            endpoints: Endpoints { named: Default::default(), ..self.bound.endpoints.clone() },
+            rack: Some(self.config.rack.clone()).filter(|rack| !rack.is_empty()),
+            session_timeout: Duration::from_millis(self.config.session_timeout_ms),
+        };
+        let options = self.grpc_options.clone();
+        tokio::select! {
+            registered = registration::register(stores, setup, &self.state.readiness) => registered,
+            never = serve_status_while_waiting(&self.bound.grpc, waiting, options, &self.metrics) => match never {},
+        }
+    }
+
+    /// Applies the metadata image, starts the cluster tasks, and waits until the controller has unfenced the broker.
+    async fn join(
+        &mut self,
+        Stores { metadata, replicas, .. }: &Stores,
+        registered: &Registered,
+        defaults: DefaultsReporter,
+        bootstrap: Option<Bootstrap>,
+    ) -> Result<Joined, StartError> {
+        self.report("waiting for the controller to unfence the broker");
+        let (broker, epoch) = (registered.directory.meta().broker, registered.epoch);
+        let level = LevelRecorder::new(broker, epoch, registered.directory.level_file());
+        let image = Arc::clone(&registered.image);
+        let (applier, images) =
+            Applier::start(metadata.clone(), replicas.clone(), level, defaults, image).await;
+        self.tasks.spawn(applier.run(self.stop_tasks.clone()));
+        let listeners = take(&mut self.bound.endpoints.named);
+        let announcement =
+            Announcement { metadata: metadata.clone(), registration: (broker, epoch), listeners, bootstrap };
+        // Clients need this broker's addresses as soon as it is unfenced.
+        if announcement.is_possible() {
+            announcement.run().await?;
+        }
+        let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
+        let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
+        if announcement.bootstrap.is_some() {
+            self.report("storing the first users");
+            announcement.run().await?;
+        } else {
+            let stop = self.stop_tasks.clone();
+            // It fails only if this process is replaced or its metadata closes, which `Node::failed` reports.
+            self.tasks.spawn(async move { drop(stop.run_until_cancelled(announcement.run()).await) });
+        }
+        Ok(Joined { images, heartbeats })
+    }
+
+    /// Builds the broker, starts its background tasks, and serves clients.
+    async fn serve(
+        mut self,
+        Recovered { stores, security, directories }: Recovered,
+        Registered { directory, extra, epoch, .. }: Registered,
+        Joined { images, heartbeats }: Joined,
+    ) -> Result<Node, StartError> {
+        let Stores { metadata, replicas, .. } = stores;
+        let (broker, maintenance, coordinators) = components::broker(BrokerSetup {
+            config: &self.config,
+            clock: Arc::clone(&self.clock),
+            directory: &directory,
+            directories,
+            metadata: metadata.clone(),
+            replicas: replicas.clone(),
+            images,
+            applied_everywhere: heartbeats.applied_everywhere(),
+            security,
+            readiness: self.state.readiness.clone(),
+            metrics: self.metrics.clone(),
+        })?;
+        self.tasks.spawn(events::open(&self.disk, &directory).await?.run(self.stop_tasks.clone()));
+        coordinators.spawn(&mut self.tasks, &broker, &self.stop, &self.stop_tasks);
+        broker.spawn_tasks(&mut self.tasks, heartbeats.clone(), &self.stop_tasks);
+        self.serve_clients(&broker);
+        Ok(Node {
+            broker,
+            metadata,
+            replicas,
+            directory,
+            extra_directories: extra,
+            disk: self.disk,
+            epoch,
+            addresses: self.bound.addresses,
+            console_url: self.console_url,
+            maintenance,
+            cluster_tasks: self.cluster_tasks,
+            heartbeats,
+            stop: self.stop,
+            listeners: self.listeners,
+            peers: self.peers,
+            stop_tasks: self.stop_tasks,
+            tasks: self.tasks,
+            shutdown_timeout: Duration::from_millis(self.config.shutdown_timeout_ms),
+        })
+    }
+
+    /// Starts the enabled client listeners and opens the HTTP API.
+    fn serve_clients(&mut self, broker: &Broker) {
+        let (monitor, stop) = (Monitor::new(broker.clone()), &self.stop);
+        let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(self.config.api != "off"));
+        self.tasks.spawn(async { sampling.await.unwrap_or_default() });
+        let services = grpc::ClientServices::new(broker.clone(), &self.grpc_options, monitor);
+        let delegated = grpc::DelegatedServices::from(services.clone());
+        self.cluster_tasks.set_services(delegated.clone(), &self.config);
+        if !self.bound.grpc.is_empty() {
+            let (sockets, options) = (take(&mut self.bound.grpc), self.grpc_options.clone());
+            self.listeners.spawn(grpc::serve(sockets, services, options, stop.clone()));
+        }
+        if !self.bound.kafka.is_empty() {
+            let (sockets, options) = (take(&mut self.bound.kafka), self.kafka_options.clone());
+            self.listeners.spawn(cairn_kafka::serve(sockets, broker.clone(), options, stop.clone()));
+        }
+        // This is the only place that sets them.
+        let _ = self.state.api.set(delegated.into());
+        let _ = self.state.broker.set(broker.clone());
+        self.state.readiness.set(Phase::Serving);
+    }
+}
+
+/// Serves only cluster status requests while startup waits for a lost quorum.
+async fn serve_status_while_waiting(
+    listeners: &[BoundListener],
+    broker: WaitingBroker,
+    options: GrpcOptions,
+    metrics: &Metrics,
+) -> Infallible {
+    if !listeners.is_empty() {
+        tokio::time::sleep(registration::WAIT_LOG_INTERVAL).await;
+        broker.await_quorum_loss().await;
+        if let Err(problem) = grpc::serve_waiting(listeners, broker, options, metrics.clone()).await {
+            tracing::warn!("{problem}");
+        }
+    }
+    std::future::pending().await
+}
