@@ -3,11 +3,8 @@
 
 mod stale_frames;
 
-use bytes::Bytes;
-use cairn_disk::{
-    AlignedBuffer, Caching, DirectoryEntry, DirectoryLock, Disk, DiskFile, DiskResult, OpenMode, SharedDisk,
-};
-use std::{path::Path, sync::Arc};
+use cairn_disk::{AlignedBuffer, Disk, DiskFile, DiskResult, Interceptor, SharedDisk, intercept};
+use std::path::Path;
 
 /// The bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,95 +24,23 @@ pub enum DiskPlant {
 impl DiskPlant {
     /// Wraps a correct disk with this bug.
     pub fn wrap(self, inner: SharedDisk) -> SharedDisk {
-        Arc::new(PlantedDisk { inner, plant: self })
+        intercept(inner, self)
     }
 }
 
-struct PlantedDisk {
-    inner: SharedDisk,
-    plant: DiskPlant,
-}
-
-impl Disk for PlantedDisk {
-    fn create_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.create_dir(path)
-    }
-    fn read_dir(&self, path: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        self.inner.read_dir(path)
-    }
-    fn exists(&self, path: &Path) -> DiskResult<bool> {
-        self.inner.exists(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode, caching: Caching) -> DiskResult<Arc<dyn DiskFile>> {
-        let inner = self.inner.open(path, mode, caching)?;
-        Ok(Arc::new(PlantedFile { inner, plant: self.plant }))
-    }
-    fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
-        self.inner.rename(from, to)
-    }
-    fn remove_file(&self, path: &Path) -> DiskResult<()> {
-        self.inner.remove_file(path)
-    }
-    fn remove_dir(&self, path: &Path) -> DiskResult<()> {
-        self.inner.remove_dir(path)
-    }
-    fn sync_dir(&self, path: &Path) -> DiskResult<()> {
-        match self.plant {
-            DiskPlant::SkipSyncDir(part) if path.to_string_lossy().contains(part) => Ok(()),
-            _ => self.inner.sync_dir(path),
+impl Interceptor for DiskPlant {
+    fn sync_dir(&self, disk: &dyn Disk, path: &Path) -> DiskResult<()> {
+        match *self {
+            Self::SkipSyncDir(part) if path.to_string_lossy().contains(part) => Ok(()),
+            _ => disk.sync_dir(path),
         }
     }
-    fn free_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.free_bytes(path)
-    }
-    fn total_bytes(&self, path: &Path) -> DiskResult<u64> {
-        self.inner.total_bytes(path)
-    }
-    fn lock_dir(&self, path: &Path) -> DiskResult<DirectoryLock> {
-        self.inner.lock_dir(path)
-    }
-    fn boot_id(&self) -> Option<String> {
-        self.inner.boot_id()
-    }
-}
-
-struct PlantedFile {
-    inner: Arc<dyn DiskFile>,
-    plant: DiskPlant,
-}
-
-impl PlantedFile {
-    fn ends_with(&self, suffix: &str) -> bool {
-        self.inner.path().to_string_lossy().ends_with(suffix)
-    }
-
-    /// Zeroes the block before `position`, then restores it.
-    fn rewrite_block_before(&self, position: u64) -> DiskResult<()> {
-        let block_bytes = self.inner.block_bytes();
-        let Some(before) = position.checked_sub(block_bytes as u64).filter(|before| *before > 0) else {
-            return Ok(());
-        };
-        let empty = AlignedBuffer::new(block_bytes)?;
-        let mut block = AlignedBuffer::new(block_bytes)?;
-        self.inner.read_at(before, block.as_mut_slice())?;
-        self.inner.write_at(before, &[empty.as_slice()])?;
-        self.inner.write_at(before, &[block.as_slice()])
-    }
-}
-
-impl DiskFile for PlantedFile {
-    fn path(&self) -> &Path {
-        self.inner.path()
-    }
-    fn len(&self) -> DiskResult<u64> {
-        self.inner.len()
-    }
-    fn read_at(&self, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
-        let read = self.inner.read_at(position, buffer)?;
-        if self.plant == DiskPlant::StaleFramesAccepted && self.ends_with(".journal") {
-            let bytes = usize::try_from(self.inner.len()?).unwrap_or(0);
+    fn read_at(&self, file: &dyn DiskFile, position: u64, buffer: &mut [u8]) -> DiskResult<usize> {
+        let read = file.read_at(position, buffer)?;
+        if *self == Self::StaleFramesAccepted && ends_with(file, ".journal") {
+            let bytes = usize::try_from(file.len()?).unwrap_or(0);
             let mut contents = AlignedBuffer::new(bytes)?;
-            self.inner.read_at(0, contents.as_mut_slice())?;
+            file.read_at(0, contents.as_mut_slice())?;
             stale_frames::restamp_stale_frames(contents.as_mut_slice());
             let from = usize::try_from(position).unwrap_or(usize::MAX);
             for (to, from) in buffer.iter_mut().take(read).zip(contents.as_slice().iter().skip(from)) {
@@ -124,38 +49,34 @@ impl DiskFile for PlantedFile {
         }
         Ok(read)
     }
-    fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        if self.plant == DiskPlant::RewriteBlock && self.ends_with(".journal") {
-            self.rewrite_block_before(position)?;
+    fn write_at(&self, file: &dyn DiskFile, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
+        if *self == Self::RewriteBlock && ends_with(file, ".journal") {
+            rewrite_block_before(file, position)?;
         }
-        self.inner.write_at(position, parts)
+        file.write_at(position, parts)
     }
-    fn allocate(&self, position: u64, length: u64) -> DiskResult<()> {
-        self.inner.allocate(position, length)
-    }
-    fn set_len(&self, length: u64) -> DiskResult<()> {
-        self.inner.set_len(length)
-    }
-    fn sync_data(&self) -> DiskResult<()> {
-        match self.plant {
-            DiskPlant::SkipSync(suffix) if self.ends_with(suffix) => Ok(()),
-            DiskPlant::SyncRetried => self.inner.sync_data().or_else(|_| self.inner.sync_data()),
-            _ => self.inner.sync_data(),
+    fn sync_data(&self, file: &dyn DiskFile) -> DiskResult<()> {
+        match *self {
+            Self::SkipSync(suffix) if ends_with(file, suffix) => Ok(()),
+            Self::SyncRetried => file.sync_data().or_else(|_| file.sync_data()),
+            _ => file.sync_data(),
         }
     }
-    fn start_writeback(&self, position: u64, length: u64) -> DiskResult<()> {
-        self.inner.start_writeback(position, length)
-    }
-    fn block_bytes(&self) -> usize {
-        self.inner.block_bytes()
-    }
-    fn slice(&self, position: u64, length: usize) -> DiskResult<Bytes> {
-        self.inner.slice(position, length)
-    }
-    fn is_resident(&self, position: u64, length: usize) -> DiskResult<bool> {
-        self.inner.is_resident(position, length)
-    }
-    fn prefault(&self, position: u64, length: usize) -> DiskResult<()> {
-        self.inner.prefault(position, length)
-    }
+}
+
+fn ends_with(file: &dyn DiskFile, suffix: &str) -> bool {
+    file.path().to_string_lossy().ends_with(suffix)
+}
+
+/// Zeroes the block before `position`, then restores it.
+fn rewrite_block_before(file: &dyn DiskFile, position: u64) -> DiskResult<()> {
+    let block_bytes = file.block_bytes();
+    let Some(before) = position.checked_sub(block_bytes as u64).filter(|before| *before > 0) else {
+        return Ok(());
+    };
+    let empty = AlignedBuffer::new(block_bytes)?;
+    let mut block = AlignedBuffer::new(block_bytes)?;
+    file.read_at(before, block.as_mut_slice())?;
+    file.write_at(before, &[empty.as_slice()])?;
+    file.write_at(before, &[block.as_slice()])
 }

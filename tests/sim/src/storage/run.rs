@@ -71,7 +71,6 @@ impl Run {
     ///
     /// # Errors
     /// The store fails to open, or its state is not allowed by the model.
-    #[expect(clippy::too_many_arguments, reason = "a run is made of them, each once")]
     pub fn open(
         disk: SharedDisk,
         path: PathBuf,
