@@ -362,8 +362,8 @@ impl Partition {
     ) {
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return };
-        // Even if the disk failed in the meantime: the log starts there regardless (I13).
-        followed.state.high_watermark = followed.state.high_watermark.max(log.start());
+        // The log's start and end may have moved even if the disk then failed (I13).
+        followed.state.high_watermark = followed.state.high_watermark.max(log.start()).min(log.end());
         if let Err(error) = result {
             tracing::warn!(topic_id = %self.id.topic, partition = self.id.partition.get(), %error,
                 "cannot truncate the log yet");
