@@ -10,9 +10,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
         let Some(before) = view.snapshots.remove(&(replica.broker, view.id)) else { return Ok(()) };
         let (start, end) = (replica.log.start(), replica.log.end());
-        // After a recorded loss, a follower recreates a log whose records were all deleted, because it cannot be compared.
+        // After a recorded loss, a follower recreates a log that has no record left to compare. A crash can empty a log
+        // whose durable records were all deleted.
         let is_relied_on = view.record.isr.union(&view.record.elr).contains(replica.broker);
-        let may_be_recreated = before.headers.is_empty() && !view.record.loss_events.is_empty();
+        let may_be_emptied = before.headers.iter().all(|header| header.next_offset() > before.durable.get());
+        let may_be_recreated = may_be_emptied && !view.record.loss_events.is_empty();
         if may_be_recreated && !is_relied_on && end.get() == 0 {
             return Ok(());
         }
