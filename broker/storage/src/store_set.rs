@@ -11,8 +11,8 @@ mod open;
 pub use open::ExtraStore;
 
 use crate::{
-    AppendError, DeletionCause, DirectoryStatus, Log, LogOptions, Store, StoreFailure, StoreStatus,
-    SyncStats, TruncateError,
+    AppendError, DeletionCause, DirectoryStatus, Log, LogOptions, OpenError, Store, StoreFailure,
+    StoreStatus, SyncStats, TruncateError,
 };
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{DiskErrorKind, DiskResult};
@@ -87,6 +87,17 @@ impl StoreSet {
     /// The log's directory is fenced, or its store is closed.
     pub fn delete_log(&self, id: LogId, cause: DeletionCause) -> Result<(), TruncateError> {
         self.all().try_for_each(|store| store.delete_log(id, cause))
+    }
+
+    /// Removes a log that no replica uses, and moves its files to quarantine. Returns a message for operators.
+    ///
+    /// # Errors
+    /// The log's directory is full or has failed.
+    pub fn quarantine_log(&self, id: LogId, reason: &str) -> Result<Option<String>, OpenError> {
+        let Some(store) = self.all().find(|store| store.log(id).is_some()) else { return Ok(None) };
+        // Until a checkpoint, the newest records may be only in the journal.
+        duplicates::checkpoint(store)?;
+        duplicates::set_aside(store, id, reason)
     }
 
     /// Runs `operation` on every store, even after an error.

@@ -329,17 +329,42 @@ async fn election_waits_for_an_intact_broker_and_chooses_its_unassigned_log() ->
     expect_values(&wait_until_healthy(&cluster).await?, "t", &["early", "late"]).await
 }
 
+/// Recovers without broker 2, which has the only records and returns after the election.
+async fn miss_the_election(cluster: &mut Cluster) -> Result<()> {
+    move_unseen_and_lose_the_quorum(cluster).await?;
+    recover(cluster, 3, &["--accept-data-loss"])?.expect_code(0)?;
+    cluster.start_some(&[1, 3])?;
+    expect_values(&cluster.client().await?, "t", &[]).await?;
+    cluster.start_one(2)?;
+    wait_for_status(cluster, 2, &["broker 2 keeps an unassigned log of t/0 with offsets 0..2"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_that_missed_the_election_moves_to_quarantine_when_it_is_assigned() -> Result<()> {
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    miss_the_election(&mut cluster).await?;
+    write(&cluster, "t", "new").await?;
+    block_in_place(|| cairn(&cluster, 3)?.run(["topic", "reassign", "t", "--replicas", "2"]))?
+        .expect_code(0)?;
+    cluster.stop(2)?;
+    cluster.start_one(2)?;
+    expect_values(&wait_until_healthy(&cluster).await?, "t", &["new"]).await?;
+    let mut segments = 0;
+    for log in fs::read_dir(cluster.data(2)?.join("data/quarantine"))? {
+        for file in fs::read_dir(log?.path())? {
+            segments += u32::from(fs::read(file?.path())?.windows(4).any(|bytes| bytes == b"late"));
+        }
+    }
+    ensure!(segments == PARTITIONS, "{segments} segments in quarantine hold the last record");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_that_missed_the_election_is_kept_and_wins_a_second_recovery() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
-    move_unseen_and_lose_the_quorum(&mut cluster).await?;
-    recover(&cluster, 3, &["--accept-data-loss"])?.expect_code(0)?;
-    cluster.start_some(&[1, 3])?;
-    expect_values(&cluster.client().await?, "t", &[]).await?;
-    cluster.start_one(2)?;
-    wait_for_status(&cluster, 2, &["broker 2 keeps an unassigned log of t/0 with offsets 0..2"]).await?;
-
+    miss_the_election(&mut cluster).await?;
     cluster.kill_all()?;
     recover(&cluster, 3, &["--intact", "1,2", "--accept-data-loss"])?.expect_code(0)?;
     for id in [1, 2] {

@@ -33,7 +33,7 @@ impl PartitionRecord {
             self.replicas.contains(end.broker) && (end.end > Offset::ZERO || may_lead_empty(end))
         };
         // A log whose records were all deleted has no last epoch. Its end was committed, so it competes by that alone,
-        // unless an earlier loss may have reused its offsets.
+        // unless an earlier loss may have reused its offsets. It then outranks only logs whose committed records were deleted.
         let latest = self.log_ends().map(|end| end.last_epoch).max()?;
         let with_epoch = |end: ReportedLogEnd| match end.last_epoch {
             LeaderEpoch(-1) if self.loss_events.is_empty() => ReportedLogEnd { last_epoch: latest, ..end },

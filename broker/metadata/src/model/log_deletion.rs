@@ -69,11 +69,16 @@ impl LocalLog {
             Err(Keep::InUse)
         } else if record.leader.is_none() && self.offsets.end > Offset::ZERO {
             Err(Keep::NoLeader)
-        } else if !is_known && recovery_elections(record).any(|election| self.may_exceed(election)) {
+        } else if !is_known && self.has_missed_recovery(record) {
             Err(Keep::MissedRecovery)
         } else {
             Ok(DeletionCause::Moved)
         }
+    }
+
+    /// Whether this log may hold records that the election after a quorum recovery did not know of.
+    pub fn has_missed_recovery(&self, record: &PartitionRecord) -> bool {
+        recovery_elections(record).any(|election| self.may_exceed(election))
     }
 
     /// Whether this log's records predate an election, and the elected log is not known to have been at least as recent.

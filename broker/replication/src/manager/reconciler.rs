@@ -113,9 +113,9 @@ impl Reconciler {
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {
-                DiffItem::Add(id, topic) => self.reconcile_topic(*id, (None, topic), record),
+                DiffItem::Add(id, topic) => self.reconcile_topic(*id, None, topic, record),
                 DiffItem::Update { old: (_, before), new: (id, topic) } => {
-                    self.reconcile_topic(*id, (Some(before), topic), record);
+                    self.reconcile_topic(*id, Some(before), topic, record);
                 }
                 // Only the topic's deletion record triggers a deletion.
                 DiffItem::Remove(..) => {}
@@ -138,7 +138,8 @@ impl Reconciler {
     fn reconcile_topic(
         &mut self,
         id: TopicId,
-        (before, topic): (Option<&Arc<Topic>>, &Topic),
+        before: Option<&Arc<Topic>>,
+        topic: &Topic,
         record: &BrokerRecord,
     ) {
         // The configuration was validated when it was set.
@@ -180,6 +181,9 @@ impl Reconciler {
         record: &BrokerRecord,
     ) {
         self.kept_logs.remove(&partition.log);
+        if !self.quarantine_kept_log(id, partition) {
+            return;
+        }
         if self.may_have_diverged(partition) {
             self.remove_diverged(id, partition);
         }
@@ -204,7 +208,7 @@ impl Reconciler {
             }
         }
         let is_unreported = partition.unfit.contains(self.broker)
-            != reports::is_unfit(&self.table, (&replica, partition), self.broker);
+            != reports::is_unfit(&self.table, &replica, partition, self.broker);
         for (waiting, is_waiting) in [
             (&mut self.switched, reports::is_switched(partition, self.broker)),
             (&mut self.leaderless, partition.leader.is_none()),

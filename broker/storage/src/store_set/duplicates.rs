@@ -60,7 +60,7 @@ pub(super) fn resolve(
         report.suspect_logs.extend(suspects);
     }
     for (store, log) in &unused {
-        report.problems.extend(set_aside(store, *log)?);
+        report.problems.extend(set_aside(store, *log, "another data directory has a newer copy")?);
     }
     if !unused.is_empty() {
         stores.iter().try_for_each(|(_, store)| store.sync().map_err(|failure| (*failure.cause).clone()))?;
@@ -73,14 +73,13 @@ fn was_written(store: &Store, log: LogId) -> bool {
 }
 
 /// Moves a log's files to quarantine and removes it from the store. The next startup repeats this after a crash.
-fn set_aside(store: &Store, log: LogId) -> Result<Option<String>, OpenError> {
+pub(super) fn set_aside(store: &Store, log: LogId, reason: &str) -> Result<Option<String>, OpenError> {
     let (files, reserve) = (&store.engine().files, &store.engine().reserve);
     let directory = files.directory(log);
     let mut message = None;
     if let Some(name) = directory.file_name().filter(|_| was_written(store, log))
         && files.disk.exists(&directory)?
     {
-        let reason = "another data directory has a newer copy";
         let logs = files.path.join(LOGS_DIRECTORY);
         message = Some(quarantine(files, reserve, &logs, &name.to_string_lossy(), reason)?);
     }
@@ -88,7 +87,7 @@ fn set_aside(store: &Store, log: LogId) -> Result<Option<String>, OpenError> {
     Ok(message)
 }
 
-fn checkpoint(store: &Store) -> Result<(), OpenError> {
+pub(super) fn checkpoint(store: &Store) -> Result<(), OpenError> {
     let written = store.engine().write_covering_checkpoint().map_err(|failure| (*failure.cause).clone())?;
     if written {
         return Ok(());

@@ -63,3 +63,25 @@ fn log_that_starts_after_the_leaders_end_is_recreated() {
         assert_eq!(cluster.bytes(returning, partition), cluster.bytes(leader, partition), "{case}");
     }
 }
+
+#[test]
+fn replacement_of_a_formerly_complete_log_is_suspect_until_it_is_in_sync() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[("min.insync.replicas", "3")]);
+    cluster.produce(partition, Acks::All, batch(&["a"]));
+    cluster.run_until_idle();
+    let (follower, log) = (cluster.followers(partition)[0], cluster.record(partition).log);
+    let stores = cluster.member(follower).replicas.inner.stores.clone();
+    stores.delete_log(log, cairn_storage::DeletionCause::Moved).unwrap();
+    stores.sync_working().unwrap();
+    drop(stores);
+    cluster.kill(follower);
+    cluster.boot(follower);
+    assert!(cluster.record(partition).last_elr.contains(BrokerId(follower)));
+    let suspects =
+        |cluster: &Cluster| cluster.member(follower).replicas.inner.stores.first().status().suspect_logs;
+    assert_eq!(suspects(&cluster), [log]);
+    cluster.advance_time(Duration::from_secs(2));
+    assert!(cluster.record(partition).isr.contains(BrokerId(follower)));
+    assert_eq!(suspects(&cluster), []);
+}

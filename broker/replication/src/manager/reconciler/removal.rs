@@ -11,6 +11,8 @@ use cairn_metadata::{
 use cairn_storage::{DeletionCause, Log, Store};
 use std::collections::BTreeSet;
 
+const MISSED_RECOVERY: &str = "it may hold records that a quorum recovery lost";
+
 /// The result of an attempt to delete a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Removal {
@@ -21,18 +23,48 @@ pub(super) enum Removal {
 }
 
 impl Reconciler {
-    /// Deletes a log and stops its replica, if `evidence` allows it.
-    pub(super) fn delete(&mut self, id: LogId, evidence: Evidence<'_>) -> Removal {
+    fn local_log(&self, id: LogId) -> LocalLog {
         let (log, was_assigned) = (self.stores.log(id), self.table.by_log(id).is_some());
-        let local = LocalLog {
+        LocalLog {
             broker: self.broker,
             id,
             offsets: log.as_ref().map_or(Offset::ZERO..Offset::ZERO, |log| log.start()..log.end()),
             // Trimming is safe only while no replica uses the log.
             last_epoch: log.as_ref().filter(|_| !was_assigned).and_then(Log::trim_epochs),
             was_assigned,
-        };
-        let cause = match local.check_deletion(evidence) {
+        }
+    }
+
+    /// Moves a log that missed a quorum recovery to quarantine when a reassignment makes this broker a replica. Following the
+    /// leader would truncate it, and the balancer reassigns without an operator. Returns whether the replica may start.
+    pub(super) fn quarantine_kept_log(&mut self, id: TopicPartition, partition: &PartitionRecord) -> bool {
+        let log = partition.log;
+        let is_joining = partition.adding.contains(self.broker)
+            && self.may_start_empty(partition)
+            && partition.leader.is_some()
+            && self.table.by_log(log).is_none();
+        if !is_joining || !self.local_log(log).has_missed_recovery(partition) {
+            return true;
+        }
+        let moved = self.stores.quarantine_log(log, MISSED_RECOVERY);
+        match &moved {
+            Ok(None) => {}
+            Ok(Some(message)) => tracing::warn!(event = "log_kept", topic_id = %id.topic,
+                partition = id.partition.get(), "{message}"),
+            Err(error) => {
+                let problem = format!(
+                    "broker {} cannot move log {log} to quarantine, and does not replicate {id} until it restarts: {error}",
+                    self.broker
+                );
+                self.kept_logs.insert(log, problem);
+            }
+        }
+        moved.is_ok()
+    }
+
+    /// Deletes a log and stops its replica, if `evidence` allows it.
+    pub(super) fn delete(&mut self, id: LogId, evidence: Evidence<'_>) -> Removal {
+        let cause = match self.local_log(id).check_deletion(evidence) {
             Ok(cause) => cause,
             Err(_) if is_planted!(self.shared, DeletionUnchecked) => DeletionCause::Moved,
             Err(reason) => return Removal::Kept(reason),
@@ -111,7 +143,7 @@ impl Reconciler {
     fn report_kept_log(&mut self, id: TopicPartition, topic: &str, log: LogId, reason: Keep) {
         let Some(stored) = self.stores.log(log) else { return };
         let reason = match reason {
-            Keep::MissedRecovery => "it may hold records that a quorum recovery lost",
+            Keep::MissedRecovery => MISSED_RECOVERY,
             Keep::NoLeader | Keep::InUse => "the partition has no leader",
         };
         let (broker, partition, start, end) = (self.broker, id.partition.get(), stored.start(), stored.end());

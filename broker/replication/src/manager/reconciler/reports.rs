@@ -24,7 +24,8 @@ pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> boo
 /// keeps serving reads.
 pub(super) fn is_unfit(
     table: &ReplicaTable,
-    (replica, record): (&Partition, &PartitionRecord),
+    replica: &Partition,
+    record: &PartitionRecord,
     broker: BrokerId,
 ) -> bool {
     let is_replaceable =
@@ -91,7 +92,7 @@ impl Reconciler {
                 commands.extend(self.record_loss(*id, partition));
                 return true;
             }
-            let is_damaged = is_unfit(&self.table, (&replica, partition), broker);
+            let is_damaged = is_unfit(&self.table, &replica, partition, broker);
             if is_damaged == partition.unfit.contains(broker) {
                 return false;
             }
@@ -147,7 +148,7 @@ impl Reconciler {
             return None;
         }
         let is_damaged = match self.table.get(id) {
-            Some(replica) => is_unfit(&self.table, (&replica, partition), self.broker),
+            Some(replica) => is_unfit(&self.table, &replica, partition, self.broker),
             None => log.first_damaged().is_some(),
         };
         let end = match partition.election_durability() {
