@@ -15,6 +15,7 @@ mod recovery;
 mod repair;
 mod slow_quorum;
 mod stalled_partition;
+mod survivors;
 mod tombstones;
 mod truncation;
 

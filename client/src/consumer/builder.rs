@@ -2,9 +2,10 @@
 
 use super::{Consumer, LogEnd, ReadOptions, group::GroupConsumerBuilder, state::AssignedPartition};
 use crate::{
-    ConsumeError, Isolation, OffsetAt, OutOfRange, StartAt,
-    admin::{Lookup, OffsetsError, leader_offsets},
+    AdminError, ConsumeError, Isolation, OffsetAt, OutOfRange, StartAt,
+    admin::{Admin, Lookup, OffsetsError, leader_offsets},
     client::{Core, Handle},
+    clock,
     config::FETCH_BUFFER_BYTES_DEFAULT,
     retry::rejection_code,
     routing::RouteError,
@@ -12,7 +13,11 @@ use crate::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
+
+/// While the leaders report no end offsets, `build` checks this often whether the cluster has lost its quorum.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Configures and creates a [`Consumer`].
 #[derive(Clone, Debug)]
@@ -113,6 +118,9 @@ impl ConsumerBuilder {
 
     /// Looks up the partitions and their start offsets, and starts the consumer.
     ///
+    /// [`StartAt::Beginning`] and [`StartAt::Offset`] also work on the last running broker of a cluster. See
+    /// [`Consumer::started_without_quorum`].
+    ///
     /// # Errors
     /// Fails if an option is invalid, a topic or partition does not exist, or no broker responds within the request
     /// timeout.
@@ -129,13 +137,18 @@ impl ConsumerBuilder {
                 None => (0..route.partition_count()).collect(),
             };
             chosen.retain(|partition| !self.resumed.contains_key(&(topic.clone(), *partition)));
-            let starts = resolve_start(core, topic, &chosen, self.start, self.read_options.isolation).await?;
+            let proved = resolve_start(core, topic, &chosen, self.start, self.read_options.isolation);
+            let (starts, started_without_quorum) = tokio::select! {
+                biased;
+                starts = Box::pin(proved) => (starts?, false),
+                starts = Box::pin(self.wait_for_unproved_start(topic, &chosen)) => (starts, true),
+            };
             let assigned = chosen.iter().zip(starts);
-            partitions.extend(
-                assigned.map(|(partition, (offset, end))| {
-                    AssignedPartition::new(&route, *partition, offset, end)
-                }),
-            );
+            partitions.extend(assigned.map(|(partition, (offset, end))| {
+                let mut entry = AssignedPartition::new(&route, *partition, offset, end);
+                entry.started_without_quorum = started_without_quorum;
+                entry
+            }));
         }
         for ((topic, partition), position) in &self.resumed {
             partitions.push(resume_at(core, topic, *partition, *position).await?);
@@ -145,6 +158,59 @@ impl ConsumerBuilder {
             return Err(ConsumeError::InvalidOptions(text));
         }
         Ok(Consumer::start(self.client, partitions, self.read_options))
+    }
+
+    /// Completes only if the start does not depend on the log end, and no reachable broker has a quorum.
+    async fn wait_for_unproved_start(&self, topic: &str, partitions: &[u32]) -> Vec<(i64, LogEnd)> {
+        let offset = match self.start {
+            StartAt::Beginning => None,
+            StartAt::Offset(offset) => Some(offset),
+            _ => return std::future::pending().await,
+        };
+        let admin = Admin::new(Arc::clone(&self.client));
+        let timeout = self.client.core.options.request_timeout;
+        let (interval, presumed_at) = (QUORUM_CHECK_INTERVAL.min(timeout / 4), clock::after(timeout / 2));
+        loop {
+            tokio::time::sleep(interval).await;
+            let has_quorum = match admin.sync_routes(topic).await {
+                // A user who may not describe the cluster can only wait for longer than a failover takes.
+                Err(AdminError::Refused { .. }) => clock::now() < presumed_at,
+                result => result.unwrap_or(true),
+            };
+            if !has_quorum && let Some(starts) = unproved_start(&admin, topic, partitions, offset).await {
+                return starts;
+            }
+        }
+    }
+}
+
+/// Takes the start offsets and log ends from the topic's description, which needs no leadership proof. Returns `None` if a
+/// leader is down, or if `offset` is after the end: only a proved leader may reject an offset.
+async fn unproved_start(
+    admin: &Admin,
+    topic: &str,
+    partitions: &[u32],
+    offset: Option<i64>,
+) -> Option<Vec<(i64, LogEnd)>> {
+    let described = admin.describe_topic(topic).await.ok()?.partitions;
+    let mut starts = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let found = described.iter().find(|found| found.partition == *partition)?;
+        let high_watermark = found.high_watermark?;
+        let start = offset.or(found.log_start_offset).filter(|start| *start <= high_watermark)?;
+        starts.push((start, LogEnd { high_watermark, last_stable: high_watermark }));
+    }
+    Some(starts)
+}
+
+impl Consumer {
+    /// Returns whether `build` took end offsets from a broker that had no quorum and could not prove its leadership.
+    ///
+    /// Other brokers may then have later records. Until the broker first pushes records, [`end_offset`](Self::end_offset)
+    /// also ignores open transactions. The records that the consumer returns are committed in either case.
+    #[must_use]
+    pub fn started_without_quorum(&self) -> bool {
+        self.shared.state.lock().partitions.iter().any(|entry| entry.started_without_quorum)
     }
 }
 

@@ -15,7 +15,10 @@ use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
 use cairn_values::{Position, ProbableTime};
 use limit::ReadLimit;
 use render::Renderer;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// Without a quorum, a read up to an end offset fails after this long without records, because open transactions cannot end.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints records until a stop condition is met, an error occurs or the user interrupts.
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
@@ -28,6 +31,11 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
         consumer = consumer.assign(&**topic, partitions.iter().copied());
     }
     let consumer = session.unless_interrupted(async { Ok(consumer.build().await?) }).await?;
+    if consumer.started_without_quorum() {
+        session.output.print_note(
+            "warning: the reachable brokers have no quorum, so other brokers may have later records; see: cairn cluster status",
+        );
+    }
     let mut limit = ReadLimit::records(args.count);
     if let Some(until) = args.until.or(args.exit_at_end.then_some(Position::End)) {
         limit = limit.ends(session.unless_interrupted(ends(until, &selection, &consumer, session)).await?);
@@ -148,9 +156,21 @@ struct Printer {
 
 impl Printer {
     async fn print(&mut self) -> Result<(), Failure> {
+        let may_stall = self.limit.has_ends() && self.consumer.started_without_quorum();
         while !self.limit.is_done() {
             let run = match ready_now(self.consumer.next_batch()).await {
                 Some(run) => run,
+                None if may_stall => {
+                    flush(&mut self.buffer)?;
+                    let next = tokio::time::timeout(STALL_TIMEOUT, self.consumer.next_batch()).await;
+                    next.map_err(|_elapsed| {
+                        Failure::new(
+                            Exit::Unreachable,
+                            "the remaining records are in an open transaction or on a broker that is down",
+                        )
+                        .advise("restore the quorum; see: cairn cluster status")
+                    })?
+                }
                 None => {
                     flush(&mut self.buffer)?;
                     self.consumer.next_batch().await

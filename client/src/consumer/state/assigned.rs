@@ -28,6 +28,8 @@ pub(in crate::consumer) struct AssignedPartition {
     /// The leader epochs of the records received before `fetch_offset`.
     pub(super) epochs: EpochHistory,
     pub(in crate::consumer) end: LogEnd,
+    /// The initial `end` came from a broker that could not prove its leadership.
+    pub(in crate::consumer) started_without_quorum: bool,
     /// The current subscription id, or 0 for none.
     pub(super) subscription: u32,
     pub(super) paused: bool,
@@ -55,6 +57,7 @@ impl AssignedPartition {
             fetch_offset: offset,
             epochs: EpochHistory::default(),
             end,
+            started_without_quorum: false,
             subscription: 0,
             paused: false,
             stopped: offset == Position::UNSET.offset,

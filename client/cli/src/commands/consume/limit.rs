@@ -26,6 +26,11 @@ impl ReadLimit {
         self
     }
 
+    /// Returns whether the read stops at end offsets.
+    pub(super) fn has_ends(&self) -> bool {
+        self.ends.is_some()
+    }
+
     /// Returns whether a stop condition is met.
     pub(super) fn is_done(&self) -> bool {
         self.records_left == Some(0) || self.ends.as_ref().is_some_and(BTreeMap::is_empty)
