@@ -196,3 +196,16 @@ async fn offline_commands_read_every_remembered_directory() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disk_that_is_unmounted_at_the_first_start_after_an_upgrade_loses_nothing() -> Result<()> {
+    let disks = TwoDisks::new().await?;
+    fs::remove_file(disks.fixture.data().join("directories"))?;
+    unmount(&disks.extra)?;
+    for _ in 0..2 {
+        disks.start()?.kill()?;
+    }
+    mount(&disks.extra)?;
+    assert_eq!(disks.records_and_losses().await?, (PARTITIONS as usize, BTreeSet::new()));
+    Ok(())
+}

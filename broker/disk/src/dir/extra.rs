@@ -69,7 +69,13 @@ pub fn open_directories(
     let mut extra = Vec::new();
     for ((path, meta), remembered) in found.into_iter().zip(entries) {
         let is_absent = remembered.as_ref().is_some_and(|entry| meta.is_ok() && !is_at(entry, path, &meta));
-        let opened = if is_absent {
+        let opened = if is_absent && remembered.as_ref().is_some_and(|entry| entry.id.is_none()) {
+            Err(format!(
+                "{} holds no data directory, but an earlier release may have stored replicas there: mount the disk and \
+                 restart the broker, or declare the directory lost if the disk is new",
+                path.display()
+            ))
+        } else if is_absent {
             Err(format!(
                 "{} does not hold the data directory that this broker used there, so its replicas are offline: mount \
                  the disk and restart the broker",
@@ -120,14 +126,12 @@ impl ExtraDirectory {
 }
 
 impl DataDirectory {
-    /// Writes the record of the extra directories, after their registrations. A broker without any needs no record.
+    /// Writes the record of the extra directories, after their registrations. An empty record shows at a later startup
+    /// that an empty directory is a new disk.
     ///
     /// # Errors
     /// Fails on a disk error.
     pub fn remember(&self, extra: &[ExtraDirectory], epoch: BrokerEpoch) -> DiskResult<()> {
-        if extra.is_empty() {
-            return Ok(());
-        }
         let entries = extra.iter().filter_map(|extra| extra.remembered.clone()).collect();
         DirectoryRecord { epoch, entries }.write(&*self.disk, &self.path)
     }
@@ -196,10 +200,11 @@ fn check_identities(
     Ok(())
 }
 
-/// Infers the record of a broker that has none yet: any directory that was used or is unreadable may hold replicas.
+/// Infers the record of a broker that an earlier release has run. A directory may hold replicas if it was used, is
+/// unreadable, or is empty, as the mount point of an unmounted disk is.
 fn presumed_entries(found: &[(&Path, Found)], epoch: BrokerEpoch) -> Vec<Remembered> {
     let may_hold_replicas = |meta: &Found| match meta {
-        Ok(meta) => meta.is_some_and(|meta| meta.cluster.is_some()),
+        Ok(meta) => meta.is_none_or(|meta| meta.cluster.is_some()),
         Err(error) => is_disk_failure(error, false),
     };
     let entry = |(path, meta): &(&Path, Found)| Remembered {

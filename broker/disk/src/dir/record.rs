@@ -20,7 +20,7 @@ const RECORD_FORMAT: u32 = 1;
 pub(super) struct Remembered {
     /// The absolute path at which the broker last used the directory.
     pub(super) path: PathBuf,
-    /// `None` if the directory has been unreadable since the record was first written.
+    /// `None` if the directory has been absent or unreadable since the record was first written.
     pub(super) id: Option<DirectoryId>,
     /// The last broker epoch in which the directory was used. A copy with a lower epoch is outdated.
     pub(super) epoch: BrokerEpoch,

@@ -128,7 +128,7 @@ impl Reason {
             Self::NoCompleteReplica { best, .. } => {
                 let best = best
                     .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most data"));
-                format!("Start all of its brokers, then elect {best}, and accept the possible data loss.")
+                format!("Make sure that all of its brokers run with all their disks mounted. If it still has no leader, elect {best}, and accept the possible data loss.")
             }
             Self::UnderMinIsr { .. } => {
                 "Start the missing brokers, or wait until they have caught up.".into()
@@ -218,8 +218,22 @@ fn explain_no_leader(record: &PartitionRecord) -> Reason {
     // A broker that lost its disk has a log again, but its log end is meaningless.
     let trusted = ends.filter(|end| !end.suspect && !record.suspects.contains(end.broker));
     let best = trusted.max_by_key(|end| (end.last_epoch, end.end));
-    let is_automatic = record.election_durability() == Durability::Fsync && cause != LossCause::LostDirectory;
+    let is_automatic = record.election_durability() == Durability::Fsync
+        && cause != LossCause::LostDirectory
+        && has_enough_candidates(record);
     Reason::NoCompleteReplica { cause, best: best.map(|end| end.broker), is_automatic }
+}
+
+/// Returns whether enough candidates can still report a trusted log end for an automatic election.
+fn has_enough_candidates(record: &PartitionRecord) -> bool {
+    let Some(leaderless) = &record.leaderless else { return true };
+    let candidates = leaderless.candidates.union(&record.last_elr);
+    let is_suspect = |broker: BrokerId| {
+        record.suspects.contains(broker)
+            || leaderless.log_ends.iter().any(|end| end.broker == broker && end.suspect)
+    };
+    let needed = usize::try_from(record.min_isr).unwrap_or(usize::MAX).min(candidates.len()).max(1);
+    candidates.iter().filter(|broker| !is_suspect(*broker)).count() >= needed
 }
 
 fn explain_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> Option<Reason> {

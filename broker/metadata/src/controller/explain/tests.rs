@@ -95,3 +95,18 @@ fn adding_replica_is_reported_only_if_its_broker_is_down() {
     let down = Reason::BrokerDown { broker: BrokerId(4) };
     assert_eq!(explain(&cluster.state, partition(1, 0)), [down, reassigning]);
 }
+
+#[test]
+fn manual_election_is_advised_if_too_few_replicas_are_trusted() {
+    let mut cluster = Cluster::with_brokers(3);
+    cluster.create_on(1, &[], &[1, 2, 3]);
+    let mut record = cluster.record(1, 0).clone();
+    (record.leader, record.isr, record.last_elr) = (None, set(&[]), set(&[1, 2, 3]));
+    record.leaderless = Some(Default::default());
+    record.recovery_state = RecoveryState::Suspect(LossCause::DamagedLog);
+    for (suspects, expected) in [(set(&[1]), "Start its other brokers"), (set(&[1, 2]), "disks mounted")] {
+        record.suspects = suspects;
+        let advice = explain_no_leader(&record).advice();
+        assert!(advice.contains(expected), "{advice}");
+    }
+}
