@@ -5,6 +5,7 @@ mod crashes;
 mod groups;
 mod isolation;
 mod losses;
+mod outages;
 mod security;
 mod state;
 

@@ -29,6 +29,9 @@ pub(crate) struct Checkpoint {
     /// The source's last stable offset at the last refresh, if it is after the position. `cairn mirror status` shows the lag.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) source_end: i64,
+    /// How many loss events the state partition had when the mirror last compared this checkpoint with the target.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) checked_loss_events: usize,
     /// Is stored separately and less often, because of its size.
     #[serde(skip)]
     pub(crate) map: OffsetMap,

@@ -77,7 +77,8 @@ pub(crate) enum Extension {
 
 impl Entry {
     pub(crate) fn loss(timestamp_ms: u64, mut loss: Loss) -> Self {
-        let is_new = matches!(loss.cause, LossCause::TombstonesExpired | LossCause::MissingKey);
+        let is_new =
+            matches!(loss.cause, LossCause::TombstonesExpired | LossCause::MissingKey | LossCause::StateLost);
         let exact_cause = is_new.then(|| std::mem::replace(&mut loss.cause, LossCause::Deleted));
         Self::Loss { timestamp_ms, loss, exact_cause }
     }

@@ -49,6 +49,16 @@ pub enum MirrorError {
         /// The stored prefix.
         prefix: String,
     },
+    /// The source that was given for a [`MirrorReport`](crate::MirrorReport) is not that of any selected mirror.
+    #[error("the given source is cluster {given}, but mirror '{name}' copies from cluster {source_cluster}")]
+    OtherSource {
+        /// The id of the given cluster.
+        given: String,
+        /// The name of one selected mirror.
+        name: String,
+        /// The id of that mirror's source.
+        source_cluster: String,
+    },
     /// The state topic is missing, or has a record that this version cannot read.
     #[error("cannot use the state topic {topic}: {reason}")]
     InvalidState {

@@ -137,6 +137,8 @@ pub enum LossCause {
     TombstonesExpired,
     /// The target topic is compacted, so it rejects the records of the range that have no key.
     MissingKey,
+    /// The target lost the mirror's position but kept later copies, so the mirror may copy those records again.
+    StateLost,
 }
 
 impl fmt::Display for Loss {
@@ -167,6 +169,9 @@ impl fmt::Display for Loss {
                 "tombstones at {offsets} may have expired before they were copied, so the target may keep deleted keys; \
                  to repair the copy, delete it"
             ),
+            LossCause::StateLost => {
+                write!(f, "the mirror's state topic has lost records, so {offsets} may be copied twice")
+            }
             LossCause::MissingKey => {
                 write!(f, "records without a key in {offsets} cannot be copied to a compacted topic")
             }

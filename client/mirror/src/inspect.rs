@@ -13,7 +13,11 @@ use crate::{
 use cairn_client::{Client, Isolation};
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::timeout;
+
+/// How long the lookup of one topic's lag may take. A source without a quorum still names leaders that are down.
+const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A mirror as of its last commit. The JSON form is the output of `cairn mirror status`.
 #[derive(Clone, Debug, Serialize)]
@@ -25,6 +29,9 @@ pub struct MirrorReport {
     pub source_cluster: String,
     /// The time of its last commit, in milliseconds since the Unix epoch.
     pub committed_ms: i64,
+    /// The age of that commit when the state was read, in milliseconds.
+    #[serde(skip)]
+    pub commit_age_ms: u64,
     /// Whether the lags come from the source. Otherwise they are those of the last commit.
     pub lag_is_current: bool,
     /// Its topics, sorted by name.
@@ -67,7 +74,7 @@ impl MirrorReport {
     /// of that cluster, and looks up their current lag there.
     ///
     /// # Errors
-    /// A cluster does not respond or rejects a request, or a state topic is invalid.
+    /// A cluster does not respond or rejects a request, a state topic is invalid, or all mirrors have another source.
     pub async fn fetch(
         target: &Client,
         name: Option<&str>,
@@ -118,6 +125,8 @@ impl MirrorReport {
             topics: topics.collect(),
             source_cluster: identity.source_cluster,
             committed_ms: contents.committed_ms?,
+            commit_age_ms: millis(unix_time())
+                .saturating_sub(u64::try_from(contents.committed_ms?).unwrap_or(0)),
             lag_is_current: false,
             group_errors,
         };
@@ -128,11 +137,17 @@ impl MirrorReport {
         self.lag_is_current = true;
         let topics = stream::iter(self.topics.iter_mut().filter(|report| !report.dropped));
         let lookups = topics.for_each_concurrent(CONCURRENT_REQUESTS, |report| async move {
-            let lag = current_lag(source, state, &report.topic).await;
+            let lag = timeout(LAG_TIMEOUT, current_lag(source, state, &report.topic)).await;
+            let lag = lag.unwrap_or_else(|_| {
+                Err(Interruption::Retry("source: timed out looking up the end offsets".to_owned()))
+            });
             report.lag = lag.as_ref().ok().copied();
             if let Err(error) = lag {
                 let (name, reason, since_ms) = (report.topic.clone(), error.to_string(), millis(unix_time()));
-                report.errors.push(Problem { activity: Activity::CheckTopic, name, reason, since_ms });
+                // If the mirror has stored the same failure, that entry has the time at which it began.
+                if !report.errors.iter().any(|known| known.reason == reason) {
+                    report.errors.push(Problem { activity: Activity::CheckTopic, name, reason, since_ms });
+                }
             }
         });
         lookups.await;
@@ -148,25 +163,36 @@ async fn fetch(
         Some(source) => Some((source, source.admin().cluster_status().await.on(Source)?.cluster_id)),
         None => None,
     };
-    let mut reports = Vec::new();
+    let (mut reports, mut mismatch) = (Vec::new(), None);
     for topic in target.admin().list_topics().await.on(Target)? {
         let found = topic.name.strip_prefix(STATE_TOPIC_PREFIX);
         let Some(found) = found.filter(|found| name.is_none_or(|name| name == *found)) else { continue };
         let contents = store::read(target, &topic.name, None).await?;
         let Some((mut report, state)) = MirrorReport::new(found, contents) else { continue };
         match &source {
-            Some((_, cluster)) if *cluster != report.source_cluster => continue,
+            Some((_, cluster)) if *cluster != report.source_cluster => {
+                let MirrorReport { name, source_cluster, .. } = report;
+                mismatch = Some(MirrorError::OtherSource { given: cluster.clone(), name, source_cluster });
+                continue;
+            }
             Some((source, _)) => report.look_up_lags(source, &state).await,
             None => {}
         }
         reports.push(report);
     }
-    Ok(reports)
+    match mismatch {
+        Some(error) if reports.is_empty() => Err(error.into()),
+        _ => Ok(reports),
+    }
 }
 
 /// Returns the offsets from the stored positions to the source's high watermarks.
 async fn current_lag(source: &Client, state: &State, topic: &str) -> Result<i64, Interruption> {
-    let summary = source.admin().describe_topic(topic).await.on(Source)?.summary;
+    let described = source.admin().describe_topic(topic).await.on(Source)?;
+    if let Some(offline) = described.partitions.iter().find(|partition| partition.leader.is_none()) {
+        return Err(Interruption::Retry(format!("source: {topic}/{} has no leader", offline.partition)));
+    }
+    let summary = described.summary;
     let is_same = state.topics.get(topic).is_some_and(|known| known.source_id == summary.topic_id);
     let ends = topic_ends(source, &topic.into(), summary.partitions, Isolation::ReadUncommitted).await?;
     Ok(ends.iter().map(|(key, end)| if is_same { (end - state.position(key)).max(0) } else { *end }).sum())

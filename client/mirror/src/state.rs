@@ -21,6 +21,8 @@ pub(crate) struct State {
     pub(crate) topics: Arc<BTreeMap<String, TopicState>>,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) problems: Arc<Vec<Problem>>,
+    /// How many loss events the state partition had when the mirror loaded it. Later ones do not affect the state in memory.
+    pub(crate) loss_events: usize,
 }
 
 impl State {

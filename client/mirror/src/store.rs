@@ -7,7 +7,7 @@ use crate::{
     entry::{Entry, FORMAT, Identity},
     error::{Interruption, OnSide as _},
     state::{Changes, State},
-    target::READ_TIMEOUT,
+    target::{READ_TIMEOUT, require_proved_end},
 };
 use cairn_client::{
     AdminError, Client, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError,
@@ -119,7 +119,9 @@ impl Names {
         transaction.abort().await.on(Target)?;
         let entries = Box::pin(read(&context.target, &self.state_topic, Some(end))).await?.entries;
         context.translations.lock().load(&entries);
-        let state = State::from_entries(entries);
+        let described = context.target.admin().describe_topic(&self.state_topic).await.on(Target)?;
+        let loss_events = described.partitions.first().map_or(0, |partition| partition.loss_events.len());
+        let state = State { loss_events, ..State::from_entries(entries) };
         self.check(&state)?;
         context.report(Event::Started {
             name: self.name.clone(),
@@ -147,6 +149,7 @@ pub(crate) struct Contents {
 pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Result<Contents, Interruption> {
     let consumer = target.consumer().assign(topic, [0]).from(StartAt::Beginning);
     let mut consumer = consumer.buffer_bytes(1 << 20).build().await.on(Target)?;
+    require_proved_end(&consumer)?;
     let end = end.or(consumer.end_offset(topic, 0));
     let (mut entries, mut committed_ms) = (BTreeMap::new(), None);
     while consumer.position(topic, 0) < end {

@@ -12,7 +12,7 @@ use crate::{
     source::{CONCURRENT_REQUESTS, SourceTopic, TopicFailures},
     state::{Changes, State},
 };
-use cairn_client::{NewTopic, OffsetAt, StartAt, TopicAlteration, TopicDescription};
+use cairn_client::{Consumer, NewTopic, OffsetAt, StartAt, TopicAlteration, TopicDescription};
 use futures_util::{StreamExt as _, stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,8 +65,52 @@ pub(crate) async fn reconcile(
             Err(error) => drop(failures.insert(Arc::clone(&topic.name), error)),
         }
     }
+    for (topic, route) in &routes {
+        if let Err(error) = Box::pin(check_positions(context, state, topic, route, &mut changes)).await {
+            failures.insert(Arc::clone(topic), error);
+        }
+    }
+    routes.retain(|topic, _| !failures.contains_key(topic));
     changes.losses = changes.losses.into_iter().map(|loss| context.accept(loss)).collect::<Result<_, _>>()?;
     Ok((routes, changes, failures))
+}
+
+/// After an election with a possible loss in the state partition, adds a loss for each partition whose copy has records after
+/// its checkpoint. Checks each partition once, because such records may also be those of another producer.
+async fn check_positions(
+    context: &Context,
+    state: &State,
+    topic: &Arc<str>,
+    route: &Route,
+    changes: &mut Changes,
+) -> Result<(), Interruption> {
+    let (admin, copy) = (context.target.admin(), &*route.target_topic);
+    for partition in 0..route.partitions {
+        let key = (Arc::clone(topic), partition);
+        if state.checkpoints.get(&key).map_or(0, |known| known.checked_loss_events) == state.loss_events {
+            continue;
+        }
+        let ends = admin.list_offsets(copy, &[partition], OffsetAt::Latest).await.on(Target)?;
+        let end = ends.first().and_then(|found| found.offset).unwrap_or(0);
+        let checkpoint = changes.checkpoint(state, &key);
+        let is_outdated = has_records(context, (copy, partition), checkpoint.target_end..end).await?;
+        checkpoint.checked_loss_events = state.loss_events;
+        if is_outdated {
+            let (cause, from) = (LossCause::StateLost, checkpoint.position);
+            changes.losses.push(Loss { topic: topic.to_string(), partition, cause, from, to: None });
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the end offsets of this consumer of the target may be those of a deposed leader.
+pub(crate) fn require_proved_end(consumer: &Consumer) -> Result<(), Interruption> {
+    if consumer.started_without_quorum() {
+        return Err(Interruption::Retry(
+            "target: the brokers have no quorum; run `cairn cluster status`".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Creates or alters one target topic.
@@ -218,6 +262,7 @@ pub(crate) async fn has_records(
     }
     let consumer = context.target.consumer().assign(topic, [partition]).from(StartAt::Offset(start));
     let mut consumer = consumer.buffer_bytes(1).build().await.on(Target)?;
+    require_proved_end(&consumer)?;
     if consumer.end_offset(topic, partition) < Some(offsets.end) {
         return Ok(true);
     }

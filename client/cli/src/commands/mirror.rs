@@ -145,6 +145,8 @@ impl From<MirrorError> for Failure {
                 Self { exit: Exit::NotFound, ..failure }.detail("topic", topic).advise(advice)
             }
             MirrorError::Unavailable(_) => Self { exit: Exit::Unreachable, ..failure },
+            MirrorError::OtherSource { .. } => Self { exit: Exit::NotFound, ..failure }
+                .advise("point --lag-from or --lag-from-profile at the mirror's source"),
             MirrorError::SameCluster => {
                 failure.advise("check both addresses, or rename the copies with --prefix")
             }

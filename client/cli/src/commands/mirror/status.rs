@@ -15,7 +15,7 @@ use crate::{
             Align::{Left, Right},
             Table, duration, printable,
         },
-        values::{self, format_timestamp, now_ms},
+        values::{self, format_timestamp},
     },
 };
 use cairn_mirror::{MirrorReport, Side};
@@ -95,7 +95,7 @@ fn render(report: &MirrorReport) -> String {
     }
     let errors = report.topics.iter().flat_map(|topic| &topic.errors).chain(&report.group_errors);
     notes.extend(errors.map(|problem| format!("error since {}: {problem}", time(problem.since_ms))));
-    let age = duration(u64::try_from(now_ms().saturating_sub(report.committed_ms)).unwrap_or(0));
+    let age = duration(report.commit_age_ms);
     let heading =
         format!("mirror {} from cluster {}, last commit {age} ago", report.name, report.source_cluster);
     let notes: String = notes.iter().map(|note| printable(note) + "\n").collect();
