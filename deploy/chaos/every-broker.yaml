@@ -1,4 +1,4 @@
-# A Chaos Toolkit experiment. docs/chaos.md describes its variables and how to run it.
+# A Chaos Toolkit experiment. docs/operate/chaos.md describes its variables and how to run it.
 title: A fault in each broker in turn loses no record
 description: Runs `cairn chaos run`, which checks that the cluster is safe to disturb before each fault and heals the fault afterwards.
 

@@ -1,4 +1,4 @@
-# A Chaos Toolkit experiment. docs/chaos.md describes its variables and how to run it.
+# A Chaos Toolkit experiment. docs/operate/chaos.md describes its variables and how to run it.
 title: A fault in one broker loses no record
 description: Injects and heals one fault while `cairn verify cluster` produces and consumes.
 

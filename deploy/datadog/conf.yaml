@@ -16,7 +16,7 @@ instances:
     collect_counters_with_distributions: true
     # The Agent drops the series beyond this limit. A broker has five series for each topic.
     max_returned_metrics: 10000
-    # Each series is a custom metric, so this list is a selection from docs/metrics.md.
+    # Each series is a custom metric, so this list is a selection from docs/reference/metrics.md.
     # Counters are listed without _total, and arrive as cairn.NAME.count.
     metrics:
       # Every broker reports these for the whole cluster: aggregate them with max.

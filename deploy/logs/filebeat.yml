@@ -1,4 +1,4 @@
-# Ships the JSON logs of Cairn brokers to Elasticsearch. Install index-template.json first; see docs/monitoring.md.
+# Ships the JSON logs of Cairn brokers to Elasticsearch. Install index-template.json first; see docs/operate/monitoring.md.
 filebeat.inputs:
   - type: filestream
     id: cairn

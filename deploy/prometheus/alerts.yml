@@ -12,7 +12,7 @@ groups:
           severity: critical
         annotations:
           summary: "Prometheus can scrape no broker of cluster {{ $labels.cairn_cluster }}"
-          runbook: docs/runbook.md#cluster-unreachable
+          runbook: docs/operate/runbook.md#cluster-unreachable
 
       - alert: CairnBrokerDown
         expr: max by (cairn_cluster, broker) (cairn_broker_fenced and on (cairn_cluster, instance) cairn_quorum_contact == 1) == 1
@@ -21,7 +21,7 @@ groups:
           severity: critical
         annotations:
           summary: "Broker {{ $labels.broker }} of cluster {{ $labels.cairn_cluster }} is down"
-          runbook: docs/runbook.md#broker-down
+          runbook: docs/operate/runbook.md#broker-down
 
       - alert: CairnScrapeFailed
         expr: up{job="cairn"} == 0 and on (cairn_cluster) up{job="cairn"} == 1
@@ -30,7 +30,7 @@ groups:
           severity: warning
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
-          runbook: docs/runbook.md#scrape-failed
+          runbook: docs/operate/runbook.md#scrape-failed
 
       - alert: CairnCrashLoop
         expr: changes(process_start_time_seconds{job="cairn"}[10m]) >= 3
@@ -38,7 +38,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} restarted {{ $value }} times in ten minutes"
-          runbook: docs/runbook.md#crash-loop
+          runbook: docs/operate/runbook.md#crash-loop
 
       - alert: CairnOpenFilesHigh
         expr: process_open_fds{job="cairn"} / process_max_fds > 0.9
@@ -47,7 +47,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
-          runbook: docs/runbook.md#open-files-high
+          runbook: docs/operate/runbook.md#open-files-high
 
       - alert: CairnMixedVersions
         expr: count by (cairn_cluster) (count by (cairn_cluster, version) (cairn_build_info)) > 1
@@ -56,7 +56,7 @@ groups:
           severity: warning
         annotations:
           summary: "The brokers of cluster {{ $labels.cairn_cluster }} run {{ $value }} versions"
-          runbook: docs/runbook.md#mixed-versions
+          runbook: docs/operate/runbook.md#mixed-versions
 
   - name: cairn-quorum-and-partitions
     rules:
@@ -67,7 +67,7 @@ groups:
           severity: critical
         annotations:
           summary: "The metadata quorum of cluster {{ $labels.cairn_cluster }} has no leader"
-          runbook: docs/runbook.md#quorum-lost
+          runbook: docs/operate/runbook.md#quorum-lost
 
       - alert: CairnBrokerIsolated
         expr: cairn_quorum_contact == 0 and on (cairn_cluster) cairn_quorum_contact == 1
@@ -76,7 +76,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot reach the metadata quorum"
-          runbook: docs/runbook.md#link-down
+          runbook: docs/operate/runbook.md#link-down
 
       - alert: CairnPartitionsOffline
         expr: max by (cairn_cluster) (cairn_partitions_offline and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
@@ -85,7 +85,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions of cluster {{ $labels.cairn_cluster }} have no leader"
-          runbook: docs/runbook.md#partitions-offline
+          runbook: docs/operate/runbook.md#partitions-offline
 
       - alert: CairnPartitionsUnderMinIsr
         expr: max by (cairn_cluster) (cairn_partitions_under_min_isr and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
@@ -94,7 +94,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions of cluster {{ $labels.cairn_cluster }} reject writes with acks=all"
-          runbook: docs/runbook.md#partitions-degraded
+          runbook: docs/operate/runbook.md#partitions-degraded
 
       # CairnBrokerDown covers the partitions of a fenced broker.
       - alert: CairnPartitionsUnderReplicated
@@ -106,7 +106,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} partitions of cluster {{ $labels.cairn_cluster }} have a replica that is out of sync"
-          runbook: docs/runbook.md#partitions-degraded
+          runbook: docs/operate/runbook.md#partitions-degraded
 
       # Compares the cluster's values, so that a broker that replays old events does not raise the alert.
       - alert: CairnRecordsMayBeLost
@@ -117,7 +117,7 @@ groups:
           severity: critical
         annotations:
           summary: "An election in cluster {{ $labels.cairn_cluster }} may have lost acknowledged records"
-          runbook: docs/runbook.md#records-may-be-lost
+          runbook: docs/operate/runbook.md#records-may-be-lost
 
   - name: cairn-disks
     rules:
@@ -128,7 +128,7 @@ groups:
           severity: critical
         annotations:
           summary: "The data directory of {{ $labels.instance }} accepts no appends"
-          runbook: docs/runbook.md#disk-failed
+          runbook: docs/operate/runbook.md#disk-failed
 
       - alert: CairnDiskFull
         expr: cairn_directory_free_bytes < 256 * 1024 * 1024
@@ -137,7 +137,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left"
-          runbook: docs/runbook.md#disk-full
+          runbook: docs/operate/runbook.md#disk-full
 
       - alert: CairnDiskLow
         expr: cairn_directory_free_bytes / cairn_directory_size_bytes < 0.1
@@ -146,7 +146,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} of its space left"
-          runbook: docs/runbook.md#disk-low
+          runbook: docs/operate/runbook.md#disk-low
 
       # Logs grow until retention starts, so a trend counts only on a disk that is more than 60% full.
       - alert: CairnDiskFilling
@@ -158,7 +158,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
-          runbook: docs/runbook.md#disk-filling
+          runbook: docs/operate/runbook.md#disk-filling
 
       - alert: CairnDiskCorrupt
         expr: cairn_damaged_ranges > 0
@@ -167,7 +167,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt record ranges"
-          runbook: docs/runbook.md#disk-corrupt
+          runbook: docs/operate/runbook.md#disk-corrupt
 
       - alert: CairnDiskHung
         expr: cairn_fsync_in_flight_seconds > 10
@@ -175,7 +175,7 @@ groups:
           severity: critical
         annotations:
           summary: "A write or sync on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}"
-          runbook: docs/runbook.md#disk-slow
+          runbook: docs/operate/runbook.md#disk-slow
 
       - alert: CairnDiskSlow
         expr: rate(cairn_fsync_duration_seconds_sum[5m]) / rate(cairn_fsync_duration_seconds_count[5m]) > 0.1
@@ -184,7 +184,7 @@ groups:
           severity: warning
         annotations:
           summary: "A sync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} on average"
-          runbook: docs/runbook.md#disk-slow
+          runbook: docs/operate/runbook.md#disk-slow
 
   - name: cairn-groups
     rules:
@@ -198,7 +198,7 @@ groups:
           severity: warning
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in topic {{ $labels.topic }}"
-          runbook: docs/runbook.md#consumer-lag
+          runbook: docs/operate/runbook.md#consumer-lag
 
       # One deployment of the consumers leaves the window before the alert fires.
       - alert: CairnRebalanceStorm
@@ -208,4 +208,4 @@ groups:
           severity: warning
         annotations:
           summary: "Group {{ $labels.group }} rebalances repeatedly"
-          runbook: docs/runbook.md#rebalance-storm
+          runbook: docs/operate/runbook.md#rebalance-storm

@@ -1,4 +1,4 @@
-# Burn-rate alerts for the SLOs of docs/slos.md, from the metrics of `cairn canary`.
+# Burn-rate alerts for the SLOs of docs/operate/slos.md, from the metrics of `cairn canary`.
 # The error budgets are 0.001 for availability and 0.01 for latency.
 #
 # An alert needs the burn rate in a long and in a short window. The short window ends the alert soon after the errors stop.
@@ -40,7 +40,7 @@ groups:
           severity: critical
         annotations:
           summary: "At this rate, cluster {{ $labels.cairn_cluster }} uses its 30-day availability budget within five days"
-          runbook: docs/runbook.md#availability-budget
+          runbook: docs/operate/runbook.md#availability-budget
 
       - alert: CairnAvailabilityBurnSlow
         expr: cairn:availability_errors:ratio_rate3d > 1 * 0.001 and cairn:availability_errors:ratio_rate6h > 1 * 0.001
@@ -49,7 +49,7 @@ groups:
           severity: warning
         annotations:
           summary: "At this rate, cluster {{ $labels.cairn_cluster }} misses its availability SLO"
-          runbook: docs/runbook.md#availability-budget
+          runbook: docs/operate/runbook.md#availability-budget
 
   - name: cairn-latency
     rules:
@@ -83,7 +83,7 @@ groups:
           severity: critical
         annotations:
           summary: "At this rate, cluster {{ $labels.cairn_cluster }} uses its 30-day latency budget within five days"
-          runbook: docs/runbook.md#latency-budget
+          runbook: docs/operate/runbook.md#latency-budget
 
       - alert: CairnLatencyBurnSlow
         expr: cairn:latency_errors:ratio_rate3d > 1 * 0.01 and cairn:latency_errors:ratio_rate6h > 1 * 0.01
@@ -92,7 +92,7 @@ groups:
           severity: warning
         annotations:
           summary: "At this rate, cluster {{ $labels.cairn_cluster }} misses its latency SLO"
-          runbook: docs/runbook.md#latency-budget
+          runbook: docs/operate/runbook.md#latency-budget
 
   - name: cairn-canary
     rules:
@@ -105,4 +105,4 @@ groups:
           severity: warning
         annotations:
           summary: "No canary probes cluster {{ $labels.cairn_cluster }}, so its SLOs are not measured"
-          runbook: docs/runbook.md#canary-down
+          runbook: docs/operate/runbook.md#canary-down

@@ -1,4 +1,4 @@
-# A secure cluster on Docker Swarm: one broker on each node that has the label cairn=true. See docs/deployment.md.
+# A secure cluster on Docker Swarm: one broker on each node that has the label cairn=true. See docs/operate/deployment.md.
 #
 # CAIRN_IMAGE      the image, in a registry that the nodes can reach
 # CAIRN_QUORUM     the voters, such as 1@node-1,2@node-2,3@node-3; a broker's id is the number that ends its node's host name

@@ -8,7 +8,7 @@ zabbix_export:
     - uuid: 1bfd442540be484c9d338deedb224d58
       template: Cairn by HTTP
       name: Cairn by HTTP
-      description: 'Monitors one Cairn broker through /metrics. See docs/monitoring.md.'
+      description: 'Monitors one Cairn broker through /metrics. See docs/operate/monitoring.md.'
       groups:
         - name: Templates/Cairn
       macros:
@@ -45,7 +45,7 @@ zabbix_export:
               name: 'Cairn: the broker does not respond'
               expression: 'nodata(/Cairn by HTTP/cairn.ready,2m)=1'
               priority: AVERAGE
-              description: 'See docs/runbook.md#scrape-failed'
+              description: 'See docs/operate/runbook.md#scrape-failed'
         - uuid: 37e681da081b4170b6e0951ecef6777d
           name: 'Is the controller'
           key: 'cairn.controller'
@@ -69,7 +69,7 @@ zabbix_export:
               name: 'Cairn: the broker cannot reach the metadata quorum'
               expression: 'max(/Cairn by HTTP/cairn.quorum_contact,#3)=0'
               priority: HIGH
-              description: 'See docs/runbook.md#quorum-lost'
+              description: 'See docs/operate/runbook.md#quorum-lost'
         - uuid: 3d0096f628b848f7a70ca5985b077418
           name: 'Live brokers'
           key: 'cairn.brokers.live'
@@ -194,7 +194,7 @@ zabbix_export:
               name: 'Cairn: the data directory accepts no appends'
               expression: 'last(/Cairn by HTTP/cairn.disk.healthy)=0'
               priority: HIGH
-              description: 'See docs/runbook.md#disk-failed'
+              description: 'See docs/operate/runbook.md#disk-failed'
         - uuid: 75baccd4203f4d2884dcab12bdb560f6
           name: 'Disk size'
           key: 'cairn.disk.size'
@@ -229,7 +229,7 @@ zabbix_export:
               name: 'Cairn: the disk has corrupt records'
               expression: 'min(/Cairn by HTTP/cairn.disk.corrupt_ranges,#3)>0'
               priority: HIGH
-              description: 'See docs/runbook.md#disk-corrupt'
+              description: 'See docs/operate/runbook.md#disk-corrupt'
         - uuid: 3d977492a6af41c2a641803b1bfe86b1
           name: 'Age of the running sync'
           key: 'cairn.disk.sync_age'
@@ -246,7 +246,7 @@ zabbix_export:
               name: 'Cairn: the disk hangs'
               expression: 'last(/Cairn by HTTP/cairn.disk.sync_age)>10'
               priority: HIGH
-              description: 'See docs/runbook.md#disk-slow'
+              description: 'See docs/operate/runbook.md#disk-slow'
         - uuid: 4d876da732bc47e8afe47d2ac4beb4d5
           name: 'Resident memory'
           key: 'cairn.memory'
@@ -311,36 +311,36 @@ zabbix_export:
                   name: 'Cairn: group {#GROUP} is behind in topic {#TOPIC}'
                   expression: 'min(/Cairn by HTTP/cairn.group.lag_seconds["{#GROUP}","{#TOPIC}"],#3)>{$CAIRN.LAG.MAX:"{#GROUP}"} and nodata(/Cairn by HTTP/cairn.group.lag_seconds["{#GROUP}","{#TOPIC}"],5m)=0'
                   priority: WARNING
-                  description: 'See docs/runbook.md#consumer-lag'
+                  description: 'See docs/operate/runbook.md#consumer-lag'
   # Every broker reports the cluster's gauges. Their triggers fire only on the controller, so that a fault is one problem.
   triggers:
     - uuid: fb85fa7ecad94e3e93206a8ec2937572
       name: 'Cairn: a broker is down'
       expression: 'last(/Cairn by HTTP/cairn.controller)=1 and nodata(/Cairn by HTTP/cairn.controller,2m)=0 and min(/Cairn by HTTP/cairn.brokers.fenced,#3)>0'
       priority: HIGH
-      description: 'See docs/runbook.md#broker-down'
+      description: 'See docs/operate/runbook.md#broker-down'
     - uuid: d8c0e8c0436b4054b05946ceec80ab52
       name: 'Cairn: partitions have no leader'
       expression: 'last(/Cairn by HTTP/cairn.controller)=1 and nodata(/Cairn by HTTP/cairn.controller,2m)=0 and min(/Cairn by HTTP/cairn.partitions.offline,#2)>0'
       priority: DISASTER
-      description: 'See docs/runbook.md#partitions-offline'
+      description: 'See docs/operate/runbook.md#partitions-offline'
     - uuid: 2cd6bffece0d490c8c02a3cdf39eec8e
       name: 'Cairn: partitions reject writes with acks=all'
       expression: 'last(/Cairn by HTTP/cairn.controller)=1 and nodata(/Cairn by HTTP/cairn.controller,2m)=0 and min(/Cairn by HTTP/cairn.partitions.under_min_isr,#3)>0'
       priority: HIGH
-      description: 'See docs/runbook.md#partitions-degraded'
+      description: 'See docs/operate/runbook.md#partitions-degraded'
     - uuid: b282d4d5ed244dfc9adad78bf79852cf
       name: 'Cairn: replicas are out of sync'
       expression: 'last(/Cairn by HTTP/cairn.controller)=1 and nodata(/Cairn by HTTP/cairn.controller,2m)=0 and min(/Cairn by HTTP/cairn.partitions.under_replicated,15m)>0 and last(/Cairn by HTTP/cairn.brokers.fenced)=0'
       priority: WARNING
-      description: 'See docs/runbook.md#partitions-degraded'
+      description: 'See docs/operate/runbook.md#partitions-degraded'
     - uuid: a9e7610121374fb49bfbf4e09c83f093
       name: 'Cairn: an election may have lost acknowledged records'
       expression: 'last(/Cairn by HTTP/cairn.controller)=1 and nodata(/Cairn by HTTP/cairn.controller,2m)=0 and last(/Cairn by HTTP/cairn.loss_events)>min(/Cairn by HTTP/cairn.loss_events,1h)'
       priority: DISASTER
-      description: 'See docs/runbook.md#records-may-be-lost'
+      description: 'See docs/operate/runbook.md#records-may-be-lost'
     - uuid: 19d93b252ba448e0b13c883fdffcd3a6
       name: 'Cairn: disk space is low'
       expression: '100*last(/Cairn by HTTP/cairn.disk.free)<{$CAIRN.DISK.FREE.MIN}*last(/Cairn by HTTP/cairn.disk.size)'
       priority: WARNING
-      description: 'See docs/runbook.md#disk-low'
+      description: 'See docs/operate/runbook.md#disk-low'

@@ -1,5 +1,5 @@
 //! Runs unmodified Kafka clients against the real broker (see `interop/README.md`). This test holds all expectations
-//! and generates `docs/kafka-clients.md`.
+//! and generates `docs/reference/kafka-clients.md`.
 
 mod adapter;
 mod clients;
@@ -99,7 +99,7 @@ fn run_independent(mut scenario: Scenario<'_>, started: Instant) -> Result<(Scen
 }
 
 fn check_page(page: &str) -> Result<()> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kafka-clients.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/kafka-clients.md");
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     let (committed, security) = text.split_at(text.find(SECURITY_SECTION).unwrap_or(text.len()));
     if std::env::var_os(WRITE_PAGE).is_some() {
@@ -107,7 +107,7 @@ fn check_page(page: &str) -> Result<()> {
     }
     ensure!(
         committed == page,
-        "docs/kafka-clients.md is not what came out; {WRITE_PAGE}=1 with the same command writes it anew"
+        "docs/reference/kafka-clients.md is not what came out; {WRITE_PAGE}=1 with the same command writes it anew"
     );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The three set-ups of `docs/regions.md`, in network namespaces that are joined by links with delay. Each test prints the
-//! figures of that page. `CAIRN_BIN` may name a directory with the programs to measure.
+//! The three set-ups of `docs/operate/regions.md`, in network namespaces that are joined by links with delay. Each test prints the
+//! figures that it measures. `CAIRN_BIN` may name a directory with the programs to measure.
 
 mod edge;
 mod link;

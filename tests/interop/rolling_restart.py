@@ -24,7 +24,7 @@ from typing import Any
 BROKERS = (1, 2, 3)
 DOWN_SECONDS = 5
 SETTLE_SECONDS = 5
-# The errors that the consumers saw on Apache Kafka 4.3 (docs/operations.md).
+# The errors that the consumers saw in one run on Apache Kafka 4.3, on a busy two-core machine.
 KAFKA_ERRORS = {"franz-go": 0, "sarama": 6, "sarama-rack": 12}
 
 

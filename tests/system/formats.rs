@@ -4,7 +4,7 @@
 //! was written by the same function that this test runs against the current build. Set `WRITE_FIXTURE=DIRECTORY` to
 //! save its output there.
 //!
-//! The modules test feature levels, with the directories of each release in `fixtures/level-N` (`docs/upgrades.md`).
+//! The modules test feature levels, with the directories of each release in `fixtures/level-N` (`docs/internals/development.md`).
 
 mod archive;
 mod brokers;

@@ -74,7 +74,7 @@ class Task:
             sys.exit(f"{self.name} exited with {self.process.returncode} after SIGTERM")
 
     def replace(self) -> None:
-        """Recreates the container, and waits as docs/deployment.md prescribes before the next one may stop."""
+        """Recreates the container, and waits as docs/operate/deployment.md prescribes before the next one may stop."""
         self.stop()
         if not self.uses_node_network:
             self.network.detach(self.container.endpoint)

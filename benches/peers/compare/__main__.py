@@ -21,7 +21,7 @@ from workloads import TARGET, WORKLOADS, Run, System, Workload
 
 # Comparisons that need clusters of their own.
 SCRIPTS = {"transactions": ROOT / "benches/peers/transactions.sh", "security": ROOT / "benches/peers/security.sh"}
-PAGE = ROOT / "docs/performance.md"
+PAGE = ROOT / "docs/reference/performance.md"
 # Kafka is warm once this many consecutive runs were less than this much faster than every earlier one. Three JVMs
 # on a few cores improve by less than the noise from one run to the next, for minutes.
 STEADY_RUNS, STEADY_GAIN = 8, 1.03
@@ -38,7 +38,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--bin", type=Path, help="a directory with cairn and cairn-broker, to skip the build")
     parser.add_argument("--also", action="append", default=[], metavar="NAME=COMMAND", help="another Cairn broker to compare with")
     parser.add_argument("--no-kafka", action="store_true")
-    parser.add_argument("--write", action="store_true", help="update the tables in docs/performance.md, and their chart")
+    parser.add_argument("--write", action="store_true", help="update the tables in docs/reference/performance.md, and their chart")
     options = parser.parse_args()
     if unknown := set(options.workloads) - set(names):
         parser.error(f"unknown workload {unknown.pop()}: choose from {', '.join(names)}")

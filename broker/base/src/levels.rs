@@ -1,4 +1,4 @@
-//! Feature levels: which formats and messages a cluster may use. `docs/upgrades.md` describes them.
+//! Feature levels: which formats and messages a cluster may use. `docs/operate/upgrades.md` describes them.
 //!
 //! * A build reads everything it knows at any level, but writes and sends only what the cluster's level allows.
 //! * A released level never changes its meaning. All features added since the last release share the next level.

@@ -1,4 +1,4 @@
-//! Cairn's HTTP API under `/api/v1` and its web console under `/console/`. `docs/http-api.md` and `docs/console.md` describe them.
+//! Cairn's HTTP API under `/api/v1` and its web console under `/console/`. `docs/build/http-api.md` and `docs/operate/console.md` describe them.
 //!
 //! The crate opens no socket and has no permissions of its own. The broker passes each request to [`Console::handle`], and
 //! the handlers call the gRPC services through a [`Backend`] that acts as the request's sender. The pages use the functions of

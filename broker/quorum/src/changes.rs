@@ -11,7 +11,7 @@ mod tests;
 use cairn_base::ids::{BrokerId, MetadataIndex, TopicId};
 use cairn_metadata::{ClusterState, Command, DiskCondition, Registration, Topic, topic_config::Values};
 
-/// One event. `docs/monitoring.md` lists the kinds and their fields.
+/// One event. `docs/operate/monitoring.md` lists the kinds and their fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Change {
     kind: &'static str,

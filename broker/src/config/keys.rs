@@ -1,5 +1,5 @@
 //! Every configuration key of the broker, in one table: its name, its type, its default and its purpose. [`Config`], flags,
-//! environment variables, the file, `--print-config`, the help text and `docs/configuration.md` are all generated from it.
+//! environment variables, the file, `--print-config`, the help text and `docs/reference/configuration.md` are all generated from it.
 //! No key is required.
 
 use super::types::{CacheBypass, Listen, LogFormat};

@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the table of keys, and checks that the committed page is up to date.
+//! Generates `docs/reference/configuration.md` from the table of keys, and checks that the committed page is up to date.
 
 #![expect(clippy::disallowed_methods, reason = "a page of the repository is not broker data")]
 
@@ -65,6 +65,6 @@ fn page_matches_the_table_of_keys() {
     }
     assert!(
         std::fs::read_to_string(PAGE).is_ok_and(|committed| committed == generated),
-        "docs/configuration.md is out of date: run this test with WRITE_CONFIGURATION_PAGE=1 and commit the page"
+        "docs/reference/configuration.md is out of date: run this test with WRITE_CONFIGURATION_PAGE=1 and commit the page"
     );
 }

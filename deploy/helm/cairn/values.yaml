@@ -1,4 +1,4 @@
-# docs/kubernetes.md describes how to install, secure, upgrade and scale a cluster.
+# docs/operate/kubernetes.md describes how to install, secure, upgrade and scale a cluster.
 
 image:
   # Required: where you pushed the image of deploy/build-image.
@@ -18,7 +18,7 @@ autoscaled: false
 # Installing it needs cluster-wide permissions.
 scaleDownGuard: true
 
-# Broker configuration keys (docs/configuration.md), such as `default-partitions: 6`.
+# Broker configuration keys (docs/reference/configuration.md), such as `default-partitions: 6`.
 config:
   log-format: json
 # More environment variables of the brokers, in Kubernetes's format.

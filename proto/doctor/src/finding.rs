@@ -155,7 +155,7 @@ impl Finding {
             impact: String::new(),
             advice: String::new(),
             command: String::new(),
-            runbook: format!("docs/runbook.md#{}", id.name()),
+            runbook: format!("docs/operate/runbook.md#{}", id.name()),
         }
     }
 

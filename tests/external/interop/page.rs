@@ -6,13 +6,8 @@ use std::fmt::Write as _;
 const HEAD: &str = "\
 # Kafka clients
 
-This page is made by `tests/external/interop.rs`, which fails when it is not what comes out. Each client works with a real broker, unchanged,
-in a process of its own; `tests/interop/README.md` says how it is done and how to repeat it.
-
-* **yes**: tried, and right. Written records are held against what the broker stores, read ones against what is stored, byte for byte.
-* **– with a number**: the client has no such thing, for the reason below.
-
-There is no third value: what fails, fails the test.
+`.ci/extended interop` runs each client against a real broker, compares the records byte for byte, and generates this page.
+A dash marks a feature that the client lacks; its number refers to the reason below.
 ";
 
 const NOTES: &str = "\
@@ -56,11 +51,11 @@ impl Reasons {
 /// Renders the page.
 pub(crate) fn render(reports: &[Report]) -> String {
     let mut page = String::from(HEAD);
-    page += "\n## The clients\n\n| client | version | language |\n|---|---|---|\n";
+    page += "\n## Versions\n\n| client | version | language |\n|---|---|---|\n";
     for Report { info, .. } in reports {
         let _ = writeln!(page, "| {} | {} | {} |", info.client, info.version, info.language);
     }
-    page += "\n## What they do\n\n";
+    page += "\n## Features\n\n";
     let mut reasons = Reasons::default();
     page += &render_table(reports, "", &capabilities(), |report, name| {
         reasons.cell(&report.info.client, report.capabilities.get(name))
@@ -71,8 +66,7 @@ pub(crate) fn render(reports: &[Report]) -> String {
     }
     page.push('\n');
     page += NOTES;
-    page += "\n## Who reads what whom\n\nEvery client reads what every client has written (rows: who wrote). What the reader cannot tell \
-             apart, by the table above, it may.\n\n";
+    page += "\n## Reading across clients\n\nEach client reads the records of each writer, within the limits above.\n\n";
     let writers: Vec<String> = reports.iter().map(|report| report.info.client.clone()).collect();
     page += &render_table(reports, "written by", &writers, |report, writer| {
         Reasons::default().cell(&report.info.client, report.reads.get(writer))
@@ -87,7 +81,7 @@ pub(crate) fn render(reports: &[Report]) -> String {
     page
 }
 
-/// Renders a table with one column per client.
+/// Renders a table with one column per client. Rows that every client passes are listed in a sentence instead.
 fn render_table(
     reports: &[Report],
     corner: &str,
@@ -95,11 +89,22 @@ fn render_table(
     mut cell: impl FnMut(&Report, &str) -> String,
 ) -> String {
     let clients: Vec<_> = reports.iter().map(|report| report.info.client.as_str()).collect();
-    let mut table =
-        format!("| {corner} | {} |\n|---|{}\n", clients.join(" | "), "---|".repeat(clients.len()));
+    let (mut passed, mut table) = (Vec::new(), String::new());
     for row in rows {
         let cells: Vec<_> = reports.iter().map(|report| cell(report, row)).collect();
-        let _ = writeln!(table, "| {row} | {} |", cells.join(" | "));
+        if cells.iter().all(|text| text == "yes") {
+            passed.push(row.as_str());
+        } else {
+            let _ = writeln!(table, "| {row} | {} |", cells.join(" | "));
+        }
     }
-    table
+    let summary = format!("Every client passes: {}.\n", passed.join(", "));
+    if table.is_empty() {
+        return summary;
+    }
+    format!(
+        "{summary}\n| {corner} | {} |\n|---|{}\n{table}",
+        clients.join(" | "),
+        "---|".repeat(clients.len())
+    )
 }

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/migrating-from-kafka.md, and checks that records and a consumer group arrive on Cairn."""
+"""Runs the commands of docs/start/migrating-from-kafka.md, and checks that records and a consumer group arrive on Cairn."""
 
 import argparse
 import os
@@ -15,7 +15,7 @@ from check import TIMEOUT_SECONDS, Cluster, free_ports, running, wait_for
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/migrating-from-kafka.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/start/migrating-from-kafka.md"
 PARTITIONS = 3
 # In each partition, Kafka has deleted the first records, so the two clusters' offsets differ.
 DELETED, BEFORE, DURING, CONSUMED = 100, 500, 100, 590

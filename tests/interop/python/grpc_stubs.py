@@ -1,4 +1,4 @@
-"""Tests the gRPC API through stubs generated from the proto files, as docs/grpc.md describes.
+"""Tests the gRPC API through stubs generated from the proto files, as docs/build/grpc.md describes.
 
 Usage: grpc_stubs.py GRPC_ADDRESSES KAFKA_ADDRESSES, each a comma-separated list for a cluster of three brokers.
 """

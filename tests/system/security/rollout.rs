@@ -1,4 +1,4 @@
-//! Follows docs/security.md to secure a running cluster and to replace its authorities, under load that checks every record.
+//! Follows docs/operate/security.md to secure a running cluster and to replace its authorities, under load that checks every record.
 
 use super::{Directory, PASSWORD, USER, sasl};
 use anyhow::{Context as _, Result, ensure};

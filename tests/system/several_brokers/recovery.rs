@@ -1,4 +1,4 @@
-//! Loss of the majority, `cairn cluster recover`, and the backup and restore procedures of docs/recovery.md.
+//! Loss of the majority, `cairn cluster recover`, and the backup and restore procedures of docs/operate/recovery.md.
 
 use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};

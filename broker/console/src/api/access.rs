@@ -38,7 +38,7 @@ pub(super) struct NewPassword {
     password: String,
 }
 
-/// docs/security.md lists the operations.
+/// docs/operate/security.md lists the operations.
 #[derive(Debug, Deserialize, Serialize, ToSchema, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]

@@ -43,7 +43,7 @@ pub(super) struct Health {
 
 #[derive(Debug, Serialize, ToSchema)]
 struct Finding {
-    /// A stable name, which docs/runbook.md explains.
+    /// A stable name, which docs/operate/runbook.md explains.
     id: &'static str,
     /// `info`, `warning` or `critical`.
     severity: &'static str,

@@ -115,11 +115,11 @@ impl Reason {
     pub fn advice(&self) -> String {
         match self {
             Self::WaitingFor { waiting_for } => format!(
-                "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operations.md.",
+                "Start {}. If that is no longer possible, see \"A partition without a leader\" in docs/operate/operations.md.",
                 format_one_of(waiting_for)
             ),
             Self::Recovering { waiting_for } => format!(
-                "Start {} with all data directories. If that is no longer possible, see \"The election\" in docs/recovery.md.",
+                "Start {} with all data directories. If that is no longer possible, see \"The election\" in docs/operate/recovery.md.",
                 list(waiting_for)
             ),
             Self::NoCompleteReplica { is_automatic: true, .. } => {

@@ -1,5 +1,5 @@
 //! Authentication, authorization, quotas and the audit log, shared by all listeners. Decisions read the newest metadata image.
-//! `docs/security.md` describes the behaviour.
+//! `docs/operate/security.md` describes the behaviour.
 
 mod audit_log;
 mod authorizer;

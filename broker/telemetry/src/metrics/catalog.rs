@@ -1,4 +1,4 @@
-//! Declares every metric with its name, help text and labels. Both a scrape and `docs/metrics.md` are written from these
+//! Declares every metric with its name, help text and labels. Both a scrape and `docs/reference/metrics.md` are written from these
 //! declarations. Released names never change.
 
 use super::{

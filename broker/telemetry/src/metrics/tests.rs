@@ -1,4 +1,4 @@
-//! Checks the rendered text, and generates `docs/metrics.md` from the catalog.
+//! Checks the rendered text, and generates `docs/reference/metrics.md` from the catalog.
 
 #![expect(clippy::disallowed_methods, reason = "a page of the repository is not broker data")]
 
@@ -41,7 +41,7 @@ fn reference_page_matches_the_catalog() {
     }
     assert!(
         std::fs::read_to_string(PAGE).is_ok_and(|committed| committed == generated),
-        "docs/metrics.md is out of date: run this test with WRITE_METRICS_PAGE=1 and commit the page"
+        "docs/reference/metrics.md is out of date: run this test with WRITE_METRICS_PAGE=1 and commit the page"
     );
 }
 

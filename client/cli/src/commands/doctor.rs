@@ -23,7 +23,7 @@ use std::{path::PathBuf, process::ExitCode};
 const EXIT_CODES: &str = "\
 Exit codes: 0 without a warning, 1 with a warning or worse, 3 if no broker responds.
 With --output nagios: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
-docs/runbook.md explains each finding.";
+docs/operate/runbook.md explains each finding.";
 /// The field of a [`Failure`] that holds the severity of the worst finding.
 const SEVERITY_DETAIL: &str = "severity";
 

@@ -25,7 +25,7 @@
     {{- fail "security.insecure turns off TLS and authentication: unset it, or unset users and the Secrets under security" }}
   {{- end }}
 {{- else if not (and $security.brokerSecret $security.adminSecret) }}
-  {{- fail "set security.brokerSecret and security.adminSecret (see docs/kubernetes.md), or security.insecure=true for a trial" }}
+  {{- fail "set security.brokerSecret and security.adminSecret (see docs/operate/kubernetes.md), or security.insecure=true for a trial" }}
 {{- else if and .Values.monitoring.podMonitor (not .Values.monitoring.secret) }}
   {{- fail "on a secure cluster, monitoring.podMonitor needs monitoring.secret, with the login of a user that may describe the cluster" }}
 {{- end }}

@@ -84,7 +84,7 @@ pub(super) fn mixed_versions(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence(versions.iter().map(describe))
             .impact("features of the newer version stay unavailable")
             .remedy(
-                "Finish the rolling upgrade, or roll it back (docs/upgrades.md).",
+                "Finish the rolling upgrade, or roll it back (docs/operate/upgrades.md).",
                 "cairn cluster status",
             ),
     ]

@@ -178,7 +178,7 @@ pub(super) fn slow_links(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence([comparison])
             .impact("writes with acks=all wait for this round trip, and failover takes longer")
             .remedy(
-                format!("Look for a saturated or rerouted link from the host of broker {from}. If the distance is intended, see \"Brokers on slow links\" in docs/operations.md."),
+                format!("Look for a saturated or rerouted link from the host of broker {from}. If the distance is intended, see \"Brokers on slow links\" in docs/operate/operations.md."),
                 format!("ping -c 10 {}", shell_word(host)),
             ),
     ]

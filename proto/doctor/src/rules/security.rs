@@ -31,7 +31,7 @@ pub(super) fn open_listeners(snapshot: &Snapshot) -> Vec<Finding> {
     .evidence(open.map(|(id, listener)| format!("broker {id}: {listener}")))
     .impact("anyone who can reach these addresses may be able to read, change or delete records")
     .remedy(
-        "Secure the listeners as docs/security.md describes, then remove --insecure.",
+        "Secure the listeners as docs/operate/security.md describes, then remove --insecure.",
         "cairn security init --help",
     );
     vec![finding]

@@ -1,4 +1,4 @@
-//! Measures the detectors on seeded, generated series with noise and daily cycles. `docs/runbook.md` has the figures.
+//! Measures the detectors on seeded, generated series with noise and daily cycles. `docs/internals/testing.md` has the figures.
 
 use super::*;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};

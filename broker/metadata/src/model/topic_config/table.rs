@@ -1,5 +1,5 @@
 //! The table of topic settings: every setting of Kafka 4.3, the legacy ones that tools still send, and Cairn's own.
-//! A test compares `docs/topic-settings.md` with it.
+//! A test compares `docs/reference/topic-settings.md` with it.
 
 use super::setting::{
     Kind::{self, Boolean, Choice, GzipLevel, List, Number, OptionalList, Ratio, Replicas, Version},

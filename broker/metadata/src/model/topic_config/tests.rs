@@ -185,6 +185,6 @@ fn manual_lists_every_setting() {
     for Setting { name, broker_name, default, documentation, .. } in SETTINGS {
         let (default, broker_name) = (code(default), code(broker_name.unwrap_or_default()));
         let row = format!("| `{name}` | {default} | {broker_name} | {documentation} |");
-        assert!(page.contains(&row), "docs/topic-settings.md lacks this row:\n{row}");
+        assert!(page.contains(&row), "docs/reference/topic-settings.md lacks this row:\n{row}");
     }
 }

@@ -149,7 +149,7 @@ impl Reconciler {
         let (broker, partition, start, end) = (self.broker, id.partition.get(), stored.start(), stored.end());
         let problem = format!(
             "broker {broker} keeps an unassigned log of {topic}/{partition} with offsets {start}..{end}, because {reason}: \
-             see \"Unassigned logs\" in docs/recovery.md"
+             see \"Unassigned logs\" in docs/operate/recovery.md"
         );
         if self.kept_logs.get(&log) != Some(&problem) {
             tracing::warn!(event = "log_kept", topic_id = %id.topic, partition, "{problem}");

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure>
     output.print(&serde_json::json!({ "lost": lost.to_string() }), || {
         format!(
             "Declared {lost} lost. Start the broker: it copies the missing replicas from other brokers.\n\
-             For partitions without another replica, see \"Several disks\" in docs/operations.md.\n"
+             For partitions without another replica, see \"Several disks\" in docs/operate/operations.md.\n"
         )
     })
 }

@@ -1,4 +1,4 @@
-//! Finds and corrupts a segment in a local broker's data directory. `docs/data-directory.md` describes the layout.
+//! Finds and corrupts a segment in a local broker's data directory. `docs/internals/data-directory.md` describes the layout.
 
 use crate::support::failure::Failure;
 use std::{
