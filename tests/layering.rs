@@ -125,9 +125,6 @@ const ACYCLIC: &[&str] = &[
 /// to add methods to its parent's type.
 const NO_ANCESTOR_ITEMS: &[&str] = &["client/cli/src/"];
 
-/// The cycle rules skip this file, which shares its arguments and `connect` with the rest of `cairn mirror`.
-const CYCLE_EXCEPTION: &str = "client/cli/src/commands/mirror/status.rs";
-
 /// A token that may appear only in files whose path starts with one of the allowed prefixes.
 struct Home {
     word: &'static str,
@@ -533,8 +530,7 @@ fn shortest_path<Node: Copy + Ord>(
 fn cycle_violations(imports: &BTreeSet<Import<'_>>) -> Vec<String> {
     let is_in =
         |directories: &[&str], file: &str| directories.iter().any(|directory| file.starts_with(directory));
-    let checked =
-        imports.iter().filter(|import| is_in(ACYCLIC, import.file) && import.file != CYCLE_EXCEPTION);
+    let checked = imports.iter().filter(|import| is_in(ACYCLIC, import.file));
     let edges = checked.clone().filter_map(Import::siblings).collect();
     let violation = |import: &Import<'_>| {
         if import.from.starts_with(&import.to) && is_in(NO_ANCESTOR_ITEMS, import.file) {

@@ -1,6 +1,8 @@
 //! `cairn mirror`: connects to two clusters, runs `cairn_mirror`, and prints its events.
 
 mod args;
+mod connection;
+mod events;
 mod metrics;
 mod status;
 
@@ -9,31 +11,26 @@ pub(crate) use args::{EXAMPLES, MirrorArgs, allow_topic_named_status};
 use crate::support::{
     exit::Exit,
     failure::Failure,
-    global_args::{CommonOptions as CommandLine, GlobalArgs},
+    global_args::CommonOptions,
     interrupt::Interrupt,
     output::Output,
-    session,
-    table::{bytes, counted, printable},
-    values::{format_timestamp, now_ms},
+    table::{bytes, counted},
     warnings,
 };
 use args::{Clusters, MirrorCommand};
-use cairn_client::Client;
-use cairn_mirror::{Event, Mirror, MirrorError, Side, Status};
-use serde_json::{Value, json};
-use std::time::Duration;
+use cairn_mirror::{Mirror, MirrorError, Side, Status};
+use connection::connect;
+use events::{print, print_event};
+use serde_json::json;
 use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::JoinSet,
-    time::sleep,
 };
 
-const CONNECT_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Runs the mirror or its subcommand.
-pub(crate) async fn run(args: MirrorArgs, line: &mut CommandLine, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(args: MirrorArgs, line: &mut CommonOptions, output: Output) -> Result<(), Failure> {
     match &args.command {
         Some(MirrorCommand::Status(args)) => Box::pin(status::run(args, line, output)).await,
         None => Box::pin(copy(&args, &args.clusters(line)?, output)).await,
@@ -91,43 +88,6 @@ async fn copy(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<
     print(output, json!({ "event": "stopped", "totals": totals }), false, &summary);
     // A script must not take an interrupted copy for a complete one.
     if !waits && *stop.borrow() { Err(Failure::interrupted()) } else { Ok(()) }
-}
-
-/// Connects to one cluster. With `waits`, an unreachable cluster is not an error, because the link may be down.
-async fn connect(global: &GlobalArgs, side: Side, waits: bool, output: Output) -> Result<Client, Failure> {
-    let mut last_reason = String::new();
-    loop {
-        let failure = match Box::pin(session::connect(global)).await {
-            Ok(client) => return Ok(client),
-            Err(failure) => Failure { message: format!("{side}: {}", failure.message), ..failure },
-        };
-        if !waits || failure.exit != Exit::Unreachable {
-            return Err(failure);
-        }
-        if failure.message != last_reason {
-            print_event(output, &Event::Retrying { activity: "connecting", reason: failure.message.clone() });
-            last_reason = failure.message;
-        }
-        sleep(CONNECT_INTERVAL).await;
-    }
-}
-
-fn print_event(output: Output, event: &Event) {
-    print(output, json!(event), event.is_warning(), &event.to_string());
-}
-
-/// Prints one line. In text form, a warning goes to standard error.
-fn print(output: Output, mut event: Value, is_warning: bool, text: &str) {
-    let (now, text) = (now_ms(), printable(text));
-    if is_warning && !output.is_json() {
-        return output.print_note(&format!("{} warning: {text}", format_timestamp(now)));
-    }
-    if let Some(fields) = event.as_object_mut() {
-        fields.insert("timestamp_ms".into(), now.into());
-        fields.insert("message".into(), text.as_str().into());
-    }
-    // A closed log must not stop the copy. The state topic keeps each loss.
-    drop(output.print(&event, || format!("{} {text}\n", format_timestamp(now))));
 }
 
 impl From<MirrorError> for Failure {

@@ -1,12 +1,11 @@
 //! The arguments of `cairn mirror`, and the connection options of its two clusters.
 
-use super::status::StatusArgs;
 use crate::{
     commands::{profile, topic::config::plain_value},
     support::{
         credentials::CredentialArgs,
         failure::Failure,
-        global_args::{CommonOptions as CommandLine, GlobalArgs},
+        global_args::{CommonOptions, GlobalArgs},
         producer_args::CompressionOption,
         values::{self, DurationArg, key_value},
     },
@@ -106,6 +105,26 @@ pub(crate) enum MirrorCommand {
     Status(StatusArgs),
 }
 
+/// Arguments of `mirror status`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Comma-separated gRPC addresses of the cluster that the mirror writes
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = values::address, required_unless_present = "target_profile")]
+    pub(super) target: Vec<String>,
+    /// Profile of the cluster that the mirror writes
+    #[arg(long, value_name = "NAME", value_parser = profile::name)]
+    pub(super) target_profile: Option<String>,
+    /// Show only the mirror with this name
+    #[arg(long, value_parser = profile::name)]
+    pub(super) name: Option<String>,
+    /// Look up the current lag on this source cluster [default: show the lag at the mirror's last commit]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = values::address)]
+    pub(super) lag_from: Vec<String>,
+    /// Like --lag-from, with the source cluster's profile
+    #[arg(long, value_name = "NAME", value_parser = profile::name)]
+    pub(super) lag_from_profile: Option<String>,
+}
+
 /// Disables the subcommand `mirror status` if the arguments name a source, so that they can copy a topic named `status`.
 pub(crate) fn allow_topic_named_status(
     command: clap::Command,
@@ -171,7 +190,7 @@ impl MirrorArgs {
     }
 
     /// Resolves each cluster's addresses, timeouts and credentials. The current profile applies to neither.
-    pub(crate) fn clusters(&self, line: &mut CommandLine) -> Result<Clusters, Failure> {
+    pub(crate) fn clusters(&self, line: &mut CommonOptions) -> Result<Clusters, Failure> {
         if line.broker_source == Some(ValueSource::CommandLine) {
             return Err(
                 Failure::usage("`cairn mirror` does not take --broker").advise("use --source and --target")
@@ -200,7 +219,7 @@ pub(super) fn check_password_variable(clusters: [&GlobalArgs; 2]) -> Result<(), 
 
 /// Returns the global options as they apply to one cluster. Leaves `line.global` as it was.
 pub(super) fn cluster(
-    line: &mut CommandLine,
+    line: &mut CommonOptions,
     side: Side,
     addresses: &[String],
     profile: Option<&str>,

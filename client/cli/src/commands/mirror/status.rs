@@ -1,51 +1,27 @@
 //! `cairn mirror status`: prints each mirrored topic's lag, losses and errors.
 
 use super::{
-    args::{check_password_variable, cluster},
-    connect,
+    args::{StatusArgs, check_password_variable, cluster},
+    connection::connect,
 };
-use crate::{
-    commands::profile,
-    support::{
-        exit::Exit,
-        failure::Failure,
-        global_args::CommonOptions as CommandLine,
-        output::Output,
-        table::{
-            Align::{Left, Right},
-            Table, duration, printable,
-        },
-        values::{self, format_timestamp},
+use crate::support::{
+    exit::Exit,
+    failure::Failure,
+    global_args::CommonOptions,
+    output::Output,
+    table::{
+        Align::{Left, Right},
+        Table, duration, printable,
     },
+    values::format_timestamp,
 };
 use cairn_mirror::{MirrorReport, Side};
-use clap::Args;
 
 /// The text shows this many of a topic's latest losses.
 const LOSSES_SHOWN: usize = 5;
 
-/// Arguments of `mirror status`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct StatusArgs {
-    /// Comma-separated gRPC addresses of the cluster that the mirror writes
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = values::address, required_unless_present = "target_profile")]
-    target: Vec<String>,
-    /// Profile of the cluster that the mirror writes
-    #[arg(long, value_name = "NAME", value_parser = profile::name)]
-    target_profile: Option<String>,
-    /// Show only the mirror with this name
-    #[arg(long, value_parser = profile::name)]
-    name: Option<String>,
-    /// Look up the current lag on this source cluster [default: show the lag at the mirror's last commit]
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = values::address)]
-    lag_from: Vec<String>,
-    /// Like --lag-from, with the source cluster's profile
-    #[arg(long, value_name = "NAME", value_parser = profile::name)]
-    lag_from_profile: Option<String>,
-}
-
 /// Prints one report for each mirror.
-pub(super) async fn run(args: &StatusArgs, line: &mut CommandLine, output: Output) -> Result<(), Failure> {
+pub(super) async fn run(args: &StatusArgs, line: &mut CommonOptions, output: Output) -> Result<(), Failure> {
     let target = cluster(line, Side::Target, &args.target, args.target_profile.as_deref())?;
     let mut source = None;
     if !args.lag_from.is_empty() || args.lag_from_profile.is_some() {
