@@ -14,7 +14,7 @@ use crate::support::{
     global_args::CommonOptions,
     interrupt::Interrupt,
     output::Output,
-    table::{bytes, counted},
+    table::{bytes, counted, printable},
     warnings,
 };
 use args::{Clusters, MirrorCommand};
