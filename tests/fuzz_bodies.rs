@@ -31,7 +31,10 @@ const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
 fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
-    vec(prop_oneof![any::<u8>(), Just(0), Just(0xff), 0_u8..16], 0..600)
+    // `prop_oneof!` would clone the random number generator for every byte.
+    let biased = |[kind, byte]: [u8; 2]| [byte, 0, 0xff, byte % 16][usize::from(kind % 4)];
+    vec(any::<u16>(), 0..600)
+        .prop_map(move |pairs| pairs.into_iter().map(u16::to_le_bytes).map(biased).collect())
 }
 
 fn valid_batch() -> impl Strategy<Value = Vec<u8>> {
