@@ -190,7 +190,8 @@ impl World {
     }
 
     /// With `durability=async`, no leader is elected automatically after all complete replicas shut down uncleanly. The
-    /// operator decides: it waits until all brokers are back and picks the best log.
+    /// operator decides: it waits until all brokers are back and picks the best log. The operator also decides if too few
+    /// logs are trusted, because a rebuilt one stays suspect when its broker crashes right after it rejoined the ISR.
     fn unclean_election(&self, latest: &ClusterState) -> Option<Command> {
         let cleared_at = self.nemesis.faults_cleared_at?;
         if self.env.now().saturating_sub(cleared_at) < UNCLEAN_ELECTION_DELAY {
@@ -199,7 +200,10 @@ impl World {
         partitions_of(latest).into_iter().find_map(|partition| {
             let record = latest.partition(partition)?;
             let leaderless = record.leaderless.as_ref()?;
-            if record.election_durability() != Durability::Async || !record.elr.is_empty() {
+            let with_losses = &self.nemesis.directories.with_losses;
+            let needs_operator = record.election_durability() == Durability::Async
+                || leaderless.log_ends.iter().any(|end| end.suspect && with_losses.contains(&end.broker));
+            if !needs_operator || !record.elr.is_empty() {
                 return None;
             }
             let best = leaderless.log_ends.iter().max_by_key(|end| {

@@ -34,6 +34,8 @@ pub(super) struct DirectoryFaults {
     backups: BTreeMap<BrokerId, (MetadataIndex, FaultyDisk)>,
     /// Whether the cluster has been healthy since it formed, and since the last loss of a directory.
     has_all_replicas: bool,
+    /// The brokers that have lost a directory.
+    pub(super) with_losses: BTreeSet<BrokerId>,
 }
 
 impl World {
@@ -127,6 +129,7 @@ impl World {
     /// Restores the extra directories from a backup of an earlier broker epoch, or replaces one with an empty directory.
     fn lose_directory(&mut self, broker: BrokerId) -> Result<()> {
         self.nemesis.directories.has_all_replicas = false;
+        self.nemesis.directories.with_losses.insert(broker);
         let (disk, latest) = (self.disk_to_change(broker)?, self.env.quorum.latest());
         let epoch = latest.broker(broker).context("no such broker")?.epoch;
         let backup = self.nemesis.directories.backups.remove(&broker);
