@@ -98,10 +98,12 @@ fn kill_while_running(command: &BrokerCommand, address: &str, children: Vec<Chil
             .into_iter()
             .map(|child| threads.spawn(move || finish(child, b"", PRODUCE_TIMEOUT)?.expect_code(0)))
             .collect();
-        let mut kills = 0;
+        let mut kills = 0_usize;
         let mut broker = command.start_at(address)?;
         loop {
-            let until = Instant::now() + Duration::from_millis(random.random_range(80..350));
+            // The intervals grow, so that the producers also make progress on a slow machine.
+            let longest_ms = 350 + 20 * u64::try_from(kills)?;
+            let until = Instant::now() + Duration::from_millis(random.random_range(80..longest_ms));
             while Instant::now() < until && !waiting.iter().all(|thread| thread.is_finished()) {
                 sleep(Duration::from_millis(10));
             }
