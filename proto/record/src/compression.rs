@@ -152,6 +152,12 @@ impl CodecError {
     }
 }
 
+/// Returns the capacity that follows `capacity`. Large buffers take few steps, because the allocator keeps the pages of each
+/// outgrown buffer for a while, whereas capacity that is never written uses no memory.
+fn next_capacity(capacity: usize) -> usize {
+    capacity.saturating_mul(if capacity < 4 << 20 { 2 } else { 32 })
+}
+
 /// Reserves `more_bytes` in `out` without growing its capacity beyond `bytes_max`.
 pub(crate) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) -> Result<(), CodecError> {
     let needed = out.len().saturating_add(more_bytes);
@@ -159,7 +165,7 @@ pub(crate) fn reserve(out: &mut Vec<u8>, more_bytes: usize, bytes_max: usize) ->
         return Err(CodecError::TooLarge);
     }
     if needed > out.capacity() {
-        let wanted = needed.max(out.capacity().saturating_mul(2)).min(bytes_max);
+        let wanted = needed.max(next_capacity(out.capacity())).min(bytes_max);
         out.reserve_exact(wanted - out.len());
     }
     Ok(())
@@ -198,7 +204,7 @@ fn zstd_compress(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
 }
 
 /// Decompresses in one pass directly into the output, so no window is allocated regardless of the declared size. If the
-/// output is too small, retries with twice the capacity, up to the limit.
+/// output is too small, retries with more capacity, up to the limit.
 pub(crate) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<Vec<u8>, CodecError> {
     check_zstd_frames(packed)?;
     let mut context = zstd_safe::DCtx::try_create().ok_or_else(|| CodecError::invalid("out of memory"))?;
@@ -212,8 +218,7 @@ pub(crate) fn zstd_decompress(packed: &[u8], limit: DecompressLimit) -> Result<V
                 if capacity >= limit.bytes_max {
                     return Err(CodecError::TooLarge);
                 }
-                capacity =
-                    capacity.saturating_mul(2).clamp(1024, limit.bytes_max.max(1024)).min(limit.bytes_max);
+                capacity = next_capacity(capacity).max(1024).min(limit.bytes_max);
             }
             Err(code) => return Err(CodecError::invalid(zstd_safe::get_error_name(code))),
         }
