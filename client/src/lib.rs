@@ -64,13 +64,13 @@ mod trace_context;
 mod transaction;
 
 pub use admin::{
-    AbortOutcome, AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus, ConfigEntry, ConfigSource,
-    CreatedTopic, DegradedPartition, DirectoryStatus, DrainProgress, EventBatch, EventReader,
-    FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset, GroupSummary,
-    LevelHold, LogLevel, LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt, OngoingReassignment,
-    OpenTransaction, PartitionDescription, PartitionOffset, PartitionOutcome, Placement, PlacementLimits,
-    QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault, TopicDefaultSource,
-    TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
+    AbortOutcome, AccessChange, AccessOutcome, AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus,
+    ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, DirectoryStatus, DrainProgress, EventBatch,
+    EventReader, FeatureLevelStatus, GroupDescription, GroupKind, GroupLag, GroupMember, GroupOffset,
+    GroupSummary, LevelHold, LogLevel, LogLevels, LossEvent, LossyElection, NewTopic, OffsetAt,
+    OngoingReassignment, OpenTransaction, PartitionDescription, PartitionOffset, PartitionOutcome, Placement,
+    PlacementLimits, QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault,
+    TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
 pub use admin::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use any_error::Error;

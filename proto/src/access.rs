@@ -9,6 +9,8 @@ use std::{fmt, str::FromStr};
 pub const NOT_AUTHORIZED: &str = "not authorized: ";
 /// Starts the message of the status `UNAUTHENTICATED`.
 pub const NOT_AUTHENTICATED: &str = "authentication failed: ";
+/// With the value `true`, this request header lets a change of users or ACLs remove the last administrator.
+pub const FORCE_HEADER: &str = "cairn-force";
 
 impl fmt::Debug for v1::SetPasswordRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -2,16 +2,13 @@
 // SCREENSHOTS names the directory for a picture of every page.
 
 import assert from "node:assert/strict";
-import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import axe from "axe-core";
 import { callAll } from "./grpc.js";
 import { Cluster, eventually, launchBrowser } from "./harness.js";
+import { inspectPage, WIDE } from "./inspection.js";
 
 const MARKUP = `"'><img src=x class=injected></td></code><script>alert(1)</script>`;
-const WIDE = { width: 1280, height: 800 };
-const screenshots = process.env.SCREENSHOTS ?? "target/console";
 // The link rate keeps a reassignment in progress long enough to see it.
 const cluster = new Cluster({ secure: true, linkRate: 3_000_000 });
 const scriptErrors = [];
@@ -56,27 +53,9 @@ async function submit(...details) {
   await Promise.all([page.waitForEvent("load"), attempt(...details)]);
 }
 
-/** Checks the current page with axe in both colour schemes and in a narrow window, and saves pictures of it. */
+/** Checks the current page for its look, for injected markup and for script errors. */
 async function inspect(name) {
-  const variants = [
-    ["narrow", "light", { width: 390, height: 800 }],
-    ["dark", "dark", WIDE],
-    ["light", "light", WIDE],
-  ];
-  await page.evaluate(axe.source);
-  for (const [variant, colorScheme, viewport] of variants) {
-    await page.setViewportSize(viewport);
-    await page.emulateMedia({ colorScheme });
-    await page.screenshot({ path: join(screenshots, `${name}-${variant}.png`), caret: "initial" });
-    const { violations } = await page.evaluate(() => window.axe.run({ preload: false, resultTypes: ["violations"] }));
-    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-    assert.deepEqual(
-      serious.map(({ id, nodes }) => `${id}: ${nodes[0].html}`),
-      [],
-      `${name}, ${variant}`,
-    );
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} scrolls sideways, ${variant}`);
-  }
+  await inspectPage(page, name);
   assert.equal(await page.locator(".injected").count(), 0, `${name} has injected markup`);
   assert.deepEqual(scriptErrors, []);
 }
@@ -281,6 +260,8 @@ test("create a user with an ACL and a quota", async () => {
     await submit("Create ACL", { Principal: "User:viewer", Operation: "read", "Resource type": type, "Resource name": name });
     await row(name).waitFor();
   }
+  await submit("Create ACL", { Principal: "User:veiwer", Operation: "read", "Resource type": "topic", "Resource name": "typo" });
+  await see('there is no user "veiwer"');
   await inspect("acls");
   await open("quotas");
   await submit("Set quota", { Name: "viewer", Quota: "consumer_byte_rate", Value: "1000000" });

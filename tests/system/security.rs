@@ -1,15 +1,23 @@
 //! Listeners, TLS, logins, ACLs and quotas, on brokers that `cairn security init` has set up.
 
 mod bad_input;
+mod before_login;
 mod command_line;
 mod grpc_rules;
 mod http_api;
+mod issuer;
 mod kafka_rules;
 mod logins;
+mod mutation_quota;
+mod names;
 mod permissions;
+mod quorum_loss;
 mod quotas;
+mod revocation;
 mod rollout;
 mod sasl;
+mod single_sign_on;
+mod token_groups;
 mod tokens;
 
 use anyhow::{Context as _, Result, ensure};

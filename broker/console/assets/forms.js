@@ -92,11 +92,20 @@ async function send(form) {
     return toast(done);
   }
   sessionStorage.setItem("toast", done);
+  sessionStorage.setItem("note", response.headers.get("cairn-note") ?? "");
   if (next) location.assign(next.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(field(name))));
   else location.reload();
 }
 
+/** Shows the broker's note on the change that loaded this page. Unlike a toast, it stays. */
+function showNote() {
+  const [element, note] = [document.getElementById("note"), sessionStorage.getItem("note")];
+  sessionStorage.removeItem("note");
+  if (element && note) [element.textContent, element.hidden] = [`Note: ${note}.`, false];
+}
+
 export function startForms() {
+  showNote();
   toast(sessionStorage.getItem("toast") ?? "");
   sessionStorage.removeItem("toast");
   document.addEventListener("click", ({ target }) => {

@@ -57,6 +57,9 @@ fn without_port(address: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
+/// The response header with a note on a change of users or ACLs.
+pub(crate) const NOTE_HEADER: &str = "cairn-note";
+
 /// The response to a CORS preflight request from an allowed origin. It does not allow cookies.
 pub(crate) fn preflight() -> Response {
     let headers = [
@@ -72,7 +75,10 @@ pub(crate) fn add_headers(headers: &mut HeaderMap, partner: Option<HeaderValue>)
     for (name, value) in RESPONSE_HEADERS {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
-    headers.extend(partner.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+    if let Some(origin) = partner {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(NOTE_HEADER));
+    }
 }
 
 #[cfg(test)]

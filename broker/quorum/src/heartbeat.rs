@@ -9,9 +9,10 @@ pub(crate) use receiver::Receiver;
 pub use sender::{Heartbeats, HeartbeatsSetup};
 
 use bytes::Bytes;
-use cairn_base::ids::MetadataIndex;
+use cairn_base::ids::{BrokerId, MetadataIndex};
 use cairn_metadata::{Heartbeat, InboundLinks};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A heartbeat as it is sent.
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,10 +25,13 @@ struct HeartbeatRequest {
 }
 
 /// The controller's response to a heartbeat.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeartbeatResponse {
     /// All live brokers have applied the metadata up to this index.
     pub(crate) applied_everywhere: MetadataIndex,
+    /// The index in each broker's last heartbeat. Builds below level 3 omit the field, and ignore it.
+    #[serde(default)]
+    pub(crate) applied_by_broker: BTreeMap<BrokerId, MetadataIndex>,
 }
 
 fn encode<T: Serialize>(message: &T) -> Bytes {

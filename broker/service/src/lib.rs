@@ -6,6 +6,7 @@ pub mod accept;
 pub mod admin;
 mod admission;
 mod balancer;
+pub mod connection_memory;
 mod consumer_groups;
 #[doc(hidden)]
 pub mod diagnostics;
@@ -17,6 +18,8 @@ mod groups;
 mod image_cache;
 mod offsets_topic;
 mod produce;
+#[doc(hidden)]
+pub mod re2;
 #[doc(hidden)]
 pub mod security;
 pub mod socket;
@@ -30,6 +33,7 @@ pub use admin::broker_configs::{BrokerConfigError, KAFKA_NAMES};
 pub use admin::config_changes::{ConfigChange, ConfigChanges};
 pub use admin::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
 pub use admin::elections::{ElectionError, NamedPartition, UncleanElection};
+pub use admin::log_dirs::LogDirError;
 pub use admin::partitions::{DeleteError, Deletion, DirectorySize, NewPartitions};
 pub use admin::quorum::{QuorumDescription, VoterError};
 pub use admin::reassignments::{DrainProgress, Placement, Reassignment};
@@ -71,10 +75,10 @@ pub use view::{ClusterView, TopicAccessError};
 
 use cairn_base::{
     clock::{Monotonic, SharedClock},
-    ids::{BrokerId, MetadataIndex},
+    ids::BrokerId,
 };
 use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
-use cairn_quorum::Handle;
+use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
 use cairn_telemetry::{
     metrics::{Metrics, PartitionChanges, RequestMeters},
@@ -84,7 +88,7 @@ use image_cache::ImageCache;
 use produce::producer_ids::ProducerIds;
 use status::group_lag::LagTracker;
 use std::{borrow::Borrow, fmt, future::Future, ops::Deref, sync::Arc, time::Duration};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{RwLock, Semaphore};
 
 /// The components of a broker.
 pub struct BrokerParts {
@@ -96,8 +100,8 @@ pub struct BrokerParts {
     pub metadata: Handle,
     /// The images that this broker has applied.
     pub images: AppliedImages,
-    /// The metadata index that every running broker has applied.
-    pub applied_everywhere: watch::Receiver<MetadataIndex>,
+    /// Reports how much of the metadata the other brokers have applied.
+    pub heartbeats: Heartbeats,
     /// The group coordinator.
     pub coordinator: Coordinator,
     /// The transaction coordinator.
@@ -157,6 +161,8 @@ struct Inner {
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
     config_changes: RwLock<()>,
+    /// Has one permit, so that two changes cannot each remove one of the last two administrators.
+    revocations: Semaphore,
 }
 
 impl fmt::Debug for Broker {
@@ -177,6 +183,7 @@ impl Broker {
                 requests: Arc::default(),
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
+                revocations: Semaphore::new(1),
                 balancer: Arc::new(Balancer::new(&parts, started)),
                 partition_summary: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use std::{
     io,
     net::SocketAddr,
+    os::fd::AsFd as _,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -16,7 +17,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
@@ -91,7 +92,11 @@ pub async fn accept_client<S: Transport>(
         return Err(io::ErrorKind::QuotaExceeded.into());
     }
     let socket = accept_tls(stream, client, security.certificates()).await?;
-    security.log_in_implicitly(client).map_err(io::Error::other)?;
+    match security.log_in_implicitly(client) {
+        // Probes need no login, and every other gRPC or HTTP request repeats it and receives the error.
+        Err(crate::security::LoginError::NoQuorum) if client.listener.kind != crate::ListenerKind::Kafka => {}
+        login => drop(login.map_err(io::Error::other)?),
+    }
     Ok(socket)
 }
 
@@ -133,6 +138,17 @@ pub fn poll_readable(socket: &Socket<TcpStream>, context: &mut Context<'_>) -> P
         }
         Either::Right(_) => Poll::Ready(Ok(())),
     }
+}
+
+/// Sets the kernel's memory for received bytes. The kernel no longer adapts it afterwards.
+#[doc(hidden)]
+pub fn set_receive_buffer(socket: &Socket<TcpStream>, bytes: u32) -> io::Result<()> {
+    let stream = match socket {
+        Either::Left(stream) => stream,
+        Either::Right(stream) => stream.get_ref().0,
+    };
+    // Linux doubles the value.
+    TcpSocket::from_std_stream(stream.as_fd().try_clone_to_owned()?.into()).set_recv_buffer_size(bytes / 2)
 }
 
 /// A socket whose first read or write runs the handshake, for HTTP servers that expect a ready connection.

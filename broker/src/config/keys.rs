@@ -37,7 +37,7 @@ pub struct Key {
     pub name: &'static str,
     /// The type of its value.
     pub kind: Kind,
-    /// The default on two cores with at least 1 GiB of memory, as it would be typed.
+    /// The default on two cores with 1 GiB of memory, as it would be typed.
     pub default: &'static str,
     /// The description in `--help`.
     pub help: &'static str,
@@ -91,10 +91,16 @@ settings! {
     internal_tls_key: PathBuf = "internal-tls-key", Kind::Path, "", "PEM private key of internal-tls-cert";
     internal_tls_ca: PathBuf = "internal-tls-ca", Kind::Path, "", "PEM certificates of the authorities that issue the brokers' certificates";
     super_users: String = "super-users", Kind::Text, "", "Principals that ACLs do not restrict, such as User:alice;User:CN=ops";
+    allow_everyone_if_no_acl_found: bool = "allow-everyone-if-no-acl-found", Kind::Switch, "false", "Allow every operation on a resource that no ACL covers, including the cluster; give all brokers the same value";
+    login_quorum_timeout_ms: u64 = "login-quorum-timeout-ms", Kind::Number(0, i64::MAX as u64), "300000", "After this long without contact with the quorum, the broker accepts new logins only for diagnosis; 0: no limit";
     audit_log: PathBuf = "audit-log", Kind::Path, "", "File that receives a JSON line for each login, denial and administrative change";
     oauth_issuer: String = "oauth-issuer", Kind::Text, "", "The iss claim that tokens must have, for auth=oauth";
     oauth_audience: String = "oauth-audience", Kind::Text, "", "The aud claim that tokens must have";
     oauth_jwks: String = "oauth-jwks", Kind::Text, "", "HTTPS URL or file with the keys that sign tokens";
+    oauth_groups_claim: String = "oauth-groups-claim", Kind::Text, "groups", "The claim that lists the groups for ACLs with Group:NAME; dots select a nested claim, as in realm_access.roles";
+    oauth_client_id: String = "oauth-client-id", Kind::Text, "", "The console's client id at oauth-issuer; turns on single sign-on with OpenID Connect";
+    oauth_client_secret_file: PathBuf = "oauth-client-secret-file", Kind::Path, "", "File with the secret of oauth-client-id; empty for a public client";
+    oauth_scopes: String = "oauth-scopes", Kind::Text, "", "Scopes that single sign-on requests besides openid, with commas or spaces between them";
     auth_session_ms_max: u64 = "auth-session-ms-max", Kind::Number(0, i64::MAX as u64), "0", "A client with a password or token must authenticate again after this long; 0: only when its token expires";
     quorum: String = "quorum", Kind::Voters, "", "Voters of a new cluster: comma-separated ID@HOST:PORT of one, three or five brokers, with their internal addresses; empty for a single broker";
     rack: String = "rack", Kind::Name, "", "This broker's rack; the replicas of a partition are spread over racks";
@@ -119,14 +125,15 @@ settings! {
     group_members_max: usize = "group-members-max", Kind::Number(1, 1_000_000), "10000", "Maximum number of members in one group";
 
     connections_max: usize = "connections-max", Kind::Number(1, 1_000_000), "10000", "Maximum connections on each client listener, fewer under a low limit of open files; further ones are closed immediately";
+    connection_memory_bytes_max: usize = "connection-memory-bytes-max", Kind::Number(16 * MIB, 64 * GIB), "536870912", "Memory for client connections, their gRPC calls and flow-control windows, and gRPC requests that are arriving; the broker slows clients down to stay within it. The default is half of the memory";
     kafka_idle_timeout_ms: u64 = "kafka-idle-timeout-ms", Kind::Number(100, 86_400_000), "600000", "A Kafka connection that is idle for this long is closed";
     streams_per_connection_max: u32 = "streams-per-connection-max", Kind::Number(1, 100_000), "256", "Maximum concurrent gRPC calls on one connection; further calls wait in the client";
-    stream_window_bytes: u32 = "stream-window-bytes", Kind::Number(64 * KIB, GIB), "1048576", "HTTP/2 flow-control window of one gRPC call";
+    stream_window_bytes: u32 = "stream-window-bytes", Kind::Number(64 * KIB, GIB), "1048576", "HTTP/2 flow-control window of one gRPC call, while connection-memory-bytes-max has room for it";
     connection_window_bytes: u32 = "connection-window-bytes", Kind::Number(64 * KIB, GIB), "4194304", "HTTP/2 flow-control window of one gRPC connection";
     request_bytes_max: usize = "request-bytes-max", Kind::Number(64 * KIB, GIB), "67108864", "Largest gRPC request; larger ones are rejected";
     kafka_request_bytes_max: usize = "kafka-request-bytes-max", Kind::Number(64 * KIB, GIB), "104857600", "Largest Kafka request; larger ones are rejected";
     decompressed_bytes_max: usize = "decompressed-bytes-max", Kind::Number(MIB, 256 * MIB), "134217728", "Largest size of a produced batch's records after decompression; larger batches are rejected";
-    request_memory_bytes_max: usize = "request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Memory for batches from all clients that are not yet appended; the broker stops reading above it. Requests larger than half of it share a separate budget: this value or kafka-request-bytes-max, whichever is larger. The default follows the cores and the memory";
+    request_memory_bytes_max: usize = "request-memory-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "33554432", "Memory for batches from all clients that are not yet appended; the broker stops reading above it. Requests larger than half of it share a separate budget: this value or kafka-request-bytes-max, whichever is larger, up to a quarter of connection-memory-bytes-max. The default follows the cores and the memory";
     produce_stream_bytes_max: usize = "produce-stream-bytes-max", Kind::Number(64 * KIB, 2 * GIB), "16777216", "Unacknowledged bytes of one gRPC produce stream; the broker stops reading above it. A larger batch is in flight alone";
     produce_stream_requests_max: usize = "produce-stream-requests-max", Kind::Number(1, 1_000_000), "10000", "Unacknowledged requests of one gRPC produce stream; the broker stops reading above it";
     subscriptions_per_stream_max: usize = "subscriptions-per-stream-max", Kind::Number(1, 1_000_000), "100000", "Maximum subscriptions of one fetch stream, and partitions in one offset request of a Kafka consumer";
@@ -138,7 +145,7 @@ settings! {
     request_timeout_ms: u64 = "request-timeout-ms", Kind::Number(1, 3_600_000), "30000", "Timeout for a request that has no deadline of its own";
     keepalive_interval_ms: u64 = "keepalive-interval-ms", Kind::Number(100, 3_600_000), "30000", "Interval between keepalive probes on an idle connection";
     keepalive_timeout_ms: u64 = "keepalive-timeout-ms", Kind::Number(100, 3_600_000), "20000", "A gRPC connection that makes no progress for this long after a keepalive probe is closed";
-    handshake_timeout_ms: u64 = "handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection that has not begun its protocol within this time is closed";
+    handshake_timeout_ms: u64 = "handshake-timeout-ms", Kind::Number(100, 600_000), "10000", "A new connection that has not begun its protocol and logged in within this time is closed";
     shutdown_timeout_ms: u64 = "shutdown-timeout-ms", Kind::Number(0, 3_600_000), "10000", "How long a controlled shutdown waits for requests in flight";
     safe_stop_timeout_ms: u64 = "safe-stop-timeout-ms", Kind::Number(0, 604_800_000), "0", "After SIGTERM, the broker keeps serving until /safe-to-stop?allow-downtime=true would succeed, for at most this long; 0: it stops without that check";
 

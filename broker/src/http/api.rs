@@ -25,6 +25,8 @@ use std::{
 };
 use tonic::Status;
 
+/// The one method that waits for records. A ticket can become void during that wait.
+const READ_METHOD: &str = "/cairn.v1.Records/Read";
 const NOT_SERVED: &str = "this listener does not serve the HTTP API and the console. By default they are served on loopback, or \
                           with authentication; see the key api\n";
 
@@ -82,7 +84,7 @@ impl Connection for ClientConnection {
         let security = services.local.broker.security();
         let credentials = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
         let redeemed = match ticket.filter(|_| credentials.is_none()) {
-            Some(ticket) => security.redeem_ticket(&client, ticket).await,
+            Some(ticket) => security.redeem_ticket(&client, ticket).await.map_err(login_status)?,
             None => None,
         };
         let (session, ticket) = match redeemed {
@@ -103,8 +105,17 @@ impl Connection for ClientConnection {
             Login::Token(token) => {
                 security.ticket_for_token(&self.client, token).await.map_err(login_status)?
             }
+            Login::SingleSignOn { secret, redirect_uri, response } => {
+                let ticket = security.finish_single_sign_on(&self.client, secret, redirect_uri, response);
+                ticket.await.map_err(login_status)?
+            }
         };
         Ok(Ticket { text, lifetime })
+    }
+
+    async fn start_single_sign_on(&self, redirect_uri: &str) -> Result<(String, String), Status> {
+        let security = self.services()?.local.broker.security();
+        security.start_single_sign_on(&self.client, redirect_uri).await.map_err(unavailable)
     }
 }
 
@@ -127,8 +138,7 @@ impl Caller {
         {
             return Err(ended("the login has ended: log in again"));
         }
-        let checked = self.context.principal.session().map(|session| security.check_session(session));
-        checked.unwrap_or(Ok(())).map_err(|end| ended(&end.to_string()))
+        security.check_caller(&self.context).map_err(|end| ended(&end.to_string()))
     }
 
     fn internal_address(&self, broker: BrokerId) -> Result<String, Status> {
@@ -149,6 +159,10 @@ fn unavailable(reason: impl ToString) -> Status {
 impl Backend for Caller {
     fn principal(&self) -> &str {
         self.context.principal.name()
+    }
+
+    fn token_groups(&self) -> &[String] {
+        self.context.principal.groups()
     }
 
     fn has_ticket(&self) -> bool {
@@ -177,11 +191,17 @@ impl Backend for Caller {
     async fn call(&self, Call { broker, method, request, timeout }: Call) -> Result<Bytes, Status> {
         self.check_login().await?;
         let ApiServices { local, peers } = &self.services;
+        local.broker.security().check_method(&self.context.principal, method).map_err(login_status)?;
         let Some(remote) = broker.map(BrokerId).filter(|broker| *broker != local.broker.id()) else {
-            return local.call(self.context.clone(), method, request, timeout).await;
+            let response = local.call(self.context.clone(), method, request, timeout).await;
+            if method == READ_METHOD {
+                self.check_login().await?;
+            }
+            return response;
         };
         let call = DelegatedCall {
             principal: self.principal().to_owned(),
+            groups: self.token_groups().to_vec(),
             client_address: self.client.address.to_string(),
             listener: self.client.listener.name.clone(),
             client_id: self.context.client_id.to_string(),

@@ -2,10 +2,7 @@
 
 use super::{StartError, broker_settings, descriptors::FileBudget, stores::Stores};
 use crate::config::Config;
-use cairn_base::{
-    clock::SharedClock,
-    ids::{DirectoryId, MetadataIndex},
-};
+use cairn_base::{clock::SharedClock, ids::DirectoryId};
 use cairn_coordinator::{
     Coordinator, CoordinatorParts, GroupOptions, Worker,
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
@@ -18,11 +15,12 @@ use cairn_replication::Replicas;
 use cairn_service::{
     Admission, AppliedImages, Broker, BrokerParts, Directories, DirectoryInfo, Limits, Maintenance,
     MaintenanceThread, Readiness, Security, WaitingBroker, accept::ConnectionLimits,
+    connection_memory::ConnectionMemory,
 };
 use cairn_telemetry::{metrics::Metrics, spans::Tracer};
 use std::{sync::Arc, time::Duration};
 use tokio::{
-    sync::{Semaphore, mpsc, watch},
+    sync::{Semaphore, mpsc},
     task::JoinSet,
 };
 use tokio_util::sync::CancellationToken;
@@ -36,7 +34,7 @@ pub(super) struct BrokerSetup<'a> {
     pub(super) metadata: Handle,
     pub(super) replicas: Replicas,
     pub(super) images: AppliedImages,
-    pub(super) applied_everywhere: watch::Receiver<MetadataIndex>,
+    pub(super) heartbeats: cairn_quorum::Heartbeats,
     pub(super) security: Security,
     pub(super) readiness: Readiness,
     pub(super) metrics: Metrics,
@@ -94,7 +92,7 @@ pub(super) fn broker(
         clock: setup.clock,
         metadata: setup.metadata,
         images: setup.images,
-        applied_everywhere: setup.applied_everywhere,
+        heartbeats: setup.heartbeats,
         coordinator,
         transactions,
         replicas: setup.replicas,
@@ -117,8 +115,10 @@ pub(super) fn waiting_broker(
     directories: Directories,
     clock: &SharedClock,
     security: Security,
+    readiness: Readiness,
 ) -> WaitingBroker {
     WaitingBroker {
+        readiness,
         id: directory.meta().broker,
         clock: Arc::clone(clock),
         since: clock.now(),
@@ -165,6 +165,7 @@ fn coordinator_parts(setup: &BrokerSetup<'_>, maintenance: &Maintenance) -> Coor
 
 fn limits(config: &Config) -> Limits {
     Limits {
+        connection_memory_bytes_max: config.connection_memory_bytes_max,
         request_memory_bytes_max: config.request_memory_bytes_max,
         kafka_request_bytes_max: config.kafka_request_bytes_max,
         produce_stream_bytes_max: config.produce_stream_bytes_max,
@@ -184,15 +185,17 @@ fn limits(config: &Config) -> Limits {
     }
 }
 
-/// The options of the client listeners, which share one pool of connections.
+/// The options of the client listeners, which share one pool of connections and one memory budget.
 pub(super) fn listener_options(config: &Config, budget: FileBudget) -> (GrpcOptions, KafkaOptions) {
+    let memory = Arc::new(ConnectionMemory::new(config.connection_memory_bytes_max));
     let limits = ConnectionLimits {
+        memory: Some(Arc::clone(&memory)),
         connections_max: budget.connections_per_listener,
         pool: Arc::new(Semaphore::new(budget.client_connections)),
         open_files_max: budget.open_files_max,
         handshake_timeout: Duration::from_millis(config.handshake_timeout_ms),
     };
-    (grpc_options(config, limits.clone()), kafka_options(config, limits))
+    (grpc_options(config, limits.clone(), memory), kafka_options(config, limits))
 }
 
 /// The options of the Kafka listener.
@@ -207,8 +210,13 @@ fn kafka_options(config: &Config, connections: ConnectionLimits) -> KafkaOptions
 }
 
 /// The options of the gRPC listener.
-fn grpc_options(config: &Config, connections: ConnectionLimits) -> GrpcOptions {
+fn grpc_options(
+    config: &Config,
+    connections: ConnectionLimits,
+    memory: Arc<ConnectionMemory>,
+) -> GrpcOptions {
     GrpcOptions {
+        memory,
         connections,
         streams_per_connection_max: config.streams_per_connection_max,
         request_bytes_max: config.request_bytes_max,
@@ -229,11 +237,15 @@ mod tests {
     async fn large_requests_wait_only_for_each_other() {
         let (clock, images) = (
             cairn_base::clock::SystemClock::shared(),
-            watch::channel(Arc::new(cairn_metadata::ClusterState::new())).1,
+            tokio::sync::watch::channel(Arc::new(cairn_metadata::ClusterState::new())).1,
         );
         let security = Security::new(Default::default(), images, Arc::clone(&clock), Metrics::new());
         let admission = Admission::new(
-            limits(&Config { request_memory_bytes_max: 32 << 20, ..Config::default() }),
+            limits(&Config {
+                request_memory_bytes_max: 32 << 20,
+                connection_memory_bytes_max: 512 << 20,
+                ..Config::default()
+            }),
             clock,
             security,
         );
@@ -244,7 +256,11 @@ mod tests {
         assert!(batches(16 << 20).await.is_ok());
         let mut another = Box::pin(batches(17 << 20));
         assert!(another.as_mut().now_or_never().is_none(), "both do not fit");
-        drop(large);
+        assert_eq!(admission.resize_socket_buffer(None), None);
+        let mut crowd: Vec<_> = (0..1000).map(|_| Box::pin(batches(17 << 20))).collect();
+        assert!(crowd.iter_mut().all(|waiter| tokio::task::unconstrained(waiter).now_or_never().is_none()));
+        assert_eq!(admission.resize_socket_buffer(None), Some(256 << 10));
+        drop((large, crowd));
         assert!(another.await.is_ok());
         assert!(matches!(batches((100 << 20) + 1).await, Err(AdmissionError::LimitExceeded { .. })));
     }

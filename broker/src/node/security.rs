@@ -12,8 +12,8 @@ use cairn_metadata::{ClusterState, Command, NamedEndpoints, ProposeError, Securi
 use cairn_quorum::Handle;
 use cairn_security::jwt::Expected;
 use cairn_service::{
-    Certificates, ListenerPolicy,
-    security::{AuditLog, InternalTls, SecurityOptions, TlsFiles, Tokens},
+    Certificates, ListenerKind, ListenerPolicy,
+    security::{AuditLog, InternalTls, SecurityOptions, SingleSignOn, TlsFiles, Tokens},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,6 +57,11 @@ pub(super) async fn load(
             super_users: super_users(&config.super_users)?,
             session_max: (config.auth_session_ms_max > 0)
                 .then(|| Duration::from_millis(config.auth_session_ms_max)),
+            single_sign_on: single_sign_on(&config, &listeners, tokens.as_ref())?,
+            allow_if_no_acl: config.allow_everyone_if_no_acl_found,
+            login_quorum_timeout: (config.login_quorum_timeout_ms > 0)
+                .then(|| Duration::from_millis(config.login_quorum_timeout_ms)),
+            login_memory_bytes_max: Some(config.connection_memory_bytes_max / 4),
             open_listeners: Vec::new(),
             listeners,
             tokens,
@@ -127,9 +132,33 @@ async fn tokens(config: &Config) -> Result<Option<Tokens>, String> {
         [false, false, false] if source.starts_with("http://") => {
             Err("oauth-jwks must be an https:// URL or a file".into())
         }
-        [false, false, false] => Tokens::new(source, Expected { issuer, audience }).await.map(Some),
+        [false, false, false] => {
+            let groups_claim = config.oauth_groups_claim.clone();
+            Tokens::new(source, Expected { issuer, audience, groups_claim }).await.map(Some)
+        }
         _ => Err("set all of oauth-jwks, oauth-issuer and oauth-audience, or none".into()),
     }
+}
+
+fn single_sign_on(
+    config: &Config,
+    listeners: &[Arc<ListenerPolicy>],
+    tokens: Option<&Tokens>,
+) -> Result<Option<SingleSignOn>, String> {
+    let secret_file =
+        Some(config.oauth_client_secret_file.clone()).filter(|path| !path.as_os_str().is_empty());
+    if config.oauth_client_id.is_empty() {
+        return match secret_file.is_some() || !config.oauth_scopes.is_empty() {
+            true => Err("oauth-client-secret-file and oauth-scopes need oauth-client-id".into()),
+            false => Ok(None),
+        };
+    }
+    let tokens = tokens.ok_or("oauth-client-id needs oauth-jwks, oauth-issuer and oauth-audience")?;
+    if !listeners.iter().any(|listener| listener.kind == ListenerKind::Http && listener.auth.oauth) {
+        return Err("oauth-client-id is set, but no HTTP listener has auth=oauth".into());
+    }
+    SingleSignOn::new(tokens, config.oauth_client_id.clone(), secret_file, config.oauth_scopes.clone())
+        .map(Some)
 }
 
 fn audit_log(path: &Path) -> Result<AuditLog, String> {

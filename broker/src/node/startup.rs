@@ -181,7 +181,7 @@ impl Startup {
         self.cluster_tasks.set_replicas(&stores.replicas);
         let security =
             Security::new(security, stores.metadata.watch(), Arc::clone(&self.clock), self.metrics.clone());
-        self.tasks.spawn(security.clone().run(self.stop_tasks.clone()));
+        self.tasks.spawn(security.clone().run(stores.metadata.clone(), self.stop_tasks.clone()));
         Ok(Recovered { stores, security, directories: components::directories(directory, extra, &self.disk) })
     }
 
@@ -201,6 +201,7 @@ impl Startup {
             directories.clone(),
             &self.clock,
             security.clone(),
+            self.state.readiness.clone(),
         );
         let setup = RegistrationSetup {
             directory,
@@ -269,7 +270,7 @@ impl Startup {
             metadata: metadata.clone(),
             replicas: replicas.clone(),
             images,
-            applied_everywhere: heartbeats.applied_everywhere(),
+            heartbeats: heartbeats.clone(),
             security,
             readiness: self.state.readiness.clone(),
             metrics: self.metrics.clone(),

@@ -25,7 +25,7 @@ pub use reassignments::{
     DrainProgress, LossyElection, OngoingReassignment, PartitionOutcome, Placement, PlacementLimits,
     Reassignment,
 };
-pub use security::{AclList, Quota, User};
+pub use security::{AccessChange, AccessOutcome, AclList, Quota, User};
 pub use telemetry::{ClusterEvent, EventBatch, EventReader, LogLevel, LogLevels};
 pub use topic_defaults::{TopicDefault, TopicDefaultSource, TopicDefaults};
 pub use transactions::{AbortOutcome, OpenTransaction, TransactionDescription};

@@ -1,4 +1,4 @@
-//! Manages users, ACLs and quotas. A change returns once every running broker has applied it.
+//! Manages users, ACLs and quotas. A change waits for the brokers that the controller reaches.
 
 use super::{Admin, call_error, check_code, invalid};
 use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
@@ -7,8 +7,8 @@ use cairn_proto::{
     access,
     v1::{self, security_client::SecurityClient},
 };
-use std::collections::BTreeMap;
-use tonic::{Response, Status};
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 /// The ACLs in one request, so that it stays below the broker's size limit even with the longest names.
 const ACLS_PER_REQUEST: usize = 400;
@@ -45,6 +45,34 @@ pub struct Quota {
     pub values: BTreeMap<String, f64>,
 }
 
+/// A change of users or ACLs, for [`Admin::change_access`]. It has no `Debug` output, because it may hold a password.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub enum AccessChange<'a> {
+    /// Creates a user with this name and password.
+    CreateUser(&'a str, &'a str),
+    /// Gives the user with this name a new password.
+    SetPassword(&'a str, &'a str),
+    /// Deletes the user with this name.
+    DeleteUser(&'a str),
+    /// Adds ACLs.
+    CreateAcls(&'a [Acl]),
+    /// Deletes the ACLs that the filter selects.
+    DeleteAcls(&'a AclFilter),
+    /// Sets whether ACLs apply.
+    SetAclMode(AclMode),
+}
+
+/// The result of an [`AccessChange`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccessOutcome {
+    /// Messages for the operator, such as the brokers that have not confirmed the change, or an unknown user in an ACL.
+    pub notes: BTreeSet<String>,
+    /// The ACLs that the change deleted.
+    pub deleted: Vec<Acl>,
+}
+
 impl Admin {
     async fn security_request<R: Clone, T: Answer, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
@@ -60,6 +88,55 @@ impl Admin {
         let reply = reply.map_err(|error| call_error(&error))?;
         check_code("", reply.error().0.into(), reply.error().1.to_owned())?;
         Ok(reply)
+    }
+
+    /// Changes users or ACLs like the method of the same name, and also returns the broker's notes. With `force`, the change may
+    /// remove the last administrator.
+    ///
+    /// # Errors
+    /// The change is invalid or would remove the last administrator, or see [`AdminError`].
+    pub async fn change_access(
+        &self,
+        change: AccessChange<'_>,
+        force: bool,
+    ) -> Result<AccessOutcome, AdminError> {
+        let mut outcome = AccessOutcome::default();
+        macro_rules! send {
+            ($method:ident, $request:expr) => {{
+                let call = self.security_request(false, $request, |mut client, request| async move {
+                    client.$method(with_force(request, force)).await
+                });
+                let reply = call.await?;
+                outcome.notes.extend(reply.message.lines().map(str::to_owned));
+                reply
+            }};
+        }
+        match change {
+            AccessChange::CreateUser(name, password) | AccessChange::SetPassword(name, password) => {
+                let is_new = matches!(change, AccessChange::CreateUser(..));
+                send!(
+                    set_password,
+                    v1::SetPasswordRequest { name: name.into(), password: password.into(), is_new }
+                );
+            }
+            AccessChange::DeleteUser(name) => {
+                send!(delete_user, v1::DeleteUserRequest { name: name.into() });
+            }
+            AccessChange::CreateAcls(acls) => {
+                acls.iter().try_for_each(Acl::check).map_err(invalid)?;
+                for chunk in acls.chunks(ACLS_PER_REQUEST) {
+                    let acls = chunk.iter().cloned().map(Into::into).collect();
+                    send!(create_acls, v1::CreateAclsRequest { acls });
+                }
+            }
+            AccessChange::DeleteAcls(filter) => {
+                outcome.deleted = acl_list(send!(delete_acls, v1::AclFilter::from(filter.clone())))?.acls;
+            }
+            AccessChange::SetAclMode(mode) => {
+                send!(set_acl_mode, v1::SetAclModeRequest { mode: mode.to_string() });
+            }
+        }
+        Ok(outcome)
     }
 
     /// Lists the users.
@@ -80,7 +157,7 @@ impl Admin {
     /// # Errors
     /// The user exists, or see [`AdminError`].
     pub async fn create_user(&self, name: &str, password: &str) -> Result<(), AdminError> {
-        self.store_password(name, password, true).await
+        self.change_access(AccessChange::CreateUser(name, password), false).await.map(drop)
     }
 
     /// Replaces a user's password. Connections that have logged in with the old one stay open.
@@ -88,29 +165,15 @@ impl Admin {
     /// # Errors
     /// The user does not exist, or see [`AdminError`].
     pub async fn set_password(&self, name: &str, password: &str) -> Result<(), AdminError> {
-        self.store_password(name, password, false).await
-    }
-
-    async fn store_password(&self, name: &str, password: &str, is_new: bool) -> Result<(), AdminError> {
-        let request = v1::SetPasswordRequest { name: name.into(), password: password.into(), is_new };
-        self.security_request(false, request, |mut client, request| async move {
-            client.set_password(request).await
-        })
-        .await
-        .map(drop)
+        self.change_access(AccessChange::SetPassword(name, password), false).await.map(drop)
     }
 
     /// Deletes a user and ends its sessions. Its ACLs and quotas stay.
     ///
     /// # Errors
-    /// The user does not exist, or see [`AdminError`].
+    /// The user does not exist or is the last administrator, or see [`AdminError`].
     pub async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
-        let request = v1::DeleteUserRequest { name: name.into() };
-        self.security_request(false, request, |mut client, request| async move {
-            client.delete_user(request).await
-        })
-        .await
-        .map(drop)
+        self.change_access(AccessChange::DeleteUser(name), false).await.map(drop)
     }
 
     /// Lists the ACLs that `filter` selects. The default filter selects all.
@@ -132,15 +195,7 @@ impl Admin {
     /// # Errors
     /// An ACL is invalid, ACLs are off, or see [`AdminError`]. Of several hundred ACLs, some may have been added.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
-        acls.iter().try_for_each(Acl::check).map_err(invalid)?;
-        for chunk in acls.chunks(ACLS_PER_REQUEST) {
-            let request = v1::CreateAclsRequest { acls: chunk.iter().cloned().map(Into::into).collect() };
-            self.security_request(false, request, |mut client, request| async move {
-                client.create_acls(request).await
-            })
-            .await?;
-        }
-        Ok(())
+        self.change_access(AccessChange::CreateAcls(acls), false).await.map(drop)
     }
 
     /// Deletes the ACLs that `filter` selects, and returns them.
@@ -162,12 +217,7 @@ impl Admin {
     /// # Errors
     /// Enforcing them would lock out the caller, or see [`AdminError`].
     pub async fn set_acl_mode(&self, mode: AclMode) -> Result<(), AdminError> {
-        let request = v1::SetAclModeRequest { mode: mode.to_string() };
-        self.security_request(false, request, |mut client, request| async move {
-            client.set_acl_mode(request).await
-        })
-        .await
-        .map(drop)
+        self.change_access(AccessChange::SetAclMode(mode), false).await.map(drop)
     }
 
     /// Lists all quotas.
@@ -194,17 +244,33 @@ impl Admin {
         set: &[(QuotaKey, f64)],
         remove: &[QuotaKey],
     ) -> Result<(), AdminError> {
-        let request = v1::AlterQuotasRequest {
+        let mut request = v1::AlterQuotasRequest {
             entity: access::entity_parts(entity),
             set: set.iter().map(|(key, value)| (key.to_string(), *value)).collect(),
             remove: remove.iter().map(QuotaKey::to_string).collect(),
         };
-        self.security_request(false, request, |mut client, request| async move {
-            client.alter_quotas(request).await
-        })
-        .await
-        .map(drop)
+        let send = |request: v1::AlterQuotasRequest| {
+            self.security_request(false, request, |mut client, request| async move {
+                client.alter_quotas(request).await
+            })
+        };
+        let newest = QuotaKey::ControllerMutationRate;
+        match send(request.clone()).await {
+            // Removing `QuotaKey::ALL` must also work on a broker that predates this quota.
+            Err(error) if remove.contains(&newest) && error.to_string().contains("unknown quota") => {}
+            result => return result.map(drop),
+        }
+        request.remove.retain(|name| name != newest.name());
+        send(request).await.map(drop)
     }
+}
+
+fn with_force<T>(message: T, force: bool) -> Request<T> {
+    let mut request = Request::new(message);
+    if force {
+        request.metadata_mut().insert(access::FORCE_HEADER, MetadataValue::from_static("true"));
+    }
+    request
 }
 
 fn acl_list(reply: v1::AclsResponse) -> Result<AclList, AdminError> {

@@ -10,7 +10,7 @@ const RECORDS: &str = "topics/present/records";
 
 impl Secured {
     /// Returns clients without credentials, for [`USER`] and for the superuser.
-    fn http(&self) -> Result<[Http; 3]> {
+    pub(super) fn http(&self) -> Result<[Http; 3]> {
         let anonymous = Http::new(self.broker.http_address(), Some(self.files.raw_tls()?));
         let user = anonymous.with("Authorization", &basic(USER, PASSWORD));
         let admin = anonymous.with("Authorization", &basic("admin", &self.files.admin_password()?));
@@ -110,12 +110,8 @@ async fn cookie_and_its_streams_end_when_the_password_changes() -> Result<()> {
 
     admin.ok(&format!("PATCH users/{USER}"), r#"{"password": "another password"}"#).await?;
     assert_eq!(browser.error("GET topics", "").await?, "401 NOT_AUTHENTICATED");
-    // A read that began before the change may still deliver one page.
-    let mut rest = String::new();
-    for _ in 0..2 {
-        admin.ok(&format!("POST {RECORDS}"), r#"{"records": [{}]}"#).await?;
-        rest += &stream.paragraph().await?;
-    }
+    admin.ok(&format!("POST {RECORDS}"), r#"{"records": [{}]}"#).await?;
+    let rest = stream.paragraph().await?;
     assert!(rest.contains("event: problem") && rest.contains("NOT_AUTHENTICATED"), "{rest}");
     Ok(())
 }

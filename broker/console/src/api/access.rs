@@ -6,11 +6,13 @@ use crate::{
     methods::{CREATE_ACLS, DELETE_ACLS, DELETE_USER, LIST_ACLS, LIST_USERS, SET_ACL_MODE, SET_PASSWORD},
     paging::{ListQuery, Page},
     problem::{Problem, Result},
+    safety::NOTE_HEADER,
 };
 use axum::{
     Json,
     extract::{Path, Query},
     http::StatusCode,
+    response::{AppendHeaders, IntoResponse, Response},
 };
 use cairn_access::{Pattern, ResourceType};
 use cairn_proto::v1;
@@ -43,7 +45,7 @@ pub(super) struct NewPassword {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acl {
-    /// `User:NAME` or `User:*`.
+    /// `User:NAME`, `User:*` or `Group:NAME`.
     #[schema(example = "User:app")]
     pub(crate) principal: String,
     #[schema(example = "read")]
@@ -74,6 +76,20 @@ pub(crate) struct Acl {
 pub(crate) struct AclMode {
     /// `off`, `audit` or `enforce`.
     pub(crate) mode: String,
+}
+
+/// A successful change, with one note on each line. The notes become headers, because status 204 has no body.
+pub(super) struct Changed(String);
+
+impl IntoResponse for Changed {
+    fn into_response(self) -> Response {
+        let ascii = |character: char| match character {
+            ' '..='~' => character.to_string(),
+            _ => character.escape_unicode().to_string(),
+        };
+        let notes = self.0.lines().map(|note| (NOTE_HEADER, note.chars().map(ascii).collect::<String>()));
+        (StatusCode::NO_CONTENT, AppendHeaders(notes)).into_response()
+    }
 }
 
 impl From<Acl> for v1::Acl {
@@ -114,9 +130,10 @@ pub(crate) async fn list_users(caller: Caller, Query(query): Query<ListQuery>) -
 pub(super) async fn create_user(
     caller: Caller,
     JsonBody(NewUser { name, password }, _memory): JsonBody<NewUser>,
-) -> Result<StatusCode> {
-    caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: true }).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> Result<Changed> {
+    Ok(Changed(
+        caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: true }).await?.message,
+    ))
 }
 
 /// Change a user's password
@@ -126,17 +143,17 @@ pub(super) async fn set_password(
     caller: Caller,
     Path(name): Path<String>,
     JsonBody(NewPassword { password }, _memory): JsonBody<NewPassword>,
-) -> Result<StatusCode> {
-    caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: false }).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> Result<Changed> {
+    Ok(Changed(
+        caller.call(SET_PASSWORD, v1::SetPasswordRequest { name, password, is_new: false }).await?.message,
+    ))
 }
 
 /// Delete a user
 #[utoipa::path(delete, path = "/users/{user}",
     responses((status = 204, description = "The user's sessions have ended. Its ACLs and quotas stay.")))]
-pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
-    caller.call(DELETE_USER, v1::DeleteUserRequest { name }).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<Changed> {
+    Ok(Changed(caller.call(DELETE_USER, v1::DeleteUserRequest { name }).await?.message))
 }
 
 /// List ACLs
@@ -161,14 +178,13 @@ pub(crate) async fn list_acls(caller: Caller, Query(query): Query<ListQuery>) ->
 
 /// Create an ACL
 #[utoipa::path(post, path = "/acls", request_body = Acl, responses((status = 204, description = "The ACL exists.")))]
-pub(super) async fn create_acl(caller: Caller, JsonBody(acl, _memory): JsonBody<Acl>) -> Result<StatusCode> {
-    caller.call(CREATE_ACLS, v1::CreateAclsRequest { acls: vec![acl.into()] }).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(super) async fn create_acl(caller: Caller, JsonBody(acl, _memory): JsonBody<Acl>) -> Result<Changed> {
+    Ok(Changed(caller.call(CREATE_ACLS, v1::CreateAclsRequest { acls: vec![acl.into()] }).await?.message))
 }
 
 /// Delete one ACL
 #[utoipa::path(delete, path = "/acls", params(Acl), responses((status = 204, description = "The ACL was deleted.")))]
-pub(super) async fn delete_acl(caller: Caller, Query(acl): Query<Acl>) -> Result<StatusCode> {
+pub(super) async fn delete_acl(caller: Caller, Query(acl): Query<Acl>) -> Result<Changed> {
     let acl = v1::Acl::from(acl);
     let filter = v1::AclFilter {
         principal: Some(acl.principal),
@@ -180,9 +196,10 @@ pub(super) async fn delete_acl(caller: Caller, Query(acl): Query<Acl>) -> Result
         permission: Some(acl.permission),
         includes_covering: false,
     };
-    match caller.call(DELETE_ACLS, filter).await?.acls.is_empty() {
+    let deleted = caller.call(DELETE_ACLS, filter).await?;
+    match deleted.acls.is_empty() {
         true => Err(Problem::not_found("there is no such ACL")),
-        false => Ok(StatusCode::NO_CONTENT),
+        false => Ok(Changed(deleted.message)),
     }
 }
 
@@ -198,7 +215,6 @@ pub(crate) async fn get_acl_mode(caller: Caller) -> Result<Json<AclMode>> {
 pub(super) async fn set_acl_mode(
     caller: Caller,
     JsonBody(AclMode { mode }, _memory): JsonBody<AclMode>,
-) -> Result<StatusCode> {
-    caller.call(SET_ACL_MODE, v1::SetAclModeRequest { mode }).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> Result<Changed> {
+    Ok(Changed(caller.call(SET_ACL_MODE, v1::SetAclModeRequest { mode }).await?.message))
 }

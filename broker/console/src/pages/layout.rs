@@ -7,6 +7,9 @@ use crate::{
 };
 use maud::{DOCTYPE, Markup, Render, html};
 
+/// The sidebar names this many of the groups in the user's token.
+const GROUPS_SHOWN: usize = 3;
+
 /// The navigation: each section's heading, with the path and label of its pages.
 const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     (
@@ -62,6 +65,7 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
                 }
                 main #main {
                     p.notice.critical #connection role="alert" hidden {}
+                    p.notice.warning #note role="alert" hidden {}
                     (view.body)
                     p.toast #toast role="status" {}
                 }
@@ -84,11 +88,16 @@ fn navigation(current: &str) -> Markup {
 }
 
 fn account(caller: &Caller) -> Markup {
-    let principal = caller.backend.principal();
+    let (principal, groups) = (caller.backend.principal(), caller.backend.token_groups());
+    let named = groups.iter().take(GROUPS_SHOWN).filter_map(|group| group.strip_prefix("Group:"));
     html! {
         div.account {
             p {
                 strong { (if principal == "User:ANONYMOUS" { "Not logged in" } else { principal.trim_start_matches("User:") }) }
+                @if !groups.is_empty() { span {
+                    "member of " (Vec::from_iter(named).join(", "))
+                    @if groups.len() > GROUPS_SHOWN { " and " (groups.len() - GROUPS_SHOWN) " more" }
+                } }
                 @if let Ok(topology) = caller.backend.topology() { span { "through broker " (topology.local) } }
             }
             @if caller.backend.has_ticket() { (Action::new("DELETE", "session").next("/console/login").button("Log out")) }

@@ -4,7 +4,7 @@ use super::Services;
 use cairn_proto::transactions::TRANSACTIONAL_ID_HEADER;
 use cairn_service::{AdmissionError, Broker, Context};
 use std::time::Duration;
-use tonic::{Extensions, Request, Status, metadata::MetadataMap};
+use tonic::{Extensions, Request, Status, codegen::http::HeaderMap, metadata::MetadataMap};
 
 /// The standard header of gRPC deadlines.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
@@ -14,11 +14,16 @@ const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 impl Services {
     /// The context of a unary call.
     pub(super) fn call_context<T>(&self, request: &Request<T>) -> Context {
-        let timeout = header(request.metadata(), TIMEOUT_HEADER).and_then(parse_timeout);
+        let timeout = timeout_of(request.metadata().as_ref());
         let deadline = timeout
             .map(|timeout| cairn_base::clock::Monotonic(self.broker.clock().now().0.saturating_add(timeout)));
         Context { deadline, ..context_of(request.extensions()) }
     }
+}
+
+/// The timeout that the client has set for a call.
+pub(super) fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    parse_timeout(headers.get(TIMEOUT_HEADER)?.to_str().ok()?)
 }
 
 /// The context of a call, without a deadline.
@@ -27,12 +32,12 @@ pub(super) fn context_of(extensions: &Extensions) -> Context {
     extensions.get::<Context>().expect("the guard gives every call a context").clone()
 }
 
-/// Runs a stream's task until it ends or the caller's session does.
-pub(super) async fn while_logged_in(
+/// Runs a stream's task or a waiting read until it ends or the caller's session does.
+pub(super) async fn while_logged_in<T>(
     broker: &Broker,
     context: &Context,
-    task: impl Future<Output = Result<(), Status>>,
-) -> Result<(), Status> {
+    task: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
     let Some(session) = context.principal.session() else { return task.await };
     tokio::select! {
         biased;
@@ -40,6 +45,11 @@ pub(super) async fn while_logged_in(
         end = broker.security().session_ended(session) => Err(Status::unauthenticated(end.to_string())),
         outcome = task => outcome,
     }
+}
+
+/// Fails if the caller's session has ended. Call it between reading and sending records, because [`while_logged_in`] wakes later.
+pub(super) fn check_logged_in(broker: &Broker, context: &Context) -> Result<(), Status> {
+    broker.security().check_caller(context).map_err(|end| Status::unauthenticated(end.to_string()))
 }
 
 /// The interval of keepalive replies that the client requests, if any.

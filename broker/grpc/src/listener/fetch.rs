@@ -2,7 +2,7 @@
 
 use super::{
     Services,
-    call::{rejection_status, shutting_down, while_logged_in},
+    call::{check_logged_in, rejection_status, shutting_down, while_logged_in},
     convert,
     error_code::{CodeAndMessage, ToErrorCode},
     leader_hint::with_leader_hint,
@@ -95,7 +95,10 @@ impl FetchTask {
                 Event::Disconnected => return Ok(()),
                 Event::Request(None) => self.open = false,
                 Event::Request(Some(request)) => self.apply(request).await,
-                Event::Push((push, delay)) => self.deliver(push, delay).await,
+                Event::Push((push, delay)) => {
+                    check_logged_in(&self.services.broker, &self.context)?;
+                    self.deliver(push, delay).await;
+                }
             }
         }
         Ok(())

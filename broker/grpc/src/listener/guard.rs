@@ -40,6 +40,9 @@ async fn guard_call(State(security): State<Security>, mut request: Request, next
         Err(error) => return login_status(error).into_http(),
     };
     drop(client);
+    if let Err(error) = security.check_method(&context.principal, request.uri().path()) {
+        return login_status(error).into_http();
+    }
     run_as(&security, context, request, |request| next.run(request)).await
 }
 

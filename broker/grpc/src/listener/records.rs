@@ -10,7 +10,12 @@ mod send;
 
 pub(super) use request_guard::RecordsService;
 
-use super::{Services, error_code::ToErrorCode, service_macro::grpc_service};
+use super::{
+    Services,
+    call::{check_logged_in, context_of, while_logged_in},
+    error_code::ToErrorCode,
+    service_macro::grpc_service,
+};
 use crate::peers::LeaderClient;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::clock::Monotonic;
@@ -183,8 +188,11 @@ impl Handler {
         request: Request<v1::ReadRecordsRequest>,
     ) -> Result<Response<v1::ReadRecordsResponse>, Status> {
         let call = self.start_call(&request);
+        let (broker, context) = (&self.services.broker, context_of(request.extensions()));
         let request = request.into_inner();
-        let outcome = async { call?.read(&request).await }.await;
+        let read = Box::pin(async { call?.read(&request).await });
+        let outcome = while_logged_in(broker, &context, async { Ok(read.await) }).await?;
+        check_logged_in(broker, &context)?;
         let response = outcome.unwrap_or_else(|failure| read::rejection(&request, failure));
         self.count_error("fetch", response.error());
         Ok(Response::new(response))

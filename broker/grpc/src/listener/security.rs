@@ -1,17 +1,16 @@
 //! The `Security` service: users, ACLs and quotas.
 
-use super::{
-    Services,
-    error_code::{ToErrorCode as _, success},
-    service_macro::grpc_service,
-};
+use super::{Services, error_code::ToErrorCode as _, service_macro::grpc_service};
 use cairn_access::{Acl, AclFilter, Operation, QuotaKey, QuotaValue, UnknownName};
 use cairn_metadata::SecurityChange;
 use cairn_proto::{
     access,
     v1::{self, security_server::Security},
 };
-use cairn_service::{Context, admin::security::SecurityError};
+use cairn_service::{
+    Context,
+    admin::security::{ChangeMode, Notes, SecurityError},
+};
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
@@ -53,7 +52,8 @@ impl Services {
     }
 
     async fn delete_user(&self, request: Request<v1::DeleteUserRequest>) -> Reply<v1::SecurityResponse> {
-        Ok(outcome(self.broker.delete_user(&self.call_context(&request), request.into_inner().name).await))
+        let (context, mode) = (self.call_context(&request), change_mode(&request));
+        Ok(outcome(self.broker.delete_user(&context, request.into_inner().name, mode).await))
     }
 
     async fn list_acls(&self, request: Request<v1::AclFilter>) -> Reply<v1::AclsResponse> {
@@ -63,27 +63,29 @@ impl Services {
             .map_err(SecurityError::from);
         Ok(self.acls(state.and_then(|state| {
             let filter = AclFilter::try_from(request.into_inner())?;
-            Ok(state.acls.iter().filter(|acl| filter.selects(acl)).cloned().collect())
+            Ok((state.acls.iter().filter(|acl| filter.selects(acl)).cloned().collect(), Notes::new()))
         })))
     }
 
     async fn create_acls(&self, request: Request<v1::CreateAclsRequest>) -> Reply<v1::SecurityResponse> {
-        let context = self.call_context(&request);
+        let (context, mode) = (self.call_context(&request), change_mode(&request));
         let acls: Result<_, UnknownName> = request.into_inner().acls.into_iter().map(Acl::try_from).collect();
-        Ok(self.change(&context, acls.map(SecurityChange::CreateAcls).map_err(Into::into)).await)
+        Ok(self.change(&context, acls.map(SecurityChange::CreateAcls).map_err(Into::into), mode).await)
     }
 
     async fn delete_acls(&self, request: Request<v1::AclFilter>) -> Reply<v1::AclsResponse> {
-        let context = self.call_context(&request);
+        let (context, mode) = (self.call_context(&request), change_mode(&request));
         let deleted = async {
-            Ok(self.broker.delete_acls(&context, &[request.into_inner().try_into()?]).await?.concat())
+            let (acls, notes) =
+                self.broker.delete_acls(&context, &[request.into_inner().try_into()?], mode).await?;
+            Ok((acls.concat(), notes))
         };
         Ok(self.acls(deleted.await))
     }
 
     async fn set_acl_mode(&self, request: Request<v1::SetAclModeRequest>) -> Reply<v1::SecurityResponse> {
         let change = request.get_ref().mode.parse().map(SecurityChange::SetAclMode).map_err(Into::into);
-        Ok(self.change(&self.call_context(&request), change).await)
+        Ok(self.change(&self.call_context(&request), change, ChangeMode::Guarded).await)
     }
 
     async fn list_quotas(&self, request: Request<v1::ListQuotasRequest>) -> Reply<v1::ListQuotasResponse> {
@@ -99,7 +101,9 @@ impl Services {
     }
 
     async fn alter_quotas(&self, request: Request<v1::AlterQuotasRequest>) -> Reply<v1::SecurityResponse> {
-        Ok(self.change(&self.call_context(&request), quota_change(request.into_inner())).await)
+        Ok(self
+            .change(&self.call_context(&request), quota_change(request.into_inner()), ChangeMode::Guarded)
+            .await)
     }
 }
 
@@ -108,14 +112,16 @@ impl Services {
         &self,
         context: &Context,
         change: Result<SecurityChange, SecurityError>,
+        mode: ChangeMode,
     ) -> Response<v1::SecurityResponse> {
-        outcome(async { self.broker.alter_security(context, change?, false).await }.await)
+        outcome(async { self.broker.alter_security(context, change?, mode).await }.await)
     }
 
-    fn acls(&self, acls: Result<Vec<Acl>, SecurityError>) -> Response<v1::AclsResponse> {
+    fn acls(&self, acls: Result<(Vec<Acl>, Notes), SecurityError>) -> Response<v1::AclsResponse> {
         let mut response = v1::AclsResponse::default();
         match acls {
-            Ok(acls) => {
+            Ok((acls, notes)) => {
+                response.message = notes.join("\n");
                 response.acls = acls.into_iter().map(Into::into).collect();
                 response.mode = self.broker.security().state().acl_mode.to_string();
             }
@@ -125,8 +131,16 @@ impl Services {
     }
 }
 
-fn outcome(result: Result<(), SecurityError>) -> Response<v1::SecurityResponse> {
-    let (error, message) = result.map_or_else(|error| error.code_and_message(), |()| success());
+fn change_mode<T>(request: &Request<T>) -> ChangeMode {
+    let is_forced = request.metadata().get(access::FORCE_HEADER).is_some_and(|value| value == "true");
+    if is_forced { ChangeMode::Forced } else { ChangeMode::Guarded }
+}
+
+fn outcome(result: Result<Notes, SecurityError>) -> Response<v1::SecurityResponse> {
+    let (error, message) = result.map_or_else(
+        |error| error.code_and_message(),
+        |notes| (v1::ErrorCode::None.into(), notes.join("\n")),
+    );
     Response::new(v1::SecurityResponse { error, message })
 }
 

@@ -1,14 +1,14 @@
 //! The gRPC service of a broker that is waiting for the quorum. It serves `Status` and rejects all other calls.
 
 use super::{
-    GrpcOptions, call::context_of, cluster::status_response, guard::guarded, identity, incoming, server,
+    GrpcOptions, call::context_of, cluster::status_response, guard::guarded, identity, server::Server,
     service_macro::grpc_service,
 };
 use cairn_proto::v1::{
     StatusRequest, StatusResponse, WatchRequest, WatchResponse,
     cluster_server::{Cluster, ClusterServer},
 };
-use cairn_service::{WaitingBroker, socket::BoundListener};
+use cairn_service::{Readiness, WaitingBroker, socket::BoundListener};
 use cairn_telemetry::metrics::Metrics;
 use futures_util::future::BoxFuture;
 use std::{
@@ -55,15 +55,35 @@ async fn run_server(
         .collect::<io::Result<_>>()
         .map_err(|error| failed(error.to_string()))?;
     let (security, id, metadata) = (broker.security.clone(), broker.id, broker.metadata.clone());
+    let readiness = broker.readiness.clone();
     let routes = guarded(
         axum::Router::new().fallback_service(StatusOnly(ClusterServer::new(WaitingService(broker)))).into(),
         &security,
     );
-    let routes = identity::checked(routes, id, move || metadata.image().cluster);
-    let incoming = incoming(listeners, &options, security, &metrics);
-    // Passing a shutdown signal makes connections close gracefully when this future is dropped.
-    let served = server(&options).add_routes(routes).serve_with_incoming_shutdown(incoming, pending());
-    served.await.map_err(|error| failed(error.to_string()))
+    let explain = move |response: axum::response::Response| ready(explain_failed_login(response, &readiness));
+    let routes = routes.into_axum_router().layer(axum::middleware::map_response(explain));
+    let routes = identity::checked(routes.into(), id, move || metadata.image().cluster);
+    Server { routes, options, security }.run(listeners, &metrics, pending::<()>()).await;
+    Ok(())
+}
+
+/// A waiting broker has only the users in its last snapshot, so it may reject valid credentials. The client should retry, and an
+/// operator needs the reason that `/readyz` also reports.
+fn explain_failed_login(
+    response: axum::response::Response,
+    readiness: &Readiness,
+) -> axum::response::Response {
+    if Status::from_header_map(response.headers())
+        .is_none_or(|status| status.code() != tonic::Code::Unauthenticated)
+    {
+        return response;
+    }
+    let reason = readiness.not_ready_reason().unwrap_or_default();
+    let reason = reason.trim_end_matches('.');
+    Status::resource_exhausted(format!(
+        "this broker cannot confirm the login, because it is not ready: {reason}"
+    ))
+    .into_http()
 }
 
 fn clone_listener(listener: &BoundListener) -> io::Result<BoundListener> {

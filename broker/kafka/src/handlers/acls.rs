@@ -1,6 +1,6 @@
 //! `DescribeAcls`, `CreateAcls` and `DeleteAcls`.
 
-use super::{Call, alter_configs::error_fields};
+use super::Call;
 use crate::error_code::{ApiError, api_error};
 use cairn_access::{Acl, AclFilter, AclMode, Operation, Pattern, PatternType, Permission, ResourceType};
 use cairn_metadata::{SecurityChange, SecurityState};
@@ -12,7 +12,10 @@ use cairn_proto::kafka::{
         DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
     },
 };
-use cairn_service::admin::security::SecurityError;
+use cairn_service::admin::{
+    acl_review::check_new_acl,
+    security::{ChangeMode, Notes, SecurityError},
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The protocol's code for "any value" in a filter.
@@ -61,17 +64,19 @@ pub(super) async fn create(call: &Call, request: CreateAclsRequest) -> CreateAcl
         .map(|creation| admitted.clone().and_then(|_| parse_acl(creation)))
         .collect();
     let valid: Vec<Acl> = parsed.iter().flatten().cloned().collect();
-    let stored = match valid.is_empty() {
-        true => Ok(()),
+    let mut stored = match valid.is_empty() {
+        true => Ok(Notes::new()),
         false => call
             .shared
             .broker
-            .alter_security(&call.context, SecurityChange::CreateAcls(valid), false)
+            .alter_security(&call.context, SecurityChange::CreateAcls(valid), ChangeMode::Guarded)
             .await
             .map_err(api_error),
     };
     let results = parsed.into_iter().map(|acl| {
-        let (error_code, error_message) = error_fields(acl.and_then(|_| stored.clone()));
+        // Only the first result has the notes, which bounds the response.
+        let outcome = acl.and_then(|_| stored.as_mut().map(std::mem::take).map_err(|error| error.clone()));
+        let (error_code, error_message) = outcome_fields(outcome);
         AclCreationResult { error_code, error_message }
     });
     CreateAclsResponse { results: results.collect(), ..Default::default() }
@@ -86,16 +91,23 @@ pub(super) async fn delete(call: &Call, request: DeleteAclsRequest) -> DeleteAcl
         .collect();
     let valid: Vec<AclFilter> = parsed.iter().flatten().cloned().collect();
     let deleted = match valid.is_empty() {
-        true => Ok(Vec::new()),
-        false => call.shared.broker.delete_acls(&call.context, &valid).await.map_err(api_error),
+        true => Ok((Vec::new(), Notes::new())),
+        false => call
+            .shared
+            .broker
+            .delete_acls(&call.context, &valid, ChangeMode::Guarded)
+            .await
+            .map_err(api_error),
     };
-    let mut deleted = deleted.map(Vec::into_iter);
+    let mut notes = deleted.as_ref().ok().and_then(|(_, notes)| message_of(notes));
+    let mut deleted = deleted.map(|(lists, _)| lists.into_iter());
     let results = parsed.into_iter().map(|filter| {
         match filter.and_then(|_| {
             deleted.as_mut().map(|lists| lists.next().unwrap_or_default()).map_err(|error| error.clone())
         }) {
             Ok(acls) => DeleteAclsFilterResult {
                 matching_acls: acls.into_iter().map(encode_deleted).collect(),
+                error_message: notes.take(),
                 ..Default::default()
             },
             Err((error_code, message)) => {
@@ -104,6 +116,16 @@ pub(super) async fn delete(call: &Call, request: DeleteAclsRequest) -> DeleteAcl
         }
     });
     DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }
+}
+
+/// The error code and message of a change. After a success, the message has the notes.
+pub(super) fn outcome_fields(outcome: Result<Notes, ApiError>) -> (ErrorCode, Option<String>) {
+    outcome
+        .map_or_else(|(code, message)| (code, Some(message)), |notes| (ErrorCode::NONE, message_of(&notes)))
+}
+
+fn message_of(notes: &[String]) -> Option<String> {
+    (!notes.is_empty()).then(|| notes.join("\n"))
 }
 
 fn known<T>(value: Option<T>, subject: &str) -> Result<T, ApiError> {
@@ -117,7 +139,7 @@ fn parse_acl(creation: AclCreation) -> Result<Acl, ApiError> {
     let permission = known(Permission::from_code(creation.permission_type), "permission type")?;
     let pattern = Pattern::new(resource_type, creation.resource_name, pattern_type);
     let acl = Acl::new(permission, creation.principal, operation, pattern).host(creation.host);
-    acl.check().map(|()| acl).map_err(|problem| (ErrorCode::INVALID_REQUEST, problem))
+    check_new_acl(&acl).map(|()| acl).map_err(|problem| (ErrorCode::INVALID_REQUEST, problem))
 }
 
 fn parse_filter(request: DescribeAclsRequest) -> Result<AclFilter, ApiError> {

@@ -12,6 +12,7 @@ use cairn_proto::kafka::{
         ValueData,
     },
 };
+use cairn_service::admin::security::ChangeMode;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 
@@ -88,9 +89,11 @@ pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> Alt
     let alter_one = |entry: AlteredEntry| async move {
         let outcome = async {
             admitted.clone()?;
+            let mode = if validate_only { ChangeMode::ValidateOnly } else { ChangeMode::Guarded };
             broker
-                .alter_security(&call.context, parse_change(&entry)?, validate_only)
+                .alter_security(&call.context, parse_change(&entry)?, mode)
                 .await
+                .map(drop)
                 .map_err(api_error)
         };
         let (error_code, error_message) = error_fields(outcome.await);

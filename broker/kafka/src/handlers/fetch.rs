@@ -21,7 +21,7 @@ use cairn_proto::kafka::{
     leader::NodeEndpoint,
 };
 use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
-use cairn_service::{AdmissionError, FetchOnce, NotLeader as _};
+use cairn_service::{AdmissionError, ClusterView, FetchOnce, NotLeader as _};
 use std::time::Duration;
 
 /// The first version that names topics by id.
@@ -61,7 +61,7 @@ async fn read(
     entries: &[Entry],
 ) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), AdmissionError> {
     let broker = &call.shared.broker;
-    let (view, isolation) = (call.view()?, isolation(request.isolation_level));
+    let (mut view, isolation) = (call.view()?, isolation(request.isolation_level));
     let mut requests = Vec::with_capacity(entries.len());
     let mut resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
         Vec::with_capacity(entries.len());
@@ -114,8 +114,31 @@ async fn read(
         let aborted = data.aborted_transactions.filter(|_| isolation == Isolation::ReadCommitted);
         PartitionData { aborted_transactions: aborted, ..data }
     };
-    let results = entries.iter().zip(resolved).map(&mut encode).collect();
+    let mut results: Vec<_> = entries.iter().zip(resolved).map(&mut encode).collect();
+    withhold_revoked(call, &mut view, entries, &mut results);
     Ok((results, hints.endpoints))
+}
+
+/// Removes the records that the client has lost access to since its request arrived. The end of a session causes no error code,
+/// because the client may still authenticate again and repeat the fetch.
+fn withhold_revoked(
+    call: &Call,
+    view: &mut ClusterView<'_>,
+    entries: &[Entry],
+    results: &mut [PartitionData],
+) {
+    let has_ended = call.shared.broker.security().check_caller(&call.context).is_err();
+    if !view.permissions.refresh() && !has_ended {
+        return;
+    }
+    for (entry, data) in entries.iter().zip(results) {
+        if let Err(code) = topic_key(entry, call.version).find(view, Operation::Read) {
+            *data = failed(data.partition_index, code);
+        } else if has_ended {
+            data.records = Some(Bytes::new());
+            data.aborted_transactions.iter_mut().for_each(Vec::clear);
+        }
+    }
 }
 
 /// Groups consecutive partitions of the same topic.
@@ -153,7 +176,7 @@ fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-/// The maximum wait: zero if any partition has an error or a redirect, and never more than the idle timeout.
+/// The maximum wait: zero if any partition has an error or a redirect, and never more than the idle timeout or the session.
 fn max_wait<T>(
     call: &Call,
     request: &FetchRequest,
@@ -164,7 +187,10 @@ fn max_wait<T>(
         return Duration::ZERO;
     }
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    max_wait.min(call.shared.options.idle_timeout)
+    call.shared
+        .broker
+        .security()
+        .wait_within_session(&call.context, max_wait.min(call.shared.options.idle_timeout))
 }
 
 fn topic_key(entry: &Entry, version: i16) -> TopicKey<'_> {

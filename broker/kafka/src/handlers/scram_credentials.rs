@@ -1,6 +1,8 @@
 //! `DescribeUserScramCredentials` and `AlterUserScramCredentials`. All changes of one user succeed or fail together.
+//!
+//! A change removes every verifier that it does not set, because the broker cannot tell whether they belong to the old password.
 
-use super::{Call, alter_configs::error_fields, create_topics::CONCURRENCY};
+use super::{Call, acls::outcome_fields, create_topics::CONCURRENCY};
 use crate::error_code::{ApiError, api_error};
 use cairn_access::{Mechanism, Operation, check_name};
 use cairn_metadata::{SecurityChange, SecurityState, User};
@@ -13,6 +15,7 @@ use cairn_proto::kafka::{
     },
 };
 use cairn_security::scram;
+use cairn_service::admin::security::ChangeMode;
 use futures_util::{StreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,9 +86,9 @@ pub(super) async fn alter(
     let alter_one = |(name, changes): (String, Changes)| async move {
         let outcome = async {
             let change = parse_change(&*state.clone()?, &name, changes)?;
-            broker.alter_security(&call.context, change, false).await.map_err(api_error)
+            broker.alter_security(&call.context, change, ChangeMode::Guarded).await.map_err(api_error)
         };
-        let (error_code, error_message) = error_fields(outcome.await);
+        let (error_code, error_message) = outcome_fields(outcome.await);
         AlteredUser { name, error_code, error_message }
     };
     let results = stream::iter(by_user).map(alter_one).buffered(CONCURRENCY).collect().await;
@@ -95,7 +98,7 @@ pub(super) async fn alter(
 fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<SecurityChange, ApiError> {
     let unacceptable = |problem| (ErrorCode::UNACCEPTABLE_CREDENTIAL, problem);
     check_name("a user name", name).map_err(unacceptable)?;
-    let (mut set, mut remove, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut set, mut seen) = (Vec::new(), BTreeSet::new());
     for (code, new) in changes {
         let mechanism = Mechanism::from_code(code)
             .ok_or_else(|| (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "unknown mechanism".into()))?;
@@ -119,10 +122,7 @@ fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<S
             None if state
                 .users
                 .get(name)
-                .is_some_and(|user| user.credentials.iter().any(|stored| stored.mechanism == mechanism)) =>
-            {
-                remove.push(mechanism);
-            }
+                .is_some_and(|user| user.credentials.iter().any(|stored| stored.mechanism == mechanism)) => {}
             None => {
                 return Err((
                     ErrorCode::RESOURCE_NOT_FOUND,
@@ -131,5 +131,5 @@ fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<S
             }
         }
     }
-    Ok(SecurityChange::AlterUser { name: name.to_owned(), set, remove })
+    Ok(SecurityChange::AlterUser { name: name.to_owned(), set, remove: Mechanism::ALL.to_vec() })
 }

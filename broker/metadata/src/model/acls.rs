@@ -1,9 +1,9 @@
 //! The cluster's ACLs, indexed so that a decision visits only those of the caller that cover the resource. Pure.
 
-use cairn_access::{Acl, Operation, PatternType, Permission, ResourceType};
+use cairn_access::{Acl, Operation, Pattern, PatternType, Permission, ResourceType};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// The principal of ACLs that apply to every client.
 const EVERY_USER: &str = "User:*";
@@ -16,6 +16,8 @@ type ByName = OrdMap<String, OrdSet<Acl>>;
 #[serde(from = "Vec<Acl>", into = "Vec<Acl>")]
 pub struct Acls {
     by_principal: OrdMap<String, ByName>,
+    /// The number of ACLs with each pattern, by the pattern's name.
+    patterns: OrdMap<String, BTreeMap<Pattern, usize>>,
     count: usize,
 }
 
@@ -24,6 +26,8 @@ pub struct Acls {
 pub struct Subject<'a> {
     /// `User:NAME`.
     pub principal: &'a str,
+    /// `Group:NAME` for each group in the client's token, in ascending order.
+    pub groups: &'a [String],
     /// The client's address.
     pub host: Option<IpAddr>,
 }
@@ -41,13 +45,27 @@ impl Acls {
 
     pub(crate) fn insert(&mut self, acl: Acl) {
         let names = self.by_principal.entry(acl.principal.clone()).or_default();
-        self.count += usize::from(names.entry(acl.pattern.name.clone()).or_default().insert(acl).is_none());
+        let pattern = acl.pattern.clone();
+        if names.entry(pattern.name.clone()).or_default().insert(acl).is_none() {
+            self.count += 1;
+            *self.patterns.entry(pattern.name.clone()).or_default().entry(pattern).or_default() += 1;
+        }
     }
 
     pub(crate) fn remove(&mut self, acl: &Acl) {
         let Some(names) = self.by_principal.get_mut(&acl.principal) else { return };
         let Some(acls) = names.get_mut(&acl.pattern.name) else { return };
-        self.count -= usize::from(acls.remove(acl).is_some());
+        if acls.remove(acl).is_none() {
+            return;
+        }
+        self.count -= 1;
+        let mut counts = self.patterns.remove(&acl.pattern.name).unwrap_or_default();
+        if let Some(count) = counts.remove(&acl.pattern).filter(|count| *count > 1) {
+            counts.insert(acl.pattern.clone(), count - 1);
+        }
+        if !counts.is_empty() {
+            self.patterns.insert(acl.pattern.name.clone(), counts);
+        }
         if acls.is_empty() {
             names.remove(&acl.pattern.name);
         }
@@ -74,6 +92,13 @@ impl Acls {
         candidates.filter(applies).map(|acl| acl.permission).min()
     }
 
+    /// Whether any ACL covers the resource, whatever its principal, host and operation.
+    pub fn covers(&self, (resource_type, name): (ResourceType, &str)) -> bool {
+        let mut patterns =
+            prefixes(&self.patterns, name).chain(self.patterns.get("*")).flat_map(BTreeMap::keys);
+        patterns.any(|pattern| pattern.resource_type == resource_type && pattern.covers(name))
+    }
+
     /// Whether the subject may write to at least one topic, existing or not.
     pub fn allows_writing_any_topic(&self, subject: Subject<'_>) -> bool {
         let mut acls = self.of(subject).flat_map(|names| names.values().flatten());
@@ -87,13 +112,28 @@ impl Acls {
     }
 
     fn of<'a>(&'a self, subject: Subject<'a>) -> impl Iterator<Item = &'a ByName> {
-        [subject.principal, EVERY_USER].into_iter().filter_map(|principal| self.by_principal.get(principal))
+        let users = [subject.principal, EVERY_USER].into_iter();
+        users.filter_map(|principal| self.by_principal.get(principal)).chain(self.of_groups(subject.groups))
+    }
+
+    /// A token may list a thousand groups, of which ACLs name a few. Each lookup skips all groups before the next named one.
+    fn of_groups<'a>(&'a self, mut groups: &'a [String]) -> impl Iterator<Item = &'a ByName> {
+        std::iter::from_fn(move || {
+            loop {
+                let (principal, names) = self.by_principal.get_next(groups.first()?)?;
+                let (passed, rest) = groups.split_at(groups.partition_point(|group| group <= principal));
+                groups = rest;
+                if passed.last() == Some(principal) {
+                    return Some(names);
+                }
+            }
+        })
     }
 }
 
 /// Visits the entries whose key is a prefix of `name`, longest first. Each lookup either finds one or skips all lengths at which
 /// there is none.
-fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = &'a OrdSet<Acl>> {
+fn prefixes<'a, T>(names: &'a OrdMap<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
     let mut rest = name;
     std::iter::from_fn(move || {
         while !rest.is_empty() {
@@ -126,10 +166,9 @@ impl From<Acls> for Vec<Acl> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_access::Pattern;
     use proptest::{prelude::*, sample::select};
 
-    const ALICE: Subject<'_> = Subject { principal: "User:alice", host: None };
+    const ALICE: Subject<'_> = Subject { principal: "User:alice", groups: &[], host: None };
 
     fn any_acl() -> impl Strategy<Value = Acl> {
         let kinds = select(vec![ResourceType::Topic, ResourceType::Group]);
@@ -145,6 +184,18 @@ mod tests {
 
     proptest! {
         #[test]
+        fn acls_of_exactly_the_subjects_groups_apply(
+            named in prop::collection::btree_map("Group:[a-c]{1,2}", select(Permission::ALL), 0..6),
+            groups in prop::collection::btree_set("Group:[a-c]{1,2}", 0..6),
+        ) {
+            let acls = named.iter().map(|(group, permission)| Acl::new(*permission, group, Operation::Read, Pattern::topic("t")));
+            let expected = groups.iter().filter_map(|group| named.get(group)).min().copied();
+            let subject = Subject { groups: &Vec::from_iter(groups), ..ALICE };
+            let decision = Acls::from(Vec::from_iter(acls)).decide(subject, Operation::Read, (ResourceType::Topic, "t"));
+            prop_assert_eq!(decision, expected);
+        }
+
+        #[test]
         fn index_decides_like_a_scan(acls in prop::collection::vec(any_acl(), 0..40), name in "[aéè*]{0,4}") {
             let mut set = Acls::from(acls.clone());
             let (removed, kept) = acls.split_at(acls.len() / 3);
@@ -158,6 +209,8 @@ mod tests {
                 .collect();
             let expected = [Permission::Deny, Permission::Allow].into_iter().find(|found| matching.contains(found));
             prop_assert_eq!(set.decide(ALICE, Operation::Describe, (ResourceType::Topic, &name)), expected);
+            let covers = |acl: &Acl| acl.pattern.resource_type == ResourceType::Topic && acl.pattern.covers(&name);
+            prop_assert_eq!(set.covers((ResourceType::Topic, &name)), kept.iter().any(covers));
             prop_assert_eq!(set, Acls::from(kept));
         }
     }

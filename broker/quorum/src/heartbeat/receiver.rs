@@ -77,7 +77,13 @@ impl HeartbeatStream {
         if is_new || has_new_links || state.broker(broker).is_some_and(|record| record.fenced) {
             receiver.changed.notify_one();
         }
-        Ok(encode(&HeartbeatResponse { applied_everywhere: liveness.applied_everywhere(&state, now) }))
+        let applied = state.brokers.iter().filter_map(|(broker, record)| {
+            Some((*broker, liveness.last_heartbeat(*broker, record.epoch)?.applied))
+        });
+        Ok(encode(&HeartbeatResponse {
+            applied_by_broker: applied.collect(),
+            applied_everywhere: liveness.applied_everywhere(&state, now),
+        }))
     }
 }
 

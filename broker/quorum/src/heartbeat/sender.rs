@@ -6,7 +6,7 @@ use crate::{BoxStream, Handle, PeerAddress, PeerStreamKind, PeerTransport, Trans
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, MetadataIndex};
 use cairn_metadata::{ClusterState, DiskCondition, DiskLoad, Heartbeat, InboundLinks, LivenessOptions};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{
         mpsc::{self, error::TrySendError},
@@ -48,6 +48,7 @@ pub struct Heartbeats {
     disk: watch::Sender<DiskCondition>,
     load: watch::Sender<DiskLoad>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
+    applied_by_broker: watch::Receiver<BTreeMap<BrokerId, MetadataIndex>>,
     last_error: watch::Receiver<String>,
 }
 
@@ -58,11 +59,28 @@ impl Heartbeats {
         let (applied_everywhere, applied_receiver) = watch::channel(MetadataIndex(0));
         let (last_error, error_receiver) = watch::channel("it has not answered yet".to_string());
         let (load, load_receiver) = watch::channel(DiskLoad::default());
-        let task = Task { setup, disk: disk_receiver, load: load_receiver, applied_everywhere, last_error };
+        let (by_broker, applied_by_broker) = watch::channel(BTreeMap::new());
+        let task = Task {
+            setup,
+            disk: disk_receiver,
+            load: load_receiver,
+            applied_everywhere,
+            applied_by_broker: by_broker,
+            last_error,
+        };
         let run = async move {
             let _ = stop.run_until_cancelled(task.run()).await;
         };
-        (Self { disk, load, applied_everywhere: applied_receiver, last_error: error_receiver }, run)
+        (
+            Self {
+                disk,
+                load,
+                applied_everywhere: applied_receiver,
+                applied_by_broker,
+                last_error: error_receiver,
+            },
+            run,
+        )
     }
 
     /// Sets the disk condition that heartbeats report.
@@ -84,6 +102,17 @@ impl Heartbeats {
     pub fn applied_everywhere(&self) -> watch::Receiver<MetadataIndex> {
         self.applied_everywhere.clone()
     }
+
+    /// The registered brokers that have not reported to the controller that they have applied `index`.
+    pub fn brokers_before(&self, index: MetadataIndex, image: &ClusterState) -> Vec<BrokerId> {
+        let (everywhere, by_broker) = (*self.applied_everywhere.borrow(), self.applied_by_broker.borrow());
+        let lagging = image.brokers.iter().filter(|(broker, record)| match by_broker.is_empty() {
+            // A controller of an earlier release reports only the minimum of the live brokers.
+            true => record.fenced || everywhere < index,
+            false => by_broker.get(*broker).is_none_or(|applied| *applied < index),
+        });
+        lagging.map(|(broker, _)| *broker).collect()
+    }
 }
 
 struct Task {
@@ -91,6 +120,7 @@ struct Task {
     disk: watch::Receiver<DiskCondition>,
     load: watch::Receiver<DiskLoad>,
     applied_everywhere: watch::Sender<MetadataIndex>,
+    applied_by_broker: watch::Sender<BTreeMap<BrokerId, MetadataIndex>>,
     last_error: watch::Sender<String>,
 }
 
@@ -205,6 +235,7 @@ impl Task {
     fn handle_response(&self, response: &[u8]) -> Result<(), String> {
         let response: HeartbeatResponse =
             serde_json::from_slice(response).map_err(|error| error.to_string())?;
+        self.applied_by_broker.send_replace(response.applied_by_broker);
         self.applied_everywhere.send_replace(response.applied_everywhere);
         Ok(())
     }

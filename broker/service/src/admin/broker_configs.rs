@@ -1,19 +1,22 @@
 //! This broker's settings as clients see them: under Cairn's key names, under Kafka's names, and the topic defaults.
-//! Only the topic defaults can be changed while the broker runs.
+//! Only the topic defaults and the throttles can be changed while the broker runs.
 
 use super::{
     configs::{BrokerSetting, ConfigSource, ConfigSynonym, DescribedConfig},
     kafka_broker_configs::in_larger_units,
+    throttles,
     topic_defaults::describe_defaults,
 };
-use crate::{AdmissionError, Broker, ConfigChanges, Context, TopicError};
+use crate::{Access, AdmissionError, Broker, ConfigChanges, Context, TopicError, with_timeout};
 use cairn_access::Operation;
-use cairn_metadata::{ClusterState, topic_config};
+use cairn_base::ids::BrokerId;
+use cairn_metadata::{ClusterState, ProposeError, topic_config};
 
 /// Pairs of a Kafka setting name and the Cairn key that does the same job. The key's value is reported under that name,
 /// unless `kafka_broker_configs` computes the effective one.
 pub const KAFKA_NAMES: &[(&str, &str)] = &[
     ("advertised.listeners", "advertise-kafka"),
+    ("allow.everyone.if.no.acl.found", "allow-everyone-if-no-acl-found"),
     ("auto.create.topics.enable", "auto-create-topics"),
     ("broker.id", "broker-id"),
     ("broker.rack", "rack"),
@@ -82,7 +85,7 @@ pub enum BrokerConfigError {
         /// The requested name.
         name: String,
     },
-    /// The change to the topic defaults failed.
+    /// The change to the topic defaults or the throttles failed.
     #[error(transparent)]
     Defaults(#[from] TopicError),
 }
@@ -166,6 +169,7 @@ impl Broker {
         Ok(defaults
             .map(|(_, config)| config)
             .filter(|config| config.source() == ConfigSource::Cluster)
+            .chain(throttles::describe(&self.image(), None))
             .collect())
     }
 
@@ -174,10 +178,11 @@ impl Broker {
         let mut computed = self.kafka_broker_configs(image);
         computed.extend(in_larger_units(&defaults));
         computed.extend(defaults.into_iter().map(|(_, config)| config));
+        computed.extend(throttles::describe(image, Some(self.id())));
         describe_all(self.settings(), &computed)
     }
 
-    /// Changes the settings of the whole cluster. Only topic defaults can change at run time.
+    /// Changes the settings of the whole cluster. Only topic defaults and throttles can change at run time.
     ///
     /// # Errors
     /// See [`BrokerConfigError`].
@@ -187,14 +192,11 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), BrokerConfigError> {
-        let image = self.image_for(context, Operation::AlterConfigs)?;
-        let changes = changes.without_unknown_resets(is_topic_default);
-        self.check_only_defaults(&image, &changes)?;
-        Ok(self.alter_topic_defaults(context, changes, validate_only).await?)
+        self.alter_configs_of(None, context, changes, validate_only).await
     }
 
-    /// Changes the settings of this broker. That is possible only if it is the whole cluster: an operator who shortens
-    /// the retention on one of several brokers does not expect all of them to delete records.
+    /// Changes the settings of this broker. Topic defaults change only if it is the whole cluster: an operator who
+    /// shortens the retention on one of several brokers does not expect all of them to delete records.
     ///
     /// # Errors
     /// See [`BrokerConfigError`].
@@ -204,15 +206,36 @@ impl Broker {
         changes: ConfigChanges,
         validate_only: bool,
     ) -> Result<(), BrokerConfigError> {
-        let image = self.image_for(context, Operation::AlterConfigs)?;
-        if image.brokers.len() <= 1 {
-            return self.alter_cluster_configs(context, changes, validate_only).await;
+        self.alter_configs_of(Some(self.id()), context, changes, validate_only).await
+    }
+
+    /// Topic defaults and throttles are separate commands. Both are validated before either is committed.
+    async fn alter_configs_of(
+        &self,
+        broker: Option<BrokerId>,
+        context: &Context,
+        mut changes: ConfigChanges,
+        validate_only: bool,
+    ) -> Result<(), BrokerConfigError> {
+        let timeout = self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
+        let image = self.image();
+        let throttle = throttles::extract(&mut changes, &image, broker).map_err(TopicError::from)?;
+        if let Some(command) = &throttle {
+            image.check(command).map_err(|rejection| TopicError::from(ProposeError::Rejected(rejection)))?;
         }
-        // A broker has no run-time settings of its own, so every reset succeeds.
-        let changes = changes.without_unknown_resets(|_| false);
+        let is_cluster = broker.is_none() || image.brokers.len() <= 1;
+        // One of several brokers has no topic defaults of its own, so every reset succeeds.
+        let changes = changes.without_unknown_resets(|name| is_cluster && is_topic_default(name));
         self.check_only_defaults(&image, &changes)?;
-        let first = changes.names().first().map(|name| (*name).to_owned());
-        first.map_or(Ok(()), |name| Err(BrokerConfigError::ClusterWide { name }))
+        if is_cluster {
+            self.alter_topic_defaults(context, changes, validate_only).await?;
+        } else if let Some(name) = changes.names().first() {
+            return Err(BrokerConfigError::ClusterWide { name: (*name).to_owned() });
+        }
+        if let Some(command) = throttle.filter(|_| !validate_only) {
+            with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??;
+        }
+        Ok(())
     }
 
     fn check_only_defaults(

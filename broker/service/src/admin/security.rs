@@ -1,15 +1,30 @@
-//! Lists and changes users, ACLs and quotas. A change returns once every running broker has applied it, so the caller can rely on
-//! it at any broker.
+//! Lists and changes users, ACLs and quotas. A change waits for the other brokers, and names those that have not confirmed it.
 
-use super::audit::Audit;
+use super::{acl_review, audit::Audit};
 use crate::{Access, AdmissionError, Broker, Context, TopicError, with_timeout};
-use cairn_access::{Acl, AclFilter, AclMode, Mechanism, Operation};
+use cairn_access::{Acl, AclFilter, AclMode, Mechanism, Operation, ResourceType};
 use cairn_base::ids::MetadataIndex;
-use cairn_metadata::{Command, ProposeError, SecurityChange, SecurityState};
+use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, SecurityState};
 use std::{sync::Arc, time::Duration};
 
 /// A longer password would not fit into a login request.
 const PASSWORD_BYTES_MAX: usize = 1024;
+/// How long a committed change waits for a live broker, whose disk may be blocked.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How to make a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeMode {
+    /// Checks the change without making it.
+    ValidateOnly,
+    /// Rejects a change that removes the last administrator.
+    Guarded,
+    /// Allows removing the last administrator.
+    Forced,
+}
+
+/// What the caller should know about a successful change. Each note is one line.
+pub type Notes = Vec<String>;
 
 /// Why users, ACLs or quotas were not listed or changed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -54,7 +69,7 @@ impl Broker {
         name: String,
         password: String,
         is_new: bool,
-    ) -> Result<(), SecurityError> {
+    ) -> Result<Notes, SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
         if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\0') {
             return Err(SecurityError::Invalid(format!(
@@ -70,16 +85,26 @@ impl Broker {
         let derived =
             tokio::task::spawn_blocking(move || cairn_security::scram::credentials(&password)).await;
         let set = derived.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
-        self.alter_security(context, SecurityChange::AlterUser { name, set, remove: Vec::new() }, false).await
+        self.alter_security(
+            context,
+            SecurityChange::AlterUser { name, set, remove: Vec::new() },
+            ChangeMode::Guarded,
+        )
+        .await
     }
 
     /// Deletes a user, which ends its sessions.
     #[doc(hidden)]
-    pub async fn delete_user(&self, context: &Context, name: String) -> Result<(), SecurityError> {
+    pub async fn delete_user(
+        &self,
+        context: &Context,
+        name: String,
+        mode: ChangeMode,
+    ) -> Result<Notes, SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
         self.expect_user(&name, true)?;
         let change = SecurityChange::AlterUser { name, set: Vec::new(), remove: Mechanism::ALL.to_vec() };
-        self.alter_security(context, change, false).await
+        self.alter_security(context, change, mode).await
     }
 
     fn expect_user(&self, name: &str, must_exist: bool) -> Result<(), SecurityError> {
@@ -97,7 +122,8 @@ impl Broker {
         &self,
         context: &Context,
         filters: &[AclFilter],
-    ) -> Result<Vec<Vec<Acl>>, SecurityError> {
+        mode: ChangeMode,
+    ) -> Result<(Vec<Vec<Acl>>, Notes), SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
         self.check_item_count(filters.len())?;
         let (state, filters) = (self.security().state(), filters.to_vec());
@@ -115,34 +141,68 @@ impl Broker {
         };
         let selected =
             tokio::task::spawn_blocking(select).await.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
-        self.alter_security(context, SecurityChange::DeleteAcls(selected.concat()), false).await?;
-        Ok(selected)
+        let notes = self.alter_security(context, SecurityChange::DeleteAcls(selected.concat()), mode).await?;
+        Ok((selected, notes))
     }
 
-    /// Makes a change, or with `validate_only` checks it.
+    /// Makes a change of users, ACLs or quotas.
     #[doc(hidden)]
     pub async fn alter_security(
         &self,
         context: &Context,
         change: SecurityChange,
-        validate_only: bool,
-    ) -> Result<(), SecurityError> {
-        let timeout = self.admit_security_change(context, &change)?;
-        let (audit, command) = ((!validate_only).then(|| audit_of(&change)), Command::AlterSecurity(change));
-        let Some(audit) = audit else {
-            return Ok(self
-                .metadata()
-                .image()
-                .check(&command)
-                .map(drop)
-                .map_err(|rejection| TopicError::Propose(ProposeError::Rejected(rejection)))?);
+        mode: ChangeMode,
+    ) -> Result<Notes, SecurityError> {
+        let change = change.at_level(self.metadata().image().feature_level);
+        let (timeout, started) = (self.admit_security_change(context, &change)?, self.clock().now());
+        if mode == ChangeMode::ValidateOnly {
+            let checked = self.metadata().image().check(&Command::AlterSecurity(change));
+            checked.map_err(|rejection| TopicError::Propose(ProposeError::Rejected(rejection)))?;
+            return Ok(Notes::new());
+        }
+        let mut notes = match &change {
+            SecurityChange::CreateAcls(acls) => acl_review::notes(acls, &self.security().state()),
+            _ => Notes::new(),
         };
-        let commit = async {
-            let committed = audit.run(self.metadata().propose(command)).await?;
-            self.wait_applied_everywhere(committed.index).await;
-            Ok::<_, TopicError>(())
-        };
-        Ok(with_timeout(timeout, commit).await.ok_or(TopicError::TimedOut)??)
+        let commit = audit_of(&change).run(self.commit_security_change(context, change, mode));
+        let index = with_timeout(timeout, commit).await.ok_or(TopicError::TimedOut)??;
+        let time_left = timeout.saturating_sub(self.clock().now().since(started));
+        notes.extend(self.await_confirmations(index, CONFIRMATION_TIMEOUT.min(time_left / 2)).await);
+        Ok(notes)
+    }
+
+    async fn commit_security_change(
+        &self,
+        context: &Context,
+        change: SecurityChange,
+        mode: ChangeMode,
+    ) -> Result<MetadataIndex, SecurityError> {
+        let may_revoke = may_revoke_administration(&change);
+        let _permit = if may_revoke { self.inner.revocations.acquire().await.ok() } else { None };
+        let command = Command::AlterSecurity(change);
+        if may_revoke && mode != ChangeMode::Forced {
+            self.keep_an_administrator(context, &command)?;
+        }
+        Ok(self.metadata().propose(command).await.map_err(TopicError::from)?.index)
+    }
+
+    fn keep_an_administrator(&self, context: &Context, command: &Command) -> Result<(), SecurityError> {
+        let before = self.metadata().image();
+        let mut after = ClusterState::clone(&before);
+        // The proposal reports why a command is invalid.
+        if after.apply(before.index.next(), command).is_ok()
+            && self.security().removes_last_administrator(
+                &context.principal,
+                &before.security,
+                &after.security,
+            )
+        {
+            return Err(SecurityError::Invalid(
+                "this would remove the last administrator: first allow another user to alter the cluster, or make the change with \
+                 the cairn command and --force".into(),
+            ));
+        }
+        Ok(())
     }
 
     fn admit_security_change(
@@ -159,6 +219,10 @@ impl Broker {
             {
                 Err(SecurityError::AclsOff)
             }
+            SecurityChange::CreateAcls(acls) => {
+                acls.iter().try_for_each(acl_review::check_new_acl).map_err(SecurityError::Invalid)?;
+                Ok(timeout)
+            }
             SecurityChange::SetAclMode(AclMode::Enforce) => {
                 let enforced =
                     Arc::new(SecurityState { acl_mode: AclMode::Enforce, ..SecurityState::clone(&state) });
@@ -174,11 +238,38 @@ impl Broker {
         }
     }
 
-    async fn wait_applied_everywhere(&self, index: MetadataIndex) {
-        // A single broker sends no heartbeats. The sender ends only when the broker stops.
-        if self.metadata().image().brokers.len() > 1 {
-            let _ = self.inner.parts.applied_everywhere.clone().wait_for(|applied| *applied >= index).await;
+    /// Waits until the live brokers have applied `index`. Returns a note if any registered broker has not.
+    async fn await_confirmations(&self, index: MetadataIndex, timeout: Duration) -> Option<String> {
+        // A single broker sends no heartbeats.
+        if self.metadata().image().brokers.len() < 2 {
+            return None;
         }
+        let heartbeats = &self.inner.parts.heartbeats;
+        let mut applied = heartbeats.applied_everywhere();
+        drop(with_timeout(timeout, applied.wait_for(|applied| *applied >= index)).await);
+        let lagging = heartbeats.brokers_before(index, &self.metadata().image());
+        let others: Vec<_> = lagging.iter().filter(|id| **id != self.id()).map(ToString::to_string).collect();
+        if others.is_empty() {
+            return None;
+        }
+        let (plural, brokers) = (if others.len() == 1 { "" } else { "s" }, others.join(", "));
+        let note = format!(
+            "broker{plural} {brokers} did not confirm the change: a stopped broker applies it when it starts, but a running one \
+             may use the previous users, ACLs and quotas until it reaches the quorum"
+        );
+        tracing::warn!(event = "access_change_unconfirmed", brokers, "{note}");
+        Some(note)
+    }
+}
+
+/// Even an allowing ACL can revoke, because it ends the effect of `allow-everyone-if-no-acl-found`.
+fn may_revoke_administration(change: &SecurityChange) -> bool {
+    match change {
+        SecurityChange::AlterUser { set, .. } => set.is_empty(),
+        SecurityChange::CreateAcls(acls) | SecurityChange::DeleteAcls(acls) => {
+            acls.iter().any(|acl| acl.pattern.resource_type == ResourceType::Cluster)
+        }
+        _ => false,
     }
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
 use std::{sync::Arc, time::Duration};
+use tokio::sync::watch;
 
 /// A fetch request.
 #[derive(Clone, Debug)]
@@ -26,7 +27,8 @@ pub struct FetchOnce {
 }
 
 impl Broker {
-    /// Returns one result per partition, in request order.
+    /// Returns one result per partition, in request order. A change of users or ACLs ends the wait, and the listener must authorize
+    /// the read again before it responds.
     ///
     /// # Errors
     /// The broker is shutting down. A partition's error is returned in its own result and ends the wait, unless it only
@@ -37,10 +39,10 @@ impl Broker {
         params: FetchOnce,
     ) -> Result<Vec<Result<Read, FetchError>>, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
-        let mut fetch = Fetch::new(self, params);
+        let (mut fetch, access_changes) = (Fetch::new(self, params), self.security().changes());
         fetch.read_all().await;
         if !fetch.is_satisfied() && !fetch.wait_max.is_zero() {
-            fetch.wait().await;
+            fetch.wait(access_changes).await;
         }
         fetch.prove_failures().await;
         Ok(fetch.finish())
@@ -156,7 +158,7 @@ impl<'a> Fetch<'a> {
         has_error || self.is_full || self.bytes() >= self.bytes_min || !can_progress || has_more
     }
 
-    async fn wait(&mut self) {
+    async fn wait(&mut self, mut access_changes: watch::Receiver<()>) {
         let draining = self.broker.admission().draining().clone();
         let end = tokio::time::sleep(self.wait_max);
         tokio::pin!(end);
@@ -168,6 +170,7 @@ impl<'a> Fetch<'a> {
                 () = ready.pushed() => {}
                 () = &mut end => return,
                 () = draining.cancelled() => return,
+                _ = access_changes.changed() => return,
                 () = tokio::time::sleep(BLOCKED_RETRY), if self.entries.iter().any(PartitionFetch::is_blocked) => {
                     self.retry_blocked();
                 }

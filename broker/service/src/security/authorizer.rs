@@ -1,5 +1,5 @@
 //! The one place that decides whether a principal may do something. It follows Kafka's model: a denial wins, no match denies,
-//! and superusers pass.
+//! and superusers pass. `allow-everyone-if-no-acl-found` opens the resources that no ACL covers.
 
 use super::{AuditEntry, Security};
 use crate::Principal;
@@ -118,9 +118,20 @@ impl Permissions<'_> {
             || self.security.is_super_user(&self.state, self.principal.name())
     }
 
+    /// Adopts the newest users and ACLs, and returns whether they have changed.
+    pub fn refresh(&mut self) -> bool {
+        let earlier = std::mem::replace(&mut self.state, self.security.state());
+        !Arc::ptr_eq(&earlier, &self.state)
+    }
+
     /// Decides without a record, for filtering a list.
     pub fn allows(&self, access: Access<'_>) -> bool {
         self.state.acl_mode != AclMode::Enforce || self.has(access)
+    }
+
+    /// Whether a response may name this topic, which need not exist.
+    pub(crate) fn may_describe_topic(&self, name: &str) -> bool {
+        self.allows(Access::topic(Operation::Describe, name))
     }
 
     /// Like `allows`, but the audit mode grants nothing.
@@ -153,13 +164,15 @@ impl Permissions<'_> {
         }
         let subject = Subject {
             principal: self.principal.name(),
+            groups: self.principal.groups(),
             host: self.principal.address().map(|address| address.ip()),
         };
         match access {
             Access::Authenticated => None,
             Access::Resource(operation, resource_type, name) => {
                 let decision = self.state.acls.decide(subject, operation, (resource_type, name));
-                (decision != Some(Permission::Allow)).then_some((operation, (resource_type, name), decision))
+                let is_allowed = decision == Some(Permission::Allow) || self.is_open((resource_type, name));
+                (!is_allowed).then_some((operation, (resource_type, name), decision))
             }
             Access::CreateTopic(name) => self
                 .missing(Access::cluster(Operation::Create))
@@ -171,8 +184,14 @@ impl Permissions<'_> {
             }),
             Access::ProducerId => self
                 .missing(Access::cluster(Operation::IdempotentWrite))
+                // Only an ACL for all topics covers the empty name.
+                .filter(|_| !self.is_open((ResourceType::Topic, "")))
                 .filter(|_| !self.state.acls.allows_writing_any_topic(subject)),
         }
+    }
+
+    fn is_open(&self, resource: (ResourceType, &str)) -> bool {
+        self.security.0.options.allow_if_no_acl && !self.state.acls.covers(resource)
     }
 
     fn record(&self, denial: &Denial, is_enforced: bool) {

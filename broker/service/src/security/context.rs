@@ -1,8 +1,8 @@
 //! Identifies the caller of a request, and the listener that received it.
 
-use super::{ANONYMOUS, ListenerKind, Session};
+use super::{ANONYMOUS, ListenerKind, Security, Session, SessionEnd};
 use cairn_base::clock::Monotonic;
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 /// The caller's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,12 @@ impl Principal {
         self.session().map_or(ANONYMOUS, |session| &session.principal)
     }
 
+    /// `Group:NAME` for each group in the caller's token, in ascending order.
+    #[doc(hidden)]
+    pub fn groups(&self) -> &[String] {
+        self.session().map_or(&[], |session| &session.groups)
+    }
+
     #[doc(hidden)]
     pub fn address(&self) -> Option<SocketAddr> {
         self.session()?.origin.as_ref().map(|(_, address)| *address)
@@ -52,4 +58,20 @@ pub struct Context {
     pub listener: ListenerKind,
     /// When the caller stops waiting. `None` if the call has no deadline, such as a stream.
     pub deadline: Option<Monotonic>,
+}
+
+impl Security {
+    /// Checks that the caller's session, if it has one, has not ended.
+    #[doc(hidden)]
+    pub fn check_caller(&self, context: &Context) -> Result<(), SessionEnd> {
+        context.principal.session().map_or(Ok(()), |session| self.check_session(session))
+    }
+
+    /// Shortens the wait of a read, so that the caller receives its records before its session expires.
+    #[doc(hidden)]
+    pub fn wait_within_session(&self, context: &Context, wait: Duration) -> Duration {
+        let Some(end) = context.principal.session().and_then(|session| session.ends_at) else { return wait };
+        let left = end.since(self.0.clock.now());
+        wait.min(left - left / 10)
+    }
 }

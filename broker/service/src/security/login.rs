@@ -5,7 +5,11 @@ use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
-use cairn_security::{jwt::TokenError, sasl::Malformed, scram};
+use cairn_security::{
+    jwt::{Token, TokenError},
+    sasl::Malformed,
+    scram,
+};
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 /// The delay of an address's first failure. It doubles with each further one, `DELAY_DOUBLINGS_MAX` times.
@@ -27,6 +31,8 @@ pub enum LoginError {
     Malformed(#[from] Malformed),
     #[error(transparent)]
     Token(#[from] TokenError),
+    #[error("single sign-on failed: {0}")]
+    SingleSignOn(String),
     #[error("the token's subject is reserved or is the name of a user with a password")]
     SubjectTaken,
     #[error("a connection must authenticate again as the same principal")]
@@ -35,12 +41,17 @@ pub enum LoginError {
     Busy,
     #[error("the quota connections_max allows no further connection")]
     TooManyConnections,
+    #[error(
+        "this broker has had no contact with the quorum for login-quorum-timeout-ms, so it accepts new logins only for diagnosis: \
+         use another broker, or restore the quorum"
+    )]
+    NoQuorum,
 }
 
 impl LoginError {
     /// Whether the same credentials may work later. Clients give up after any other failure.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Busy | Self::TooManyConnections)
+        matches!(self, Self::Busy | Self::TooManyConnections | Self::NoQuorum)
     }
 }
 
@@ -48,6 +59,7 @@ impl LoginError {
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) principal: Arc<str>,
+    groups: Vec<String>,
     pub(super) lifetime: Option<Duration>,
     user_created: Option<MetadataIndex>,
 }
@@ -75,8 +87,11 @@ impl Security {
         let anonymous = || client.listener.auth.is_none().then(|| ANONYMOUS.into());
         let Some(principal) = client.certificate.get().cloned().or_else(anonymous) else { return Ok(None) };
         let method = if client.listener.auth.is_none() { "none" } else { "mtls" };
-        let session =
-            self.begin_session(client, method, Identity { principal, lifetime: None, user_created: None });
+        let session = self.begin_session(
+            client,
+            method,
+            Identity { principal, groups: Vec::new(), lifetime: None, user_created: None },
+        );
         session.inspect_err(|error| self.record_failure(client, method, error)).map(Some)
     }
 
@@ -104,8 +119,8 @@ impl Security {
             }
             // A proxy may carry several callers on one connection, so an earlier request's credentials never count.
             _ => match client.session().filter(|session| !session.is_explicit) {
-                Some(session) => Ok(session),
-                None => self.log_in_implicitly(client)?.ok_or(LoginError::Missing(auth)),
+                Some(session) if !session.is_for_diagnosis => Ok(session),
+                _ => self.log_in_implicitly(client)?.ok_or(LoginError::Missing(auth)),
             },
         }
     }
@@ -133,6 +148,7 @@ impl Security {
             Some(stored) if proved.is_some_and(|proved| stored.credentials.contains(proved)) => {
                 Ok(Identity {
                     principal: format!("User:{user}").into(),
+                    groups: Vec::new(),
                     lifetime: None,
                     user_created: Some(stored.created),
                 })
@@ -148,8 +164,12 @@ impl Security {
     }
 
     pub(super) async fn check_token(&self, token: &str) -> Result<Identity, LoginError> {
-        let token =
-            self.0.options.tokens.as_ref().ok_or(LoginError::Busy)?.verify(token, &self.0.clock).await?;
+        let tokens = self.0.options.tokens.as_ref().ok_or(LoginError::Busy)?;
+        self.identify_token(tokens.verify(token, &tokens.expected, &self.0.clock).await?)
+    }
+
+    /// Returns the identity that a verified token names.
+    pub(super) fn identify_token(&self, token: Token) -> Result<Identity, LoginError> {
         let principal = format!("User:{}", token.subject);
         let state = self.state();
         // The first administrator's name stays a superuser even after that user is deleted.
@@ -159,7 +179,13 @@ impl Security {
         {
             return Err(LoginError::SubjectTaken);
         }
-        Ok(Identity { principal: principal.into(), lifetime: Some(token.lifetime), user_created: None })
+        let groups = token.groups.iter().map(|group| format!("Group:{group}")).collect();
+        Ok(Identity {
+            principal: principal.into(),
+            groups,
+            lifetime: Some(token.lifetime),
+            user_created: None,
+        })
     }
 
     /// Starts the session of valid credentials, or delays the failure.
@@ -184,12 +210,21 @@ impl Security {
         method: &'static str,
         identity: Identity,
     ) -> Result<Arc<Session>, LoginError> {
-        let Identity { principal, lifetime, user_created } = identity;
+        let Identity { principal, groups, lifetime, user_created } = identity;
         let is_explicit = !matches!(method, "none" | "mtls");
         let lifetime = lifetime.into_iter().chain(self.0.options.session_max.filter(|_| is_explicit)).min();
         let ends_at = lifetime.map(|lifetime| Monotonic(self.0.clock.now().0.saturating_add(lifetime)));
         let origin = Some((Arc::clone(&client.listener), client.address));
-        let session = Arc::new(Session { principal, origin, ends_at, user_created, is_explicit });
+        let session = Session {
+            principal,
+            groups,
+            origin,
+            ends_at,
+            user_created,
+            is_explicit,
+            is_for_diagnosis: false,
+        };
+        let session = self.restrict_login(session, client.session().as_deref())?;
         let mut state = client.state.lock();
         match &mut state.login {
             Some((earlier, _)) if earlier.principal == session.principal => *earlier = Arc::clone(&session),

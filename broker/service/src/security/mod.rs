@@ -1,16 +1,21 @@
 //! Authentication, authorization, quotas and the audit log, shared by all listeners. Decisions read the newest metadata image.
 //! `docs/operate/security.md` describes the behaviour.
 
+mod administrators;
 mod audit_log;
 mod authorizer;
 mod certificates;
 mod connections;
 mod context;
+mod issuer;
 mod login;
 mod passwords;
+mod pending_logins;
+mod quorum_loss;
 mod quotas;
 mod sasl;
 mod session;
+mod single_sign_on;
 mod tickets;
 mod tokens;
 
@@ -26,13 +31,19 @@ pub use sasl::{SaslExchange, SaslStep};
 pub(crate) use session::ANONYMOUS;
 pub use session::{AuthMethods, ListenerKind, ListenerPolicy, Session};
 pub use session::{Client, SessionEnd};
+pub use single_sign_on::SingleSignOn;
 pub use tokens::Tokens;
 
 use cairn_base::clock::SharedClock;
 use cairn_metadata::{ClusterState, SecurityState};
 use cairn_telemetry::metrics::Metrics;
 use parking_lot::Mutex;
-use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -44,10 +55,17 @@ pub struct SecurityOptions {
     pub open_listeners: Vec<String>,
     pub certificates: Certificates,
     pub tokens: Option<Tokens>,
+    pub single_sign_on: Option<SingleSignOn>,
     pub audit: AuditLog,
     pub super_users: BTreeSet<String>,
     /// A client must authenticate again after this long.
     pub session_max: Option<Duration>,
+    /// The memory of all connections that have not logged in yet.
+    pub login_memory_bytes_max: Option<usize>,
+    /// Whether every client may use a resource that no ACL covers.
+    pub allow_if_no_acl: bool,
+    /// After this long without the quorum, the broker restricts new logins.
+    pub login_quorum_timeout: Option<Duration>,
 }
 
 /// The security state of one broker. Cheap to clone.
@@ -61,11 +79,13 @@ struct Inner {
     metrics: Metrics,
     passwords: passwords::Passwords,
     failures: Mutex<login::Failures>,
-    pending_logins: session::PendingLogins,
+    pending_logins: pending_logins::PendingLogins,
     buckets: Mutex<quotas::Buckets>,
     connections: connections::ConnectionCounts,
     /// Wakes the sessions of users, which need not wake for other metadata changes.
     changes: watch::Sender<()>,
+    /// Whether `login_quorum_timeout` has passed, so that the users and ACLs may be outdated.
+    is_stale: AtomicBool,
 }
 
 impl fmt::Debug for Security {
@@ -82,6 +102,8 @@ impl Security {
         clock: SharedClock,
         metrics: Metrics,
     ) -> Self {
+        let pending_logins =
+            pending_logins::PendingLogins::new(options.login_memory_bytes_max.unwrap_or(usize::MAX));
         Self(Arc::new(Inner {
             options,
             images,
@@ -89,23 +111,31 @@ impl Security {
             metrics,
             passwords: passwords::Passwords::new(),
             failures: Mutex::default(),
-            pending_logins: session::PendingLogins::default(),
+            pending_logins,
             buckets: Mutex::default(),
             connections: connections::ConnectionCounts::default(),
             changes: watch::Sender::new(()),
+            is_stale: AtomicBool::new(false),
         }))
     }
 
-    /// Writes the audit log, refreshes the token keys and wakes sessions, until `stop` is cancelled.
+    /// Writes the audit log, refreshes the token keys, watches the quorum and wakes sessions, until `stop` is cancelled.
     #[doc(hidden)]
-    pub async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, metadata: cairn_quorum::Handle, stop: CancellationToken) {
         let keys = async {
             if let Some(tokens) = &self.0.options.tokens {
                 tokens.refresh_periodically().await;
             }
         };
-        let background = stop.run_until_cancelled(async { tokio::join!(keys, self.announce_changes()) });
+        let background = stop.run_until_cancelled(async {
+            tokio::join!(keys, self.announce_changes(), self.watch_quorum(&metadata))
+        });
         tokio::join!(background, self.audit_log().run(&stop));
+    }
+
+    /// Signals each later change of users or ACLs.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
     }
 
     async fn announce_changes(&self) {

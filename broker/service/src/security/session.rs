@@ -1,11 +1,10 @@
 //! Listeners, the connections that arrive on them, and the sessions that a login creates.
 
-use super::{Security, connections::ConnectionPermit};
+use super::{Security, connections::ConnectionPermit, pending_logins::PendingLogin};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
-use cairn_metadata::DEFAULT_LISTENER;
+use cairn_metadata::{DEFAULT_LISTENER, SecurityState};
 use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
     fmt,
     future::pending,
     net::SocketAddr,
@@ -17,8 +16,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The principal of a client on a listener without authentication.
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
-/// The most connections that have not logged in yet. Each may buffer a request of 16 KiB, which makes 64 MiB.
-const PENDING_LOGINS_MAX: usize = 4096;
 
 /// The ways in which a client may authenticate. With none, every client is anonymous.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -121,6 +118,13 @@ impl ListenerPolicy {
         self.name == DEFAULT_LISTENER
     }
 
+    /// The size limit of what carries credentials: a Kafka request before the login, or a request's headers. The larger one
+    /// fits a token of 64 KiB. HTTP always has it, because browsers also send the cookies of other services on the same host.
+    #[doc(hidden)]
+    pub fn login_bytes_max(&self) -> usize {
+        if self.auth.oauth || self.kind == ListenerKind::Http { 80 << 10 } else { 16 << 10 }
+    }
+
     #[doc(hidden)]
     pub fn is_secure(&self) -> bool {
         self.tls && !self.auth.is_none()
@@ -138,6 +142,8 @@ impl fmt::Display for ListenerPolicy {
 pub struct Session {
     #[doc(hidden)]
     pub principal: Arc<str>,
+    /// `Group:NAME` for each group in the client's token, in ascending order.
+    pub(super) groups: Vec<String>,
     /// `None` for another broker.
     #[doc(hidden)]
     pub origin: Option<(Arc<ListenerPolicy>, SocketAddr)>,
@@ -147,6 +153,8 @@ pub struct Session {
     pub(super) user_created: Option<MetadataIndex>,
     /// Whether the client sent credentials after the TLS handshake.
     pub(crate) is_explicit: bool,
+    /// Whether the client logged in while the broker restricted logins for lack of the quorum.
+    pub(super) is_for_diagnosis: bool,
 }
 
 impl Session {
@@ -155,19 +163,29 @@ impl Session {
     pub fn of_broker() -> Self {
         Self {
             principal: "Broker".into(),
+            groups: Vec::new(),
             origin: None,
             ends_at: None,
             user_created: None,
             is_explicit: false,
+            is_for_diagnosis: false,
         }
     }
 
     /// The session of one call that another broker makes for a client of its HTTP listener.
     #[doc(hidden)]
-    pub fn delegated(principal: &str, listener: String, client: SocketAddr) -> Self {
+    pub fn delegated(principal: &str, mut groups: Vec<String>, listener: String, client: SocketAddr) -> Self {
+        groups.sort_unstable();
         let (kind, address, auth) = (ListenerKind::Http, String::new(), AuthMethods::default());
         let policy = ListenerPolicy { kind, name: listener, address, tls: false, auth };
-        Self { principal: principal.into(), origin: Some((Arc::new(policy), client)), ..Self::of_broker() }
+        let origin = Some((Arc::new(policy), client));
+        Self { principal: principal.into(), groups, origin, ..Self::of_broker() }
+    }
+
+    pub(super) fn is_user_deleted(&self, state: &SecurityState) -> bool {
+        let name = self.principal.strip_prefix("User:").unwrap_or_default();
+        self.user_created
+            .is_some_and(|created| state.users.get(name).is_none_or(|user| user.created != created))
     }
 
     pub(super) fn is_broker(&self) -> bool {
@@ -183,7 +201,7 @@ pub struct Client {
     /// The principal of a verified client certificate.
     pub certificate: OnceLock<Arc<str>>,
     pub(super) state: Mutex<ClientState>,
-    evicted: CancellationToken,
+    pub(super) evicted: CancellationToken,
 }
 
 #[derive(Debug, Default)]
@@ -195,7 +213,9 @@ pub(super) struct ClientState {
 }
 
 impl Client {
-    pub fn new(listener: Arc<ListenerPolicy>, address: SocketAddr) -> Arc<Self> {
+    pub fn new(listener: Arc<ListenerPolicy>, mut address: SocketAddr) -> Arc<Self> {
+        // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
+        address.set_ip(address.ip().to_canonical());
         let (certificate, state, evicted) = (OnceLock::new(), Mutex::default(), CancellationToken::new());
         Arc::new(Self { listener, address, certificate, state, evicted })
     }
@@ -205,48 +225,19 @@ impl Client {
         self.state.lock().login.as_ref().map(|(session, _)| Arc::clone(session))
     }
 
+    /// Records the memory that the client's requests use before its login. This may close the oldest such connections.
+    pub fn set_login_request_bytes(&self, bytes: usize) {
+        if let Some(pending) = &self.state.lock().pending {
+            pending.set_request_bytes(bytes);
+        }
+    }
+
     /// Completes if the client has not logged in after `timeout`, or when newer connections need its place.
     pub async fn login_overdue(&self, timeout: Duration) {
         self.evicted.run_until_cancelled(sleep(timeout)).await;
         if self.session().is_some() {
             pending::<()>().await;
         }
-    }
-}
-
-/// The connections that have not logged in yet, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct PendingLogins(Arc<Mutex<PendingQueue>>);
-
-#[derive(Debug, Default)]
-struct PendingQueue {
-    next: u64,
-    evictions: BTreeMap<u64, CancellationToken>,
-}
-
-/// An entry of [`PendingLogins`], removed on drop.
-#[derive(Debug)]
-pub(super) struct PendingLogin(Arc<Mutex<PendingQueue>>, u64);
-
-impl PendingLogins {
-    /// Adds a client, and evicts the oldest one if there are too many.
-    pub(super) fn add(&self, client: &Client) -> PendingLogin {
-        let mut queue = self.0.lock();
-        if queue.evictions.len() >= PENDING_LOGINS_MAX
-            && let Some((_, oldest)) = queue.evictions.pop_first()
-        {
-            oldest.cancel();
-        }
-        queue.next += 1;
-        let number = queue.next;
-        queue.evictions.insert(number, client.evicted.clone());
-        PendingLogin(Arc::clone(&self.0), number)
-    }
-}
-
-impl Drop for PendingLogin {
-    fn drop(&mut self) {
-        self.0.lock().evictions.remove(&self.1);
     }
 }
 
@@ -274,10 +265,7 @@ impl Security {
     }
 
     fn is_user_deleted(&self, session: &Session) -> bool {
-        session.user_created.is_some_and(|created| {
-            let name = session.principal.strip_prefix("User:").unwrap_or_default();
-            self.0.images.borrow().security.users.get(name).is_none_or(|user| user.created != created)
-        })
+        session.user_created.is_some() && session.is_user_deleted(&self.0.images.borrow().security)
     }
 
     /// Completes when the session's user is deleted.
@@ -299,28 +287,5 @@ impl Security {
         };
         let deleted = tokio::time::timeout(end.since(self.0.clock.now()), self.user_deleted(session)).await;
         deleted.map_or(SessionEnd::Expired, |()| SessionEnd::UserDeleted)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn oldest_pending_login_makes_room() {
-        let policy = Arc::new(ListenerPolicy {
-            kind: ListenerKind::Kafka,
-            name: "a".into(),
-            address: String::new(),
-            tls: true,
-            auth: AuthMethods::default(),
-        });
-        let (pending, address) = (PendingLogins::default(), "127.0.0.1:1".parse().unwrap());
-        let clients: Vec<_> =
-            (0..PENDING_LOGINS_MAX + 3).map(|_| Client::new(Arc::clone(&policy), address)).collect();
-        drop(pending.add(&clients[0]));
-        let _entries: Vec<_> = clients[1..].iter().map(|client| pending.add(client)).collect();
-        let evicted = clients.iter().enumerate().filter(|(_, client)| client.evicted.is_cancelled());
-        assert_eq!(evicted.map(|(index, _)| index).collect::<Vec<_>>(), [1, 2]);
     }
 }

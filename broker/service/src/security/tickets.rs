@@ -1,7 +1,7 @@
 //! Tickets, which the console keeps in a cookie after a login. Every broker accepts them, and none stores them.
 //!
 //! A ticket for a password is `USER.EXPIRY.SIGNATURE`. Its signing key derives from the user's verifier, so it is void once the
-//! password changes. A ticket for a token is the token, which is verified on each use.
+//! password changes. A ticket for a token is the token, and one for single sign-on is the ID token. Both are verified on each use.
 
 use super::{Client, LoginError, Security, Session, login::Identity};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -12,6 +12,8 @@ use std::{sync::Arc, time::Duration};
 const LIFETIME_MAX: Duration = Duration::from_secs(8 * 3600);
 /// Starts a ticket that holds a token. Base64 has no such character.
 const TOKEN_PREFIX: char = '~';
+/// Starts a ticket that holds an ID token.
+pub(super) const ID_TOKEN_PREFIX: char = '!';
 
 fn signature(credential: &Credential, claim: &str) -> String {
     // A SCRAM exchange signs text that the client chooses with the server key alone.
@@ -73,12 +75,15 @@ impl Security {
         Ok((format!("{TOKEN_PREFIX}{token}"), self.ticket_lifetime()))
     }
 
-    fn ticket_lifetime(&self) -> Duration {
+    pub(super) fn ticket_lifetime(&self) -> Duration {
         self.0.options.session_max.map_or(LIFETIME_MAX, |max| max.min(LIFETIME_MAX))
     }
 
     /// Returns the identity behind a valid ticket.
     async fn check_ticket(&self, client: &Client, ticket: &str) -> Option<Identity> {
+        if let Some(token) = ticket.strip_prefix(ID_TOKEN_PREFIX) {
+            return self.identify_token(self.verify_id_token(client, token).await.ok()?).ok();
+        }
         match (ticket.strip_prefix(TOKEN_PREFIX), client.listener.auth) {
             (Some(token), auth) if auth.oauth => self.check_token(token).await.ok(),
             (None, auth) if auth.plain => {
@@ -94,9 +99,13 @@ impl Security {
 
     /// Starts the session of a ticket. An expired ticket is normal, so it does not count as a failed login.
     #[doc(hidden)]
-    pub async fn redeem_ticket(&self, client: &Client, ticket: &str) -> Option<Arc<Session>> {
-        let identity = self.check_ticket(client, ticket).await?;
-        self.conclude(client, "cookie", Ok(identity)).await.ok()
+    pub async fn redeem_ticket(
+        &self,
+        client: &Client,
+        ticket: &str,
+    ) -> Result<Option<Arc<Session>>, LoginError> {
+        let Some(identity) = self.check_ticket(client, ticket).await else { return Ok(None) };
+        self.conclude(client, "cookie", Ok(identity)).await.map(Some)
     }
 
     /// Whether a ticket is still valid.

@@ -32,6 +32,8 @@ pub struct WaitingBroker {
     pub directories: Directories,
     /// Authenticates clients against the last known metadata.
     pub security: crate::Security,
+    /// Why the broker is not ready, which any client may learn.
+    pub readiness: crate::Readiness,
 }
 
 impl fmt::Debug for WaitingBroker {

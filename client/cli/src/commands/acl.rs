@@ -6,10 +6,11 @@ use crate::support::{
     table::{self, Align, Table},
 };
 use cairn_client::{
-    Acl, AclFilter, AclList, AclMode, Operation, Pattern, PatternType, Permission, ResourceType,
+    AccessChange, Acl, AclFilter, AclList, AclMode, Operation, Pattern, PatternType, Permission, ResourceType,
 };
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// Printed at the end of `cairn acl --help`.
 pub(crate) const EXAMPLES: &str = "\
@@ -33,7 +34,13 @@ pub(crate) enum AclCommand {
     List(FilterArgs),
     /// Delete the ACLs of a principal or of a resource
     #[command(visible_alias = "rm")]
-    Delete(FilterArgs),
+    Delete {
+        #[command(flatten)]
+        args: FilterArgs,
+        /// Make the change even if it removes the last administrator
+        #[arg(long)]
+        force: bool,
+    },
     /// Show or set whether ACLs apply
     Mode {
         /// off, audit (log what ACLs would deny, and allow it) or enforce
@@ -79,7 +86,7 @@ impl Resources {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("resource").required(true).multiple(true).args(["topic", "group", "transactional_id", "cluster"])))]
 pub(crate) struct RuleArgs {
-    /// User:NAME, or User:* for everyone; the prefix may be left out
+    /// User:NAME, User:* for everyone, or Group:NAME for a group in tokens; a plain name is a user
     #[arg(value_parser = principal)]
     principal: String,
     /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write or all
@@ -90,6 +97,9 @@ pub(crate) struct RuleArgs {
     /// Only for clients that connect from this IP address
     #[arg(long, value_name = "IP", default_value = "*")]
     host: String,
+    /// Make the change even if it removes the last administrator
+    #[arg(long)]
+    force: bool,
 }
 
 /// Arguments of `acl list` and `acl delete`.
@@ -139,11 +149,11 @@ impl FilterArgs {
 
 #[expect(clippy::unnecessary_wraps, reason = "clap's value parsers return a result")]
 fn principal(text: &str) -> Result<String, String> {
-    let name = text
-        .split_once(':')
-        .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("user"))
-        .map_or(text, |(_, name)| name);
-    Ok(format!("User:{name}"))
+    Ok(match text.split_once(':') {
+        Some((prefix, name)) if prefix.eq_ignore_ascii_case("user") => format!("User:{name}"),
+        Some((prefix, name)) if prefix.eq_ignore_ascii_case("group") => format!("Group:{name}"),
+        _ => format!("User:{text}"),
+    })
 }
 
 /// Runs the subcommand.
@@ -153,7 +163,7 @@ pub(crate) async fn run(command: &AclCommand, session: &Session) -> Result<(), F
         AclCommand::Allow(args) => create(args, Permission::Allow, session).await,
         AclCommand::Deny(args) => create(args, Permission::Deny, session).await,
         AclCommand::List(args) => {
-            let (mut found, mut mode) = (std::collections::BTreeSet::new(), AclMode::Enforce);
+            let (mut found, mut mode) = (BTreeSet::new(), AclMode::Enforce);
             for filter in args.filters(true) {
                 let AclList { acls, mode: current, .. } = admin.list_acls(filter).await?;
                 found.extend(acls);
@@ -165,25 +175,31 @@ pub(crate) async fn run(command: &AclCommand, session: &Session) -> Result<(), F
             let acls: Vec<Acl> = found.into_iter().collect();
             output.print_list(&acls.iter().map(acl_json).collect::<Vec<_>>(), &acl_table(&acls), "no ACLs")
         }
-        AclCommand::Delete(args) if args.principal.is_none() && args.resources.patterns().is_empty() => {
+        AclCommand::Delete { args, .. }
+            if args.principal.is_none() && args.resources.patterns().is_empty() =>
+        {
             Err(Failure::usage("name a principal or a resource")
                 .advise("see which ACLs that selects with: cairn acl list"))
         }
-        AclCommand::Delete(args) => {
-            let mut deleted = Vec::new();
+        AclCommand::Delete { args, force } => {
+            let (mut deleted, mut notes) = (Vec::new(), BTreeSet::new());
             for filter in args.filters(false) {
-                deleted.extend(admin.delete_acls(filter).await?.acls);
+                let outcome = admin.change_access(AccessChange::DeleteAcls(&filter), *force).await?;
+                deleted.extend(outcome.deleted);
+                notes.extend(outcome.notes);
             }
-            print_change("deleted", &deleted, session)
+            print_change("deleted", &deleted, &notes, session)
         }
         AclCommand::Mode { mode } => {
             let mut none = AclFilter::default();
             none.principal = Some(String::new());
-            let mode = match mode {
-                Some(mode) => admin.set_acl_mode(*mode).await.map(|()| *mode)?,
-                None => admin.list_acls(none).await?.mode,
+            let (mode, notes) = match *mode {
+                Some(mode) => (mode, admin.change_access(AccessChange::SetAclMode(mode), false).await?.notes),
+                None => (admin.list_acls(none).await?.mode, BTreeSet::new()),
             };
-            output.print(&json!({ "mode": mode.name() }), || format!("the ACL mode is {mode}\n"))
+            output.print_with_notes(json!({ "mode": mode.name() }), &notes, || {
+                format!("the ACL mode is {mode}\n")
+            })
         }
     }
 }
@@ -197,12 +213,18 @@ async fn create(args: &RuleArgs, permission: Permission, session: &Session) -> R
         acls.extend(args.operation.iter().map(acl));
     }
     acls.iter().try_for_each(Acl::check).map_err(Failure::usage)?;
-    session.client.admin().create_acls(&acls).await?;
-    print_change("created", &acls, session)
+    let outcome = session.client.admin().change_access(AccessChange::CreateAcls(&acls), args.force).await?;
+    print_change("created", &acls, &outcome.notes, session)
 }
 
-fn print_change(verb: &str, acls: &[Acl], session: &Session) -> Result<(), Failure> {
-    session.output.print(&json!({ verb: acls.iter().map(acl_json).collect::<Vec<_>>() }), || {
+fn print_change(
+    verb: &str,
+    acls: &[Acl],
+    notes: &BTreeSet<String>,
+    session: &Session,
+) -> Result<(), Failure> {
+    let value = json!({ verb: acls.iter().map(acl_json).collect::<Vec<_>>() });
+    session.output.print_with_notes(value, notes, || {
         let rows = if acls.is_empty() { String::new() } else { acl_table(acls).render() };
         format!("{verb} {}\n{rows}", table::counted(acls.len() as u64, "ACL"))
     })

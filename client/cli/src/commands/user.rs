@@ -6,6 +6,7 @@ use crate::support::{
     session::Session,
     table::{Align, Table},
 };
+use cairn_client::AccessChange;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::PathBuf;
@@ -21,13 +22,16 @@ pub(crate) enum UserCommand {
         #[arg(long, requires = "from_file")]
         or_update: bool,
     },
-    /// Replace a user's password
+    /// Replace a user's password; connections that have logged in stay open
     SetPassword(PasswordArgs),
-    /// Delete a user and close its connections; its ACLs and quotas stay
+    /// Delete a user and end its sessions; its ACLs and quotas stay
     #[command(visible_alias = "rm")]
     Delete {
         /// User name
         name: String,
+        /// Make the change even if it removes the last administrator
+        #[arg(long)]
+        force: bool,
     },
     /// List the users
     #[command(visible_alias = "ls")]
@@ -53,11 +57,12 @@ pub(crate) async fn run(command: &UserCommand, session: &Session) -> Result<(), 
             set_password(args, !exists, session).await
         }
         UserCommand::SetPassword(args) => set_password(args, false, session).await,
-        UserCommand::Delete { name } => {
-            session.client.admin().delete_user(name).await?;
-            session
-                .output
-                .print(&json!({ "user": name, "deleted": true }), || format!("deleted user '{name}'\n"))
+        UserCommand::Delete { name, force } => {
+            let outcome =
+                session.client.admin().change_access(AccessChange::DeleteUser(name), *force).await?;
+            session.output.print_with_notes(json!({ "user": name, "deleted": true }), &outcome.notes, || {
+                format!("deleted user '{name}'\n")
+            })
         }
         UserCommand::List => {
             let (mut table, mut rows) = (
@@ -80,13 +85,11 @@ pub(crate) async fn run(command: &UserCommand, session: &Session) -> Result<(), 
 async fn set_password(args: &PasswordArgs, is_new: bool, session: &Session) -> Result<(), Failure> {
     let (PasswordArgs { name, from_file }, admin) = (args, session.client.admin());
     let password = from_file.as_deref().map_or_else(|| Ok(cairn_security::random_text()), read_secret)?;
-    if is_new {
-        admin.create_user(name, &password).await
-    } else {
-        admin.set_password(name, &password).await
-    }?;
+    let change = if is_new { AccessChange::CreateUser } else { AccessChange::SetPassword };
+    let outcome = admin.change_access(change(name, &password), false).await?;
     let generated = from_file.is_none().then_some(password);
-    session.output.print(&json!({ "user": name, "created": is_new, "password": generated }), || {
+    let value = json!({ "user": name, "created": is_new, "password": generated });
+    session.output.print_with_notes(value, &outcome.notes, || {
         let done = if is_new { "created user" } else { "replaced the password of user" };
         let shown = generated.as_ref().map(|password| format!("password: {password}\n")).unwrap_or_default();
         format!("{done} '{name}'\n{shown}")

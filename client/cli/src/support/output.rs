@@ -1,7 +1,8 @@
 //! Writes to standard output and standard error. Commands print through this module, so that a closed pipe causes a
-//! silent exit and never a panic.
+//! silent exit and never a panic, and so that no text carries control characters to the terminal.
 
 use crate::support::{failure::Failure, table::Table};
+use cairn_values::text::{printable_json, printable_lines};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 
@@ -34,9 +35,24 @@ impl Output {
         self.format == OutputFormat::Json
     }
 
-    /// Prints `value` as JSON or `text` as it is, depending on the format.
+    /// Prints `value` as JSON or `text`, depending on the format.
     pub(crate) fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        if self.is_json() { print_bytes(&json_line(value)?) } else { print_bytes(text().as_bytes()) }
+        if self.is_json() { print_bytes(&json_line(value)?) } else { print_text(&text()) }
+    }
+
+    /// Like `print`, followed by the broker's notes. If there are any, the JSON object has them under `notes`.
+    pub(crate) fn print_with_notes(
+        self,
+        mut value: serde_json::Value,
+        notes: &std::collections::BTreeSet<String>,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), Failure> {
+        if let Some(object) = value.as_object_mut().filter(|_| !notes.is_empty()) {
+            object.insert("notes".into(), serde_json::json!(notes));
+        }
+        self.print(&value, text)?;
+        notes.iter().for_each(|note| self.print_note(&format!("note: {note}")));
+        Ok(())
     }
 
     /// Prints one JSON object per row, or else `table`. `if_empty` replaces a table without rows.
@@ -48,7 +64,7 @@ impl Output {
     ) -> Result<(), Failure> {
         match self.is_json() {
             true => rows.iter().try_for_each(|row| print_bytes(&json_line(row)?)),
-            false if rows.is_empty() => print_bytes(format!("{if_empty}\n").as_bytes()),
+            false if rows.is_empty() => print_text(&format!("{if_empty}\n")),
             false => print_bytes(table.render().as_bytes()),
         }
     }
@@ -58,7 +74,7 @@ impl Output {
     pub(crate) fn print_progress(self, line: &str) {
         if !self.is_json() && !progress_is_visible() {
             // Lost progress must not fail the command.
-            let _ = writeln!(io::stderr(), "{line}");
+            let _ = writeln!(io::stderr(), "{}", printable_lines(line));
         }
     }
 
@@ -66,7 +82,7 @@ impl Output {
     pub(crate) fn print_note(self, line: &str) {
         if !self.is_json() {
             // A lost note must not fail the command.
-            let _ = writeln!(io::stderr(), "{line}");
+            let _ = writeln!(io::stderr(), "{}", printable_lines(line));
         }
     }
 
@@ -81,13 +97,17 @@ impl Output {
 
 /// Serializes a value as one line of JSON.
 pub(crate) fn json_line(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
-    let mut line = serde_json::to_vec(value)
+    let line = serde_json::to_string(value)
         .map_err(|error| Failure::failed(format!("cannot write the result as JSON: {error}")))?;
-    line.push(b'\n');
-    Ok(line)
+    Ok((printable_json(&line) + "\n").into_bytes())
 }
 
-/// Writes to standard output and flushes.
+/// Writes lines of text to standard output, with control characters replaced.
+pub(crate) fn print_text(text: &str) -> Result<(), Failure> {
+    print_bytes(printable_lines(text).as_bytes())
+}
+
+/// Writes the bytes unchanged to standard output, and flushes.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| Failure::output(&error))

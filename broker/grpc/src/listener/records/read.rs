@@ -10,6 +10,7 @@ use crate::listener::convert;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
+use cairn_service::{Access, AdmissionError};
 use std::time::Duration;
 
 impl Call<'_> {
@@ -20,8 +21,10 @@ impl Call<'_> {
         // Leave time to return an empty response before the deadline.
         let time_left = self.time_left();
         let wait = Duration::from_millis(request.wait_ms.into()).min(time_left - time_left / 10);
+        let wait = self.broker().security().wait_within_session(&self.context, wait);
         let wait_left = || self.time_left().saturating_sub(time_left - wait);
 
+        let mut permissions = self.broker().security().permissions(&self.context.principal);
         let topic = self.topic(Operation::Read, &request.topic).await?;
         self.await_quota(QuotaKey::ConsumerByteRate).await?;
         if request.partition >= partition_count(&topic) {
@@ -31,6 +34,9 @@ impl Call<'_> {
         let position = self.start_position(partition, request).await?;
         let bounds = self.bounds(request);
         let fetched = self.fetch(partition, position, bounds.bytes_max, &wait_left).await?;
+        if permissions.refresh() {
+            permissions.check(Access::topic(Operation::Read, &topic.name)).map_err(AdmissionError::Denied)?;
+        }
         self.broker().security().charge_bytes(
             &self.context,
             QuotaKey::ConsumerByteRate,

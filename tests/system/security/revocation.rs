@@ -1,0 +1,209 @@
+//! Taking access away: old passwords, waiting reads, mistaken ACLs and the last administrator.
+
+use super::{PASSWORD, Secured, TOPIC, USER, code, command_line::as_admin, sasl};
+use anyhow::{Context as _, Result, bail};
+use cairn_access::Mechanism::{ScramSha256, ScramSha512};
+use cairn_client::{Acl, AclFilter, Operation, Pattern, Record};
+use cairn_proto::{
+    kafka::{
+        ErrorCode, ExtendedResponse, SecretBytes,
+        fetch::{FetchRequest, PartitionData},
+        scram_credentials::{
+            AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+        },
+    },
+    v1::{self, records_client::RecordsClient},
+};
+use cairn_security::scram;
+use cairn_tests::kafka::{Fetch, KafkaConnection};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Long enough for a read to reach the broker and begin its wait.
+const ARRIVAL: Duration = Duration::from_millis(500);
+const WAITING_FETCH: Fetch<'_> = Fetch {
+    topic: TOPIC,
+    topic_id: uuid::Uuid::nil(),
+    offset: 0,
+    min_bytes: 1,
+    max_wait_ms: 600_000,
+    max_bytes: 1 << 20,
+};
+
+async fn alter_credentials(
+    secured: &Secured,
+    request: AlterUserScramCredentialsRequest,
+) -> Result<Vec<ErrorCode>> {
+    let mut connection = secured.kafka().await?;
+    sasl::plain(&mut connection, "admin", &secured.files.admin_password()?).await?;
+    match connection.call_extended(0, request).await? {
+        ExtendedResponse::AlterUserScramCredentials(response) => {
+            Ok(response.results.iter().map(|result| result.error_code).collect())
+        }
+        other => bail!("{other:?}"),
+    }
+}
+
+fn deletion(names: &[&str]) -> AlterUserScramCredentialsRequest {
+    let deletions = names
+        .iter()
+        .map(|name| ScramCredentialDeletion { name: (*name).into(), mechanism: ScramSha512.code() });
+    AlterUserScramCredentialsRequest { deletions: deletions.collect(), ..Default::default() }
+}
+
+async fn receive_fetch(connection: &mut KafkaConnection) -> Result<PartitionData> {
+    let (_, mut response) =
+        timeout(Duration::from_secs(20), connection.receive::<FetchRequest>(12)).await??;
+    Ok(response.responses.remove(0).partitions.remove(0))
+}
+
+#[tokio::test]
+async fn change_of_one_mechanism_revokes_the_password_for_all() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let upsertions = vec![ScramCredentialUpsertion {
+        name: USER.into(),
+        mechanism: ScramSha512.code(),
+        iterations: 4096,
+        salt: SecretBytes("salt".into()),
+        salted_password: SecretBytes(scram::salted_password(ScramSha512, 4096, b"salt", "new").into()),
+    }];
+    alter_credentials(&secured, AlterUserScramCredentialsRequest { upsertions, ..Default::default() })
+        .await?;
+    let old = sasl::scram(&mut secured.kafka().await?, ScramSha256, (USER, PASSWORD)).await?;
+    assert_eq!(old.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
+    assert!(secured.user_client().await.is_err());
+    secured.connect(secured.files.login(USER, "new")?).await?;
+
+    secured.admin.set_password(USER, PASSWORD).await?;
+    assert_eq!(alter_credentials(&secured, deletion(&[USER])).await?, [ErrorCode::NONE]);
+    assert!(secured.user_client().await.is_err());
+    Ok(())
+}
+
+/// Starts a waiting read on each protocol, runs `revoke` and writes a record. Checks that no read returns it.
+async fn check_waiting_reads(
+    revoke: impl AsyncFnOnce(&Secured) -> Result<()>,
+    kafka_code: ErrorCode,
+    http_error: &str,
+) -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let [_, user, admin] = secured.http()?;
+    secured
+        .grant(&[Operation::Read, Operation::Describe].map(|operation| (operation, Pattern::topic(TOPIC))))
+        .await?;
+    let mut kafka = secured.user_kafka().await?;
+    kafka.send(12, &WAITING_FETCH.request()).await?;
+    let mut stream = user.send("GET topics/present/stream", "").await?;
+    stream.paragraph().await?;
+    let mut grpc = RecordsClient::new(
+        secured.files.login(USER, PASSWORD)?.channel(secured.broker.grpc_address(), "test")?,
+    );
+    let read =
+        grpc.read(v1::ReadRecordsRequest { topic: TOPIC.into(), wait_ms: 60_000, ..Default::default() });
+    let change = async {
+        sleep(ARRIVAL).await;
+        revoke(&secured).await?;
+        admin.ok("POST topics/present/records", r#"{"records": [{}]}"#).await
+    };
+    let (read, poll, changed) =
+        tokio::join!(read, user.error("GET topics/present/records?wait_ms=60000", ""), change);
+    changed?;
+    match read {
+        Ok(response) => assert!(response.get_ref().message.starts_with("not authorized"), "{response:?}"),
+        Err(status) => assert_eq!(status.code(), tonic::Code::Unauthenticated),
+    }
+    assert_eq!(poll?, http_error);
+    assert!(stream.paragraph().await?.starts_with("event: problem"));
+    let fetched = receive_fetch(&mut kafka).await?;
+    assert_eq!((fetched.error_code, fetched.records.unwrap_or_default().len()), (kafka_code, 0));
+    Ok(())
+}
+
+#[tokio::test]
+async fn waiting_reads_return_nothing_to_a_deleted_user() -> Result<()> {
+    let revoke = async |secured: &Secured| Ok(secured.admin.delete_user(USER).await?);
+    check_waiting_reads(revoke, ErrorCode::NONE, "401 NOT_AUTHENTICATED").await
+}
+
+#[tokio::test]
+async fn waiting_reads_are_denied_after_their_acl_is_removed() -> Result<()> {
+    let mut filter = AclFilter::default();
+    filter.operation = Some(Operation::Read);
+    let revoke = async |secured: &Secured| Ok(secured.admin.delete_acls(filter).await.map(drop)?);
+    check_waiting_reads(revoke, ErrorCode::TOPIC_AUTHORIZATION_FAILED, "403 NOT_AUTHORIZED").await
+}
+
+#[tokio::test]
+async fn waiting_reads_end_with_their_session() -> Result<()> {
+    let secured = Secured::start(&["--auth-session-ms-max", "2s"]).await?;
+    secured.grant(&[(Operation::Read, Pattern::topic(TOPIC))]).await?;
+    let ([_, user, _], mut kafka) = (secured.http()?, secured.user_kafka().await?);
+    kafka.send(12, &WAITING_FETCH.request()).await?;
+    assert_eq!(user.error("GET topics/present/records?wait_ms=20000", "").await?, "401 NOT_AUTHENTICATED");
+    assert_eq!(receive_fetch(&mut kafka).await?.error_code, ErrorCode::NONE);
+    assert_eq!(sasl::plain(&mut kafka, USER, PASSWORD).await?.error_code, ErrorCode::NONE);
+    Ok(())
+}
+
+#[tokio::test]
+async fn mistaken_acl_is_rejected_or_gets_a_note() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let run = |line: &str| {
+        as_admin(&secured.files, secured.broker.grpc_address(), &Vec::from_iter(line.split(' ')))
+    };
+    assert!(
+        run("acl deny app --operation write --topic pay*")?.expect_code(1)?.errors.contains("--prefixed")
+    );
+    assert!(!run("acl deny app --operation write --topic pay")?.expect_code(0)?.errors.contains("no user"));
+    assert!(
+        run("acl deny ap --operation write --topic pay")?.expect_code(0)?.errors.contains("no user \"ap\"")
+    );
+    let [_, _, admin] = secured.http()?;
+    let response = admin
+        .send("POST acls", r#"{"principal": "User:é", "operation": "all", "resource_type": "cluster"}"#)
+        .await?;
+    assert_eq!(response.status, 204);
+    assert!(response.header("cairn-note").context("a note")?.contains(r#"no user "\u{e9}""#));
+    Ok(())
+}
+
+#[tokio::test]
+async fn last_administrator_is_removed_only_by_force() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    secured.admin.create_acls(&[Acl::allow("User:gone", Operation::Alter, Pattern::cluster())]).await?;
+    assert_eq!(code(secured.admin.delete_user("admin").await), "INVALID_REQUEST");
+    secured.grant(&[(Operation::Alter, Pattern::cluster())]).await?;
+    let both = alter_credentials(&secured, deletion(&["admin", USER])).await?;
+    assert_eq!(both, [ErrorCode::NONE, ErrorCode::INVALID_REQUEST]);
+
+    let last = secured.user_client().await?.admin();
+    assert_eq!(code(last.delete_acls(AclFilter::default()).await), "INVALID_REQUEST");
+    assert_eq!(
+        code(last.create_acls(&[Acl::deny("User:*", Operation::All, Pattern::cluster())]).await),
+        "INVALID_REQUEST"
+    );
+    last.create_user("admin", &secured.files.admin_password()?).await?;
+    last.delete_user(USER).await?;
+    as_admin(&secured.files, secured.broker.grpc_address(), &["user", "delete", "admin", "--force"])?
+        .expect_code(0)
+        .map(drop)
+}
+
+#[tokio::test]
+async fn resource_can_be_open_until_an_acl_covers_it() -> Result<()> {
+    let secured = Secured::start(&["--allow-everyone-if-no-acl-found=true"]).await?;
+    let client = secured.user_client().await?;
+    let cover = async |pattern| {
+        secured.admin.create_acls(&[Acl::allow("User:other", Operation::Describe, pattern)]).await
+    };
+    client.admin().list_users().await?;
+    cover(Pattern::cluster()).await?;
+    cover(Pattern::group("*")).await?;
+    assert_eq!(code(client.admin().list_users().await), "NOT_AUTHORIZED");
+    client.producer().build().await?.send_and_wait(Record::to(TOPIC).value("open")).await?;
+    cover(Pattern::topic("pre").prefixed()).await?;
+    assert_eq!(code(client.admin().describe_topic(TOPIC).await), "NOT_AUTHORIZED");
+    secured.grant(&[]).await?;
+    client.admin().describe_topic(TOPIC).await?;
+    Ok(())
+}
