@@ -78,6 +78,7 @@ class Broker:
         self.versions = {
             ApiKey(api["api_key"]).name: range(api["min_version"], api["max_version"] + 1)
             for api in self.admin.call("ApiVersions", 0, {})["api_keys"]
+            if api["api_key"] in list(ApiKey)  # Kafka has APIs that the client library does not know.
         }
 
     def connect(self, user: str) -> Connection:

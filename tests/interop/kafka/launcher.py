@@ -26,9 +26,11 @@ START_SECONDS = 120
 STOP_SECONDS = 15
 TOOLS = {
     "acls": "org.apache.kafka.tools.AclCommand",
-    "configs": "kafka.admin.ConfigCommand",
+    "configs": "org.apache.kafka.tools.ConfigCommand",
     "consumer-perf": "org.apache.kafka.tools.ConsumerPerformance",
+    "features": "org.apache.kafka.tools.FeatureCommand",
     "producer-perf": "org.apache.kafka.tools.ProducerPerformance",
+    "reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
     "topics": "org.apache.kafka.tools.TopicCommand",
     "transactions": "org.apache.kafka.tools.TransactionsCommand",
 }
