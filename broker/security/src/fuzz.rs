@@ -21,8 +21,7 @@ pub fn sasl(data: &[u8]) {
     }
     let Ok(keys) = &*KEY_SET else { panic!("the key set is invalid") };
     if let Ok((_, token)) = sasl::bearer(data) {
-        let expected = Expected { issuer: "issuer".into(), audience: "audience".into() };
-        assert!(keys.verify(token, &expected, Duration::ZERO).is_err());
+        assert!(keys.verify(token, &Expected::default(), Duration::ZERO).is_err());
     }
     let mut lines = data.splitn(2, |byte| *byte == b'\n');
     if let Ok(first) = ClientFirst::parse(lines.next().unwrap_or_default()) {

@@ -1,14 +1,16 @@
 //! Verifies signed tokens (RFC 7519) against a set of public keys. The key decides the algorithm, and nothing in a token can
 //! name another source of keys.
 
-use jsonwebtoken::{
-    Algorithm, DecodingKey, Validation,
-    errors::ErrorKind,
-    jwk::{AlgorithmParameters, Jwk, PublicKeyUse},
-};
-use serde::Deserialize;
-use std::{fmt, time::Duration};
+mod key;
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use key::Key;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+use std::{collections::BTreeSet, fmt, time::Duration};
+
+/// The largest token. With the rest of its login request, it fits in 64 KiB.
+pub const TOKEN_BYTES_MAX: usize = 60 << 10;
 /// A token without a key id is checked against each key, so their number is limited.
 const KEYS_MAX: usize = 100;
 /// How far the issuer's clock may be ahead of the broker's.
@@ -20,6 +22,8 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(30);
 pub enum TokenError {
     #[error("the token is not a signed JWT with iss, aud, sub and exp")]
     Malformed,
+    #[error("the token is larger than {TOKEN_BYTES_MAX} bytes")]
+    TooLarge,
     #[error("no key in oauth-jwks has the token's key id and algorithm")]
     UnknownKey,
     #[error("the token's signature is wrong")]
@@ -35,12 +39,14 @@ pub enum TokenError {
 }
 
 /// What every token must claim.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Expected {
     /// The exact `iss`.
     pub issuer: String,
     /// A value of `aud`.
     pub audience: String,
+    /// The name of the optional claim that lists groups, or its path with dots.
+    pub groups_claim: String,
 }
 
 /// The claims of a valid token.
@@ -50,19 +56,29 @@ pub struct Token {
     pub subject: String,
     /// The time until it expires.
     pub lifetime: Duration,
+    /// The groups that it lists.
+    pub groups: BTreeSet<String>,
+    /// Its `nonce`, which binds an ID token to one login.
+    pub nonce: Option<String>,
+    /// Its `azp`: the client that it was issued to.
+    pub authorized_party: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    /// The extensions that a verifier must implement. Cairn implements none.
+    crit: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
 struct Claims {
+    iss: Value,
+    aud: Value,
     sub: String,
     exp: f64,
     nbf: Option<f64>,
-}
-
-struct Key {
-    id: Option<String>,
-    algorithms: Vec<Algorithm>,
-    key: DecodingKey,
 }
 
 /// The signature keys of a JSON Web Key Set.
@@ -83,14 +99,14 @@ impl KeySet {
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Document {
-            keys: Vec<serde_json::Value>,
+            keys: Vec<Value>,
         }
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let Document { keys } =
             serde_json::from_slice(json).or(Err("it is not a JSON object with a list of keys"))?;
-        let keys: Vec<Key> = keys.into_iter().filter_map(signature_key).take(KEYS_MAX).collect();
+        let keys: Vec<Key> = keys.iter().filter_map(Key::parse).take(KEYS_MAX).collect();
         if keys.is_empty() {
-            Err("it has no public key for RS256, PS256, ES256 or EdDSA".into())
+            Err("it has no public key for RSA, ECDSA or Ed25519 signatures".into())
         } else {
             Ok(Self(keys))
         }
@@ -101,66 +117,81 @@ impl KeySet {
     /// # Errors
     /// See [`TokenError`].
     pub fn verify(&self, token: &str, expected: &Expected, now: Duration) -> Result<Token, TokenError> {
-        let header = jsonwebtoken::decode_header(token).or(Err(TokenError::Malformed))?;
-        let mut validation = Validation::new(header.alg);
-        validation.set_issuer(&[&expected.issuer]);
-        validation.set_audience(&[&expected.audience]);
-        validation.set_required_spec_claims(&["iss", "aud"]);
-        // The library would read the system's clock.
-        validation.validate_exp = false;
-        let fits = |key: &&Key| {
-            key.algorithms.contains(&header.alg) && (header.kid.is_none() || key.id == header.kid)
-        };
-        let mut failure = TokenError::UnknownKey;
-        for key in self.0.iter().filter(fits) {
-            match jsonwebtoken::decode::<Claims>(token, &key.key, &validation)
-                .map_err(|error| error.into_kind())
-            {
-                Ok(verified) => return check_times(verified.claims, now),
-                Err(ErrorKind::InvalidSignature) => failure = TokenError::Signature,
-                Err(ErrorKind::InvalidIssuer) => return Err(TokenError::Issuer),
-                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
-                Err(_) => return Err(TokenError::Malformed),
-            }
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenError::TooLarge);
         }
-        Err(failure)
+        let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let (header, payload) = message.split_once('.').ok_or(TokenError::Malformed)?;
+        let (Header { alg, kid, crit }, signature) = (decode_json(header)?, decode(signature)?);
+        if signature.is_empty() || crit.is_some_and(|extensions| !extensions.is_empty()) {
+            return Err(TokenError::Malformed);
+        }
+        let keys = self.0.iter().filter(|key| kid.is_none() || key.id == kid);
+        let mut verifiers = keys.filter_map(|key| key.verifier(&alg)).peekable();
+        verifiers.peek().ok_or(TokenError::UnknownKey)?;
+        if !verifiers.any(|verifier| verifier.accepts(message.as_bytes(), &signature)) {
+            return Err(TokenError::Signature);
+        }
+        check_claims(&decode_json(payload)?, expected, now)
     }
 }
 
-fn check_times(Claims { sub, exp, nbf }: Claims, now: Duration) -> Result<Token, TokenError> {
+fn decode(part: &str) -> Result<Vec<u8>, TokenError> {
+    URL_SAFE_NO_PAD.decode(part).or(Err(TokenError::Malformed))
+}
+
+fn decode_json<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
+    serde_json::from_slice(&decode(part)?).or(Err(TokenError::Malformed))
+}
+
+/// The strings in a claim that is a list or a single value.
+fn strings(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
+}
+
+/// Finds a claim by its name, or else by its path. Names often contain dots themselves, as URLs do.
+fn find_claim<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
+    claims.get(path).or_else(|| {
+        let mut fields = claims.as_object()?.iter();
+        fields
+            .find_map(|(name, inner)| find_claim(inner, path.strip_prefix(name.as_str())?.strip_prefix('.')?))
+    })
+}
+
+fn check_claims(claims: &Value, expected: &Expected, now: Duration) -> Result<Token, TokenError> {
+    let Claims { iss, aud, sub, exp, nbf } = Claims::deserialize(claims).or(Err(TokenError::Malformed))?;
     cairn_access::check_name("sub", &sub).or(Err(TokenError::Malformed))?;
+    if !strings(&iss).any(|issuer| issuer == expected.issuer) {
+        return Err(TokenError::Issuer);
+    }
+    if !strings(&aud).any(|audience| audience == expected.audience) {
+        return Err(TokenError::Audience);
+    }
     if nbf.is_some_and(|start| start > (now + CLOCK_SKEW_MAX).as_secs_f64()) {
         return Err(TokenError::NotYetValid);
     }
     let lifetime =
         Duration::try_from_secs_f64((exp - now.as_secs_f64()).min(1e9)).ok().filter(|left| !left.is_zero());
-    Ok(Token { subject: sub, lifetime: lifetime.ok_or(TokenError::Expired)? })
-}
-
-fn signature_key(value: serde_json::Value) -> Option<Key> {
-    let declared = value.get("alg").and_then(|name| name.as_str()).map(str::parse::<Algorithm>);
-    let jwk: Jwk = serde_json::from_value(value).ok()?;
-    let mut algorithms = match jwk.algorithm {
-        AlgorithmParameters::RSA(_) => vec![Algorithm::RS256, Algorithm::PS256],
-        AlgorithmParameters::EllipticCurve(_) => vec![Algorithm::ES256],
-        AlgorithmParameters::OctetKeyPair(_) => vec![Algorithm::EdDSA],
-        _ => return None,
-    };
-    if let Some(declared) = declared {
-        algorithms.retain(|algorithm| declared.as_ref().is_ok_and(|declared| declared == algorithm));
-    }
-    let is_for_signatures =
-        jwk.common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature);
-    let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| is_for_signatures && !algorithms.is_empty())?;
-    Some(Key { id: jwk.common.key_id, algorithms, key })
+    let groups = find_claim(claims, &expected.groups_claim).into_iter().flat_map(strings);
+    let text = |name: &str| Some(claims.get(name)?.as_str()?.to_owned());
+    Ok(Token {
+        subject: sub,
+        lifetime: lifetime.ok_or(TokenError::Expired)?,
+        groups: groups.map(str::to_owned).collect(),
+        nonce: text("nonce"),
+        authorized_party: text("azp"),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-    use jsonwebtoken::{EncodingKey, Header};
-    use serde_json::{Value, json};
+    use jsonwebtoken::{Algorithm, EncodingKey, Header, jwk::Jwk};
+    use serde_json::json;
+
+    fn expected(groups_claim: &str) -> Expected {
+        Expected { issuer: "issuer".into(), audience: "cairn".into(), groups_claim: groups_claim.into() }
+    }
 
     fn new_key() -> EncodingKey {
         EncodingKey::from_ec_der(
@@ -171,10 +202,9 @@ mod tests {
     fn verify(key: &EncodingKey, token: &str) -> Result<Token, TokenError> {
         let public = Jwk::from_encoding_key(key, Algorithm::ES256).unwrap();
         let keys = json!({ "keys": [{ "kty": "oct", "k": "c2VjcmV0" }, { "kty": "new" }, public] });
-        let expected = Expected { issuer: "issuer".into(), audience: "cairn".into() };
         KeySet::parse(keys.to_string().as_bytes()).unwrap().verify(
             token,
-            &expected,
+            &expected("groups"),
             Duration::from_secs(1000),
         )
     }
@@ -195,10 +225,9 @@ mod tests {
                 &jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims(name, value), &key).unwrap(),
             )
         };
-        assert_eq!(
-            with("nbf", json!(1020)),
-            Ok(Token { subject: "app".into(), lifetime: Duration::from_secs(60) })
-        );
+        let token = with("nbf", json!(1020)).unwrap();
+        assert_eq!((&*token.subject, token.lifetime.as_secs()), ("app", 60));
+        assert_eq!(with("padding", json!("x".repeat(TOKEN_BYTES_MAX))), Err(TokenError::TooLarge));
         assert_eq!(with("nbf", json!(1031)), Err(TokenError::NotYetValid));
         assert_eq!(with("exp", json!(1000)), Err(TokenError::Expired));
         assert_eq!(with("iss", json!("other")), Err(TokenError::Issuer));
@@ -210,6 +239,20 @@ mod tests {
                 "{name} of another type"
             );
         }
+    }
+
+    #[test]
+    fn groups_come_from_a_list_a_string_or_a_nested_claim() {
+        let groups = |path, name, value| {
+            Vec::from_iter(
+                check_claims(&claims(name, value), &expected(path), Duration::ZERO).unwrap().groups,
+            )
+        };
+        assert_eq!(groups("groups", "groups", json!(["b", 1, "a", "b", ["c"]])), ["a", "b"]);
+        assert_eq!(groups("groups", "groups", json!("a, b")), ["a, b"]);
+        assert_eq!(groups("https://a.example/g", "https://a.example/g", json!(["a"])), ["a"]);
+        assert_eq!(groups("access.my.app.roles", "access", json!({ "my.app": { "roles": ["a"] } })), ["a"]);
+        assert!(groups("roles", "groups", json!(["a"])).is_empty());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use cairn_security::rustls::{
 };
 use std::{
     io::{self, Read, Write},
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs as _},
     sync::Arc,
     time::Duration,
 };
@@ -67,15 +67,12 @@ fn request(address: &str, tls: bool, path: &str) -> io::Result<String> {
     exchange(StreamOwned::new(connection, stream), path)
 }
 
-/// Connects to the first address of a listener that accepts. A wildcard address is reached through loopback.
+/// Connects to the first address of a listener that accepts. A wildcard address is reached through IPv4 loopback, because
+/// the machine may lack IPv6.
 fn connect(address: &str) -> io::Result<TcpStream> {
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
     for address in address.to_socket_addrs()? {
-        let ip = match address.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            ip => ip,
-        };
+        let ip = if address.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { address.ip() };
         result =
             result.or_else(|_| TcpStream::connect_timeout(&SocketAddr::new(ip, address.port()), TIMEOUT));
     }
@@ -83,7 +80,9 @@ fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 fn exchange(mut stream: impl Read + Write, path: &str) -> io::Result<String> {
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
+    let agent = cairn_telemetry::https::USER_AGENT;
+    let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nUser-Agent: {agent}\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
     stream.flush()?;
     let mut response = Vec::new();
     match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response) {

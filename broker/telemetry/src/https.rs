@@ -2,6 +2,10 @@
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
+pub use tonic::codegen::http::{Request, StatusCode, request::Builder};
+
+/// The `User-Agent` of the broker's requests. Some web application firewalls block requests without one.
+pub const USER_AGENT: &str = concat!("cairn-broker/", env!("CARGO_PKG_VERSION"));
 
 /// Returns a connector for `http` and `https` URLs. Reads the system's certificates, so it blocks.
 pub fn connector() -> Result<HttpsConnector<HttpConnector>, String> {

@@ -1,107 +1,50 @@
 //! Signed tokens, with their keys on an HTTPS server that the test runs.
 
-use super::{Secured, TOPIC, USER, sasl};
+use super::{
+    Secured, TOPIC, USER,
+    issuer::{Issuer, Key},
+    sasl,
+};
 use anyhow::{Context as _, Result};
 use cairn_client::{Record, Security, SecurityError, StartAt};
 use cairn_proto::kafka::ErrorCode;
-use cairn_security::{
-    authority::{Authority, Purpose},
-    rustls::pki_types::{PrivateKeyDer, pem::PemObject as _},
-    tls::{ClientCertificates, Identity},
-};
-use jsonwebtoken::{Algorithm, EncodingKey, Header, jwk::Jwk};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
-};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpListener,
-    task::JoinSet,
-};
-use tokio_rustls::TlsAcceptor;
+use std::{sync::Arc, time::Duration};
+use tokio::task::JoinSet;
 
-#[derive(Clone)]
-struct Key(&'static str, EncodingKey);
-
-impl Key {
-    fn new(id: &'static str) -> Result<Self> {
-        let pem = Authority::new("any", 0..1)?.issue("any", Purpose::Client, 0..1)?.key;
-        Ok(Self(id, EncodingKey::from_ec_der(PrivateKeyDer::from_pem_slice(pem.as_bytes())?.secret_der())))
-    }
-
-    fn public(&self) -> Result<Value> {
-        let mut key = serde_json::to_value(Jwk::from_encoding_key(&self.1, Algorithm::ES256)?)?;
-        key["kid"] = self.0.into();
-        Ok(key)
-    }
-
-    fn token(&self, subject: &str, audience: &str, seconds: i64) -> String {
-        let expiry = UNIX_EPOCH.elapsed().expect("after 1970").as_secs().saturating_add_signed(seconds);
-        let claims = json!({ "iss": "issuer", "aud": audience, "sub": subject, "exp": expiry });
-        jsonwebtoken::encode(
-            &Header { kid: Some(self.0.into()), ..Header::new(Algorithm::ES256) },
-            &claims,
-            &self.1,
-        )
-        .expect("signed")
-    }
+async fn start(key: &Key, tasks: &mut JoinSet<Result<()>>) -> Result<(Secured, Arc<Issuer>)> {
+    let issuer = Issuer::new(key).await?;
+    let arguments = ["--oauth-issuer=issuer", "--super-users=User:service", "--log-level=trace"];
+    Ok((issuer.start(&arguments, tasks).await?, issuer))
 }
 
-/// The published keys, and how often they were fetched.
-type Published = Arc<Mutex<(Vec<Value>, usize)>>;
-
-async fn serve_keys(listener: TcpListener, acceptor: TlsAcceptor, published: Published) -> Result<()> {
-    loop {
-        let mut stream = acceptor.accept(listener.accept().await?.0).await?;
-        let _request_bytes = stream.read(&mut [0; 4096]).await?;
-        published.lock().1 += 1;
-        let body = json!({ "keys": published.lock().0 }).to_string();
-        stream
-            .write_all(
-                format!(
-                    "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
-                    body.len()
-                )
-                .as_bytes(),
-            )
-            .await?;
-        stream.shutdown().await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_usual_signature_algorithm_is_verified() -> Result<()> {
+    const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/system/security/algorithms.json");
+    let secured =
+        Secured::start(&["--oauth-issuer=issuer", "--oauth-audience=cairn", "--oauth-jwks", VECTORS]).await?;
+    let (vectors, mut cases): (Value, _) = (serde_json::from_slice(&std::fs::read(VECTORS)?)?, Vec::new());
+    for list in ["valid", "invalid"] {
+        for (name, token) in vectors[list].as_object().context("tokens")? {
+            let token = token.as_str().context("a token")?;
+            // This changes one letter of the subject.
+            let altered = token.replace("NlcnZp", "NlcnZq");
+            cases.extend([(name, token.to_owned(), list == "valid"), (name, altered, false)]);
+        }
     }
-}
-
-async fn start(key: &Key, tasks: &mut JoinSet<Result<()>>) -> Result<(Secured, Published)> {
-    let (listener, published) =
-        (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Mutex::new((vec![key.public()?], 0))));
-    let secured = Secured::start_with(|command, files| {
-        let url = format!("--oauth-jwks=https://{}/keys", listener.local_addr()?);
-        let identity = Identity::parse(
-            files.read("broker-1/server.pem")?.as_bytes(),
-            files.read("broker-1/server.key")?.as_bytes(),
-            None,
-            0,
-        )?;
-        let acceptor = Arc::new(identity.server_config(ClientCertificates::Ignored, false)?).into();
-        tasks.spawn(serve_keys(listener, acceptor, Arc::clone(&published)));
-        let arguments = [
-            &url,
-            "--oauth-issuer=issuer",
-            "--oauth-audience=cairn",
-            "--super-users=User:service",
-            "--log-level=trace",
-        ];
-        let command = arguments.into_iter().fold(command, |command, argument| command.argument(argument));
-        Ok(command.environment("SSL_CERT_FILE", &files.0.join("clients/ca.pem").to_string_lossy()))
-    });
-    Ok((secured.await?, published))
+    let check = async |(name, token, is_valid): (&String, String, bool)| -> Result<()> {
+        let response = sasl::bearer(&mut secured.kafka().await?, &token).await?;
+        assert_eq!(response.error_code.is_none(), is_valid, "{name}: {response:?}");
+        Ok(())
+    };
+    futures_util::future::try_join_all(cases.into_iter().map(check)).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<()> {
     let (key, next, mut tasks) = (Key::new("first")?, Key::new("next")?, JoinSet::new());
-    let (secured, published) = start(&key, &mut tasks).await?;
+    let (secured, issuer) = start(&key, &mut tasks).await?;
     let valid = key.token("service", "cairn", 600);
     let response = sasl::bearer(&mut secured.kafka().await?, &valid).await?;
     assert!(
@@ -109,7 +52,7 @@ async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<(
         "{response:?}"
     );
     assert_eq!(secured.get("/metrics", &format!("Bearer {valid}")).await?.0, 200);
-    published.lock().0.push(next.public()?);
+    issuer.publish("/keys", json!({ "keys": [key.public()?, next.public()?] }));
     assert!(
         sasl::bearer(&mut secured.kafka().await?, &next.token("service", "cairn", 600))
             .await?
@@ -141,7 +84,7 @@ async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<(
         Ok(())
     };
     futures_util::future::try_join_all(invalid.iter().map(check)).await?;
-    assert_eq!(published.lock().1, 2);
+    assert_eq!(issuer.requests.lock().len(), 2);
     let recorded = secured.broker.output() + &secured.files.read("audit.jsonl")?;
     assert!(invalid.iter().chain([&valid]).all(|token| !recorded.contains(&token[token.len() - 40..])));
     Ok(())

@@ -1,19 +1,21 @@
 //! Keeps the keys that tokens are verified with. They come only from the file or the HTTPS URL in `oauth-jwks`, and a failed
 //! refresh leaves the last good set in use.
 
-use super::LoginError;
+use super::{
+    LoginError,
+    issuer::{self, DOCUMENT_BYTES_MAX},
+};
 use bytes::Bytes;
 use cairn_base::clock::{Monotonic, SharedClock};
 use cairn_security::jwt::{Expected, KeySet, Token, TokenError};
-use cairn_telemetry::https;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use parking_lot::Mutex;
-use std::{error::Error, io::Read as _, sync::Arc, time::Duration};
+use std::{
+    io::{self, Read as _},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
-const KEY_SET_BYTES_MAX: usize = 1 << 20;
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A key that the issuer has withdrawn stops working within this time.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// The interval between attempts while the broker has no keys at all.
@@ -21,13 +23,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Tokens with unknown key ids cause at most one fetch in this time.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
 
-type Failure = Box<dyn Error + Send + Sync>;
-
 /// The token settings and the current keys.
 #[derive(Debug)]
 pub struct Tokens {
     source: String,
-    expected: Expected,
+    pub(super) expected: Expected,
     keys: Mutex<Option<Arc<KeySet>>>,
     /// When a token last caused a fetch.
     refetched_at: Mutex<Option<Monotonic>>,
@@ -61,12 +61,17 @@ impl Tokens {
         }
     }
 
-    pub(super) async fn verify(&self, token: &str, clock: &SharedClock) -> Result<Token, LoginError> {
+    pub(super) async fn verify(
+        &self,
+        token: &str,
+        expected: &Expected,
+        clock: &SharedClock,
+    ) -> Result<Token, LoginError> {
         let check = || {
             let keys = self.keys.lock().clone().ok_or(LoginError::Busy)?;
             Ok(keys.verify(
                 token,
-                &self.expected,
+                expected,
                 clock.wall().duration_since(std::time::UNIX_EPOCH).unwrap_or_default(),
             )?)
         };
@@ -96,34 +101,28 @@ impl Tokens {
     }
 
     async fn load(&self) -> Result<(), String> {
-        let json = timeout(FETCH_TIMEOUT, read(self.source.clone())).await.or(Err("timed out"))?.map_err(
-            |error| {
-                let causes = std::iter::successors(Some(&*error as &dyn Error), |&error| error.source());
-                causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
-            },
-        )?;
+        let json = read(self.source.clone()).await?;
         *self.keys.lock() = Some(Arc::new(KeySet::parse(&json)?));
         Ok(())
     }
 }
 
-async fn read(source: String) -> Result<Bytes, Failure> {
-    if !source.starts_with("https://") {
-        return spawn_blocking(move || read_file(&source)).await?;
+async fn read(source: String) -> Result<Bytes, String> {
+    if source.starts_with("https://") {
+        return issuer::get(&source).await;
     }
-    // This client follows no redirect.
-    let client = Client::builder(TokioExecutor::new())
-        .build::<_, Empty<Bytes>>(spawn_blocking(https::connector).await??);
-    let response = client.get(source.parse()?).await?;
-    if !response.status().is_success() {
-        return Err(format!("the server responded with {}", response.status()).into());
-    }
-    Ok(Limited::new(response.into_body(), KEY_SET_BYTES_MAX).collect().await?.to_bytes())
+    let read =
+        timeout(issuer::TIMEOUT, spawn_blocking(move || read_file(&source))).await.or(Err("timed out"))?;
+    read.map_err(io::Error::other).flatten().map_err(|error| error.to_string())
 }
 
 #[expect(clippy::disallowed_methods, reason = "a configured file is not broker data")]
-fn read_file(path: &str) -> Result<Bytes, Failure> {
+fn read_file(path: &str) -> io::Result<Bytes> {
     let mut json = Vec::new();
-    std::fs::File::open(path)?.take(KEY_SET_BYTES_MAX as u64 + 1).read_to_end(&mut json)?;
-    if json.len() > KEY_SET_BYTES_MAX { Err("it is larger than 1 MiB".into()) } else { Ok(json.into()) }
+    std::fs::File::open(path)?.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut json)?;
+    if json.len() > DOCUMENT_BYTES_MAX {
+        Err(io::Error::other("it is larger than 1 MiB"))
+    } else {
+        Ok(json.into())
+    }
 }

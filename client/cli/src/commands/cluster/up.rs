@@ -11,12 +11,13 @@ mod secure;
 
 use crate::support::{
     failure::Failure,
-    output::{Output, print_bytes},
+    output::{Output, print_text},
     table,
 };
 use broker::{Broker, Program, RESTART_DELAY};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::Client;
+use cairn_values::text::shell_word;
 use clap::{Args, value_parser};
 use data::DataDirectory;
 use ports::Ports;
@@ -140,7 +141,7 @@ async fn supervise(
             if !output.is_json() {
                 let seconds = RESTART_DELAY.as_secs();
                 let text = format!("broker {} {exit}; restarting it in {seconds} s\n", broker.number);
-                print_bytes(text.as_bytes())?;
+                print_text(&text)?;
             }
         }
     }
@@ -202,7 +203,9 @@ async fn all_pass_readyz(brokers: &[Broker], ports: &Ports, secured: Option<&Sec
 }
 
 async fn is_ready(mut connection: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<bool> {
-    connection.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
+    let request =
+        concat!("GET /readyz HTTP/1.0\r\nUser-Agent: cairn/", env!("CARGO_PKG_VERSION"), "\r\n\r\n");
+    connection.write_all(request.as_bytes()).await?;
     let mut status = [0; 12];
     connection.read_exact(&mut status).await?;
     Ok(status.ends_with(b" 200"))
@@ -222,9 +225,9 @@ fn ready_text(brokers: &[Broker], ports: &Ports, data: &DataDirectory, secured: 
     let variable = match secured.map(|secured| secured.directory.join("clients")) {
         Some(clients) => {
             let _ = writeln!(text, "  settings for Kafka clients in {}", clients.display());
-            format!("CAIRN_PROFILES_FILE={}/profiles.toml", clients.display())
+            format!("CAIRN_PROFILES_FILE={}", shell_word(clients.join("profiles.toml").display()))
         }
-        None => format!("CAIRN_BROKER={}", all.join(",")),
+        None => format!("CAIRN_BROKER={}", shell_word(all.join(","))),
     };
     let _ = writeln!(
         text,
