@@ -95,6 +95,13 @@ impl Response {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
+    /// The `Cookie` header with the cookies that this response sets.
+    pub fn cookies(&self) -> String {
+        let cookies =
+            self.head.lines().filter_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
+        Vec::from_iter(cookies).join("; ")
+    }
+
     /// Reads up to the next empty line, such as one server-sent event. Returns an empty text at the end of the body.
     pub async fn paragraph(&mut self) -> Result<String> {
         let mut text = String::new();

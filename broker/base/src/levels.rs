@@ -46,6 +46,14 @@ pub enum Feature {
     RecoveryComparesLogs,
     /// Followers send keepalives on idle replication streams, so silence means that the link is down.
     StreamKeepalives,
+    /// The rates of replication throttles, in commands and snapshots.
+    ReplicationThrottles,
+    /// The topic settings that Kafka 4.4 added.
+    Kafka44Settings,
+    /// ACLs name groups from a token's claim, and delegated calls carry the client's groups.
+    GroupPrincipals,
+    /// The metadata stores the quota `controller_mutation_rate`.
+    MutationQuota,
 }
 
 impl Feature {
@@ -65,6 +73,10 @@ impl Feature {
             Self::MetadataFormat4
             | Self::UnfitLeaderElection
             | Self::RecoveryComparesLogs
+            | Self::ReplicationThrottles
+            | Self::Kafka44Settings
+            | Self::GroupPrincipals
+            | Self::MutationQuota
             | Self::StreamKeepalives => 3,
         })
     }

@@ -27,10 +27,13 @@ pub(crate) struct Diagnosis {
     finished: Duration,
 }
 
-/// The recent diagnoses. Reports depend on permissions, so each principal has its own.
+/// A principal and the groups in its token.
+type Identity = (String, Vec<String>);
+
+/// The recent diagnoses. Reports depend on permissions, so each identity has its own.
 #[derive(Debug)]
 pub(crate) struct Diagnoses {
-    latest: Mutex<HashMap<String, Arc<Diagnosis>>>,
+    latest: Mutex<HashMap<Identity, Arc<Diagnosis>>>,
     /// Allows one collection at a time.
     collection: Semaphore,
 }
@@ -42,11 +45,15 @@ impl Default for Diagnoses {
 }
 
 impl Caller {
+    fn identity(&self) -> Identity {
+        (self.backend.principal().to_owned(), self.backend.token_groups().to_vec())
+    }
+
     /// Returns a recent diagnosis without waiting. The caller must have checked the permission to describe the cluster.
     pub(crate) fn recent_diagnosis(&self) -> Option<Arc<Diagnosis>> {
         let (mut latest, now) = (self.shared.diagnoses.latest.lock(), self.backend.elapsed());
         latest.retain(|_, diagnosis| now < diagnosis.finished + RECENT);
-        latest.get(self.backend.principal()).cloned()
+        latest.get(&self.identity()).cloned()
     }
 
     /// Returns a current diagnosis. The caller must have checked the permission to describe the cluster.
@@ -73,7 +80,7 @@ impl Caller {
         let unexamined = registered.filter(|id| !has_report(id)).collect();
         let (time_ms, finished) = (self.backend.now_ms(), self.backend.elapsed());
         let diagnosis = Arc::new(Diagnosis { time_ms, findings, unexamined, finished });
-        self.shared.diagnoses.latest.lock().insert(self.backend.principal().into(), Arc::clone(&diagnosis));
+        self.shared.diagnoses.latest.lock().insert(self.identity(), Arc::clone(&diagnosis));
         Ok(diagnosis)
     }
 

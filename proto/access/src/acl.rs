@@ -149,7 +149,7 @@ impl Pattern {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Acl {
-    /// `User:NAME`, or `User:*` for every client.
+    /// `User:NAME`, `User:*` for every client, or `Group:NAME` for clients whose token lists that group.
     pub principal: String,
     /// The resources.
     pub pattern: Pattern,
@@ -182,6 +182,12 @@ impl Acl {
         Self::new(Permission::Deny, principal, operation, pattern)
     }
 
+    /// Whether the principal is a group from a token's claim.
+    #[must_use]
+    pub fn names_group(&self) -> bool {
+        self.principal.starts_with("Group:")
+    }
+
     /// Limits the ACL to clients with this IP address.
     #[must_use]
     pub fn host(self, host: impl Into<String>) -> Self {
@@ -195,8 +201,12 @@ impl Acl {
     pub fn check(&self) -> Result<(), String> {
         check_name("a principal", &self.principal)?;
         check_name("a resource name", &self.pattern.name)?;
-        if self.principal.strip_prefix("User:").is_none_or(str::is_empty) {
-            return Err(format!("the principal {:?} must be User:NAME or User:*", self.principal));
+        let group = self.principal.strip_prefix("Group:").filter(|name| *name != "*");
+        if group.or(self.principal.strip_prefix("User:")).is_none_or(str::is_empty) {
+            return Err(format!(
+                "the principal {:?} must be User:NAME, User:* or Group:NAME",
+                self.principal
+            ));
         }
         if self.host != "*" && self.host.parse::<IpAddr>().is_err() {
             return Err("the host must be an IP address or *".into());
@@ -301,6 +311,8 @@ mod tests {
     fn acl_that_could_never_match_is_rejected() {
         let acl = |principal: &str| Acl::deny(principal, Operation::Read, Pattern::topic("t"));
         assert_eq!(acl("User:CN=a,O=b").host("::1").check(), Ok(()));
+        assert_eq!(acl("Group:/shop/staff").check(), Ok(()));
+        assert!(acl("Group:").check().is_err() && acl("Group:*").check().is_err());
         for invalid in [acl("alice"), acl("user:alice"), acl("User:"), acl("User:a").host("10.0.0.0/8")] {
             assert!(invalid.check().is_err(), "{invalid}");
         }

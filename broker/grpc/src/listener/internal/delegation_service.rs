@@ -16,11 +16,21 @@ grpc_service! {
 impl InternalServices {
     async fn delegated_call(&self, request: Request<DelegatedCall>) -> Result<Response<Envelope>, Status> {
         let services = self.forwarded.delegated().ok_or_else(|| Status::unavailable("it is starting"))?;
-        let DelegatedCall { principal, client_address, listener, client_id, method, request, timeout_ms } =
-            request.into_inner();
+        let DelegatedCall {
+            principal,
+            groups,
+            client_address,
+            listener,
+            client_id,
+            method,
+            request,
+            timeout_ms,
+        } = request.into_inner();
         let address = client_address.parse().or(Err(Status::invalid_argument("invalid client address")))?;
         let context = Context {
-            principal: Principal::Session(Arc::new(Session::delegated(&principal, listener, address))),
+            principal: Principal::Session(Arc::new(Session::delegated(
+                &principal, groups, listener, address,
+            ))),
             client_id: client_id.into(),
             listener: ListenerKind::Http,
             deadline: None,

@@ -49,6 +49,12 @@ impl ClusterState {
                 Err(ConfigError::NeedsLevel { subject: "a cluster-wide default".into(), needed, level }
                     .into())
             }
+            Command::AlterTopicDefaults { set, reset } => self.check_settings(set, reset),
+            Command::ReportTopicDefaults { values, .. } => self.check_settings(values, &[]),
+            Command::AlterThrottles { .. } if !self.feature_level.allows(Feature::ReplicationThrottles) => {
+                let (needed, level) = (Feature::ReplicationThrottles.level(), self.feature_level);
+                Err(ConfigError::NeedsLevel { subject: "a throttle".into(), needed, level }.into())
+            }
             Command::AlterGroup { .. } if !self.feature_level.allows(Feature::ConsumerGroups) => {
                 let (needed, level) = (Feature::ConsumerGroups.level(), self.feature_level);
                 Err(ConfigError::NeedsLevel { subject: "a group setting".into(), needed, level }.into())
@@ -61,6 +67,21 @@ impl ClusterState {
                     Feature::Security.level(),
                     self.feature_level
                 )))
+            }
+            Command::AlterSecurity(crate::SecurityChange::CreateAcls(acls))
+                if !self.feature_level.allows(Feature::GroupPrincipals)
+                    && acls.iter().any(|acl| acl.names_group()) =>
+            {
+                let (needed, level) = (Feature::GroupPrincipals.level(), self.feature_level);
+                Err(ConfigError::NeedsLevel { subject: "an ACL for Group:NAME".into(), needed, level }.into())
+            }
+            Command::AlterSecurity(crate::SecurityChange::AlterQuotas { values, .. })
+                if !self.feature_level.allows(Feature::MutationQuota)
+                    && values.contains_key(&cairn_access::QuotaKey::ControllerMutationRate) =>
+            {
+                let (needed, level) = (Feature::MutationQuota.level(), self.feature_level);
+                Err(ConfigError::NeedsLevel { subject: "controller_mutation_rate".into(), needed, level }
+                    .into())
             }
             Command::AlterBalancer { .. }
             | Command::StartRebalance { .. }
