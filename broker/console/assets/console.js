@@ -7,3 +7,7 @@ import { startTail } from "./tail.js";
 startForms();
 startLiveUpdates();
 startTail();
+
+// The last step of single sign-on. Replacing the page keeps the Back button from repeating it.
+const link = document.querySelector("[data-follow]");
+if (link instanceof HTMLAnchorElement) location.replace(link.href);

@@ -20,6 +20,8 @@ pub struct Site {
     pub takes_passwords: bool,
     /// Whether users can log in with a signed token.
     pub takes_tokens: bool,
+    /// Whether users can log in with OpenID Connect.
+    pub has_single_sign_on: bool,
     /// The host names that a request without TLS may use, besides `localhost` and IP addresses. Ports are ignored.
     pub hosts: Vec<String>,
     /// The foreign origins whose pages may call the API.
@@ -51,6 +53,15 @@ pub enum Login {
     },
     /// A signed token.
     Token(String),
+    /// A browser's return from the OpenID provider.
+    SingleSignOn {
+        /// The secret from [`Connection::start_single_sign_on`].
+        secret: String,
+        /// The URL that the browser returned to, without its query.
+        redirect_uri: String,
+        /// The parameters in that query.
+        response: BTreeMap<String, String>,
+    },
 }
 
 /// Proof of a login that every broker accepts.
@@ -74,6 +85,9 @@ pub trait Connection: Send + Sync {
 
     /// Exchanges credentials for a ticket.
     async fn log_in(&self, login: Login) -> Result<Ticket, Status>;
+
+    /// Returns the URL of the OpenID provider's login page, and a secret that the browser must bring back to `redirect_uri`.
+    async fn start_single_sign_on(&self, redirect_uri: &str) -> Result<(String, String), Status>;
 }
 
 /// The brokers of the cluster, as the hosting broker knows them.
@@ -105,6 +119,9 @@ pub struct Call {
 pub trait Backend: Send + Sync {
     /// The sender's name in ACLs.
     fn principal(&self) -> &str;
+
+    /// `Group:NAME` for each group in the sender's token.
+    fn token_groups(&self) -> &[String];
 
     /// Whether the sender was identified by a ticket.
     fn has_ticket(&self) -> bool;

@@ -10,6 +10,7 @@ mod api;
 mod backend;
 mod body;
 mod caller;
+mod cookies;
 mod diagnosis;
 mod methods;
 mod pages;
@@ -35,7 +36,8 @@ use tonic::codegen::Service as _;
 /// Connections that the API never occupies, so that probes and scrapes always find one.
 const CONNECTIONS_RESERVED: usize = 8;
 /// The paths that need no login, besides the console's assets.
-const PUBLIC_PATHS: [&str; 3] = ["/api/v1/openapi.json", "/api/v1/session", pages::LOGIN_PATH];
+const PUBLIC_PATHS: [&str; 5] =
+    ["/api/v1/openapi.json", "/api/v1/session", pages::LOGIN_PATH, pages::START_PATH, pages::CALLBACK_PATH];
 
 /// The API and the console of one listener.
 #[derive(Debug)]
@@ -108,7 +110,7 @@ impl Console {
         let _permit = self.shared.requests.try_acquire().or(Err(Problem::busy("requests")))?;
         if !is_public(request.uri()) {
             let headers = request.headers();
-            let backend = connection.authenticate(headers, api::session::ticket(headers)).await?;
+            let backend = connection.authenticate(headers, cookies::ticket(headers).as_deref()).await?;
             let authenticated = caller.insert(Caller::new(backend, Arc::clone(&self.shared)));
             request.extensions_mut().insert(authenticated.clone());
         }

@@ -7,10 +7,12 @@
 pub mod authority;
 pub mod fuzz;
 pub mod jwt;
+pub mod oidc;
 pub mod sasl;
 pub mod scram;
 mod subject;
 pub mod tls;
+mod validity;
 
 pub use rustls;
 

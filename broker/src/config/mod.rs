@@ -144,7 +144,7 @@ impl Config {
     }
 
     /// The values of all keys that name a file or a directory.
-    pub(crate) fn paths_mut(&mut self) -> [&mut PathBuf; 9] {
+    pub(crate) fn paths_mut(&mut self) -> [&mut PathBuf; 10] {
         [
             &mut self.data_dir,
             &mut self.security_dir,
@@ -155,6 +155,7 @@ impl Config {
             &mut self.internal_tls_key,
             &mut self.internal_tls_ca,
             &mut self.audit_log,
+            &mut self.oauth_client_secret_file,
         ]
     }
 

@@ -6,6 +6,9 @@ use cairn_console::Site;
 use cairn_service::{Certificates, ListenerPolicy};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+/// A listener accepts one connection for this many bytes of `connection-memory-bytes-max`.
+const BUDGET_BYTES_PER_CONNECTION: usize = 1 << 20;
+
 /// Whether a listener serves the API and the console. A port that was opened for metrics must not start to accept anonymous
 /// administration because of an upgrade.
 fn serves_api(setting: &str, policy: &ListenerPolicy, address: SocketAddr) -> bool {
@@ -23,16 +26,20 @@ pub(super) fn http_options(
     certificates: Certificates,
     budget: FileBudget,
 ) -> HttpOptions {
+    let connections_max =
+        budget.http_connections.min(config.connection_memory_bytes_max / BUDGET_BYTES_PER_CONNECTION);
+    let handshake_timeout = Duration::from_millis(config.handshake_timeout_ms);
     let site = serves_api(&config.api, &policy, address).then(|| Site {
         tls: policy.tls,
         takes_passwords: policy.auth.plain,
         takes_tokens: policy.auth.oauth,
+        has_single_sign_on: policy.auth.oauth && !config.oauth_client_id.is_empty(),
         hosts: list(&config.http_hosts).chain(own_addresses(config)).collect(),
         origins: list(&config.http_origins).collect(),
-        connections_max: budget.http_connections,
+        connections_max,
         request_timeout: Duration::from_millis(config.request_timeout_ms),
     });
-    HttpOptions { policy, certificates, connections_max: budget.http_connections, site }
+    HttpOptions { policy, certificates, connections_max, handshake_timeout, site }
 }
 
 fn list(text: &str) -> impl Iterator<Item = String> {

@@ -3,22 +3,20 @@
 use crate::{
     Connection, Login, Shared,
     body::JsonBody,
+    cookies,
     problem::{Problem, Result},
 };
 use axum::{
     Extension,
-    http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse as _, Response},
+    http::{HeaderMap, StatusCode},
+    response::{AppendHeaders, IntoResponse as _, Response},
 };
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-const COOKIE_PREFIX: &str = "cairn_session=";
-/// Browsers drop a cookie of more than 4,096 bytes.
-const TICKET_BYTES_MAX: usize = 4000;
-/// Anyone may send this body, so it is small.
-const BODY_BYTES_MAX: usize = 16 << 10;
+/// Anyone may send this body, so it only fits the largest token.
+const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Has either `user` and `password`, or `token`.
 #[derive(Deserialize, ToSchema)]
@@ -29,22 +27,9 @@ pub(super) struct Credentials {
     token: Option<String>,
 }
 
-/// Returns the ticket in a request's cookie.
-pub(crate) fn ticket(headers: &HeaderMap) -> Option<&str> {
-    let cookies =
-        headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    cookies
-        .filter_map(|cookie| str::from_utf8(cookie).ok())
-        .find_map(|cookie| cookie.trim().strip_prefix(COOKIE_PREFIX))
-}
-
 fn set_cookie(ticket: &str, seconds: u64, shared: &Shared, request: &HeaderMap) -> Response {
-    // A browser does not store a secure cookie from a plain connection. A proxy may have terminated TLS.
-    let is_https = request.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    let secure = if shared.site.tls || is_https { "; Secure" } else { "" };
-    let cookie =
-        format!("{COOKIE_PREFIX}{ticket}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
-    (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
+    let cookies = cookies::set_ticket(ticket, seconds, &shared.site, request);
+    (StatusCode::NO_CONTENT, AppendHeaders(cookies)).into_response()
 }
 
 /// Log in
@@ -74,11 +59,6 @@ pub(super) async fn log_in(
         }
     };
     let ticket = connection.log_in(login).await?;
-    if ticket.text.len() > TICKET_BYTES_MAX {
-        return Err(Problem::invalid(format!(
-            "a token of more than {TICKET_BYTES_MAX} bytes does not fit in a cookie"
-        )));
-    }
     Ok(set_cookie(&ticket.text, ticket.lifetime.as_secs(), &shared, &headers))
 }
 

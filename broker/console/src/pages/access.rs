@@ -1,4 +1,4 @@
-//! The login page, and the lists of users, ACLs and quotas.
+//! The lists of users, ACLs and quotas.
 
 use super::{
     View,
@@ -11,7 +11,6 @@ use super::{
     },
 };
 use crate::{
-    Shared,
     api::{
         access::{Acl, User, get_acl_mode, list_acls, list_users},
         quotas::{Quota, list_quotas},
@@ -19,43 +18,9 @@ use crate::{
     caller::Caller,
     problem::Result,
 };
-use axum::{Extension, extract::Query};
 use cairn_access::{AclMode, Operation, QuotaKey};
 use maud::{Markup, html};
-use serde::Deserialize;
 use serde_json::json;
-use std::sync::Arc;
-
-#[derive(Deserialize)]
-pub(super) struct LoginQuery {
-    next: Option<String>,
-}
-
-pub(super) async fn login(
-    Extension(shared): Extension<Arc<Shared>>,
-    Query(query): Query<LoginQuery>,
-) -> View {
-    let next = query.next.filter(|next| next.starts_with("/console/") && !next.contains('{'));
-    let (site, login) =
-        (&shared.site, Action::new("POST", "session").next(next.as_deref().unwrap_or("/console/")));
-    let body = html! {
-        div.card.login {
-            h1 { "Log in" }
-            @if site.takes_passwords { (login.form(html! {
-                label { span { "User" } input name="user" required autocomplete="username" autofocus; }
-                label { span { "Password" } input name="password" type="password" required autocomplete="current-password"; }
-                button.primary { "Log in" }
-            })) }
-            @if site.takes_tokens { (login.form(html! {
-                (field("Signed token", "token", Kind::Password, "")) button { "Log in with the token" }
-            })) }
-            @if !site.takes_passwords && !site.takes_tokens {
-                p { "This listener takes no passwords or tokens: it needs a client certificate, or nothing. " a href="/console/" { "Open the console" } }
-            }
-        }
-    };
-    View::new("Log in", body)
-}
 
 pub(super) async fn users(caller: Caller, listing: Listing) -> Result<View> {
     let page = list_users(caller, listing.query()).await?;
@@ -93,7 +58,7 @@ fn user_row(user: &User) -> Markup {
 pub(super) async fn acls(caller: Caller, listing: Listing) -> Result<View> {
     let (page, mode) = tokio::try_join!(list_acls(caller.clone(), listing.query()), get_acl_mode(caller))?;
     let fields = html! {
-        div.pair { (field("Principal", "principal", Kind::Required, "User:app")) (choice("Permission", "permission", ["allow", "deny"])) }
+        div.pair { (field("Principal", "principal", Kind::Required, "User:app or Group:ops")) (choice("Permission", "permission", ["allow", "deny"])) }
         div.pair {
             (choice("Operation", "operation", Operation::ALL.iter().map(|operation| operation.name())))
             (choice("Resource type", "resource_type", ["topic", "group", "transactional-id", "cluster"]))

@@ -10,6 +10,7 @@ mod forms;
 mod groups;
 mod layout;
 mod listing;
+mod login;
 mod overview;
 mod payload;
 mod reassignments;
@@ -19,17 +20,16 @@ mod topics;
 mod transactions;
 
 pub(crate) use assets::ASSETS_PATH;
+pub(crate) use login::{CALLBACK_PATH, LOGIN_PATH, START_PATH};
 
 use crate::{caller::Caller, problem::Problem};
 use axum::{
     Extension, Router,
-    http::{StatusCode, Uri},
-    response::{Html, IntoResponse, Redirect, Response},
+    http::{StatusCode, Uri, header::SET_COOKIE},
+    response::{AppendHeaders, Html, IntoResponse, Redirect, Response},
     routing::get,
 };
 use maud::Markup;
-
-pub(crate) const LOGIN_PATH: &str = "/console/login";
 
 /// A page without the layout around it.
 #[derive(Clone)]
@@ -67,7 +67,9 @@ pub(crate) fn router() -> Router {
         .route("/console/users", get(access::users))
         .route("/console/acls", get(access::acls))
         .route("/console/quotas", get(access::quotas))
-        .route(LOGIN_PATH, get(access::login));
+        .route(LOGIN_PATH, get(login::page))
+        .route(START_PATH, get(login::start))
+        .route(CALLBACK_PATH, get(login::callback));
     assets::add_routes(pages)
 }
 
@@ -81,7 +83,10 @@ pub(crate) fn finish(mut response: Response, uri: &Uri, caller: Option<&Caller>)
     let view = extensions.remove::<View>().or_else(|| extensions.get::<Problem>().map(layout::error));
     match view {
         Some(view) => {
-            (response.status(), Html(layout::page(view, uri.path(), caller).into_string())).into_response()
+            let cookies =
+                response.headers().get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone()));
+            let page = Html(layout::page(view, uri.path(), caller).into_string());
+            (response.status(), AppendHeaders(cookies), page).into_response()
         }
         None => response,
     }
