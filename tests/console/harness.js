@@ -66,6 +66,10 @@ export class Cluster {
   /** @type {Map<number, import("node:child_process").ChildProcess>} */
   processes = new Map();
   password = "";
+  /** @type {(id: number) => string[]} Further flags of a broker. */
+  flags = () => [];
+  /** @type {NodeJS.ProcessEnv} */
+  environment = { PATH: process.env.PATH };
 
   /** @param {{brokers?: number, secure?: boolean, linkRate?: number}} options `linkRate` limits each connection between brokers, in bytes/s. */
   constructor({ brokers = 3, secure = false, linkRate = 0 }) {
@@ -105,11 +109,12 @@ export class Cluster {
       `--quorum=${this.ids.map((voter) => `${voter}@${this.address(peers, voter)}`).join()}`,
       `--advertise-internal=${this.address(peers, id)}`,
       ...(this.secure ? [`--security-dir=${join(this.directory, `security/broker-${id}`)}`] : []),
+      ...this.flags(id),
       // No broker outlives this process.
       "--stop-with-stdin",
     ];
     const log = openSync(join(this.directory, `broker-${id}.log`), "a");
-    const child = spawn(join(programs, "cairn-broker"), flags, { stdio: ["pipe", log, log], env: { PATH: process.env.PATH } });
+    const child = spawn(join(programs, "cairn-broker"), flags, { stdio: ["pipe", log, log], env: this.environment });
     this.processes.set(id, child);
     return child;
   }
