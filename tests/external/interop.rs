@@ -2,6 +2,7 @@
 //! and generates `docs/reference/kafka-clients.md`.
 
 mod adapter;
+mod admin;
 mod clients;
 mod group;
 mod grpc_stubs;

@@ -24,6 +24,7 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka_admin import call_all
 from security_settings import TOKEN_FILE, librdkafka_properties, token_with_expiry
 
 TIMEOUT_SECONDS = 30
@@ -113,8 +114,8 @@ class ConfluentKafka:
         say({"client": "confluent-kafka", "version": version, "language": "Python", "cannot": {}})
 
     def _admin(self, arguments):
-        self.admin = AdminClient(_connection(arguments.bootstrap))  # Kept: its requests end with it.
-        return self.admin
+        self.admin_client = AdminClient(_connection(arguments.bootstrap))  # Kept: its requests end with it.
+        return self.admin_client
 
     def metadata(self, arguments):
         found = self._admin(arguments).list_topics(timeout=TIMEOUT_SECONDS)
@@ -199,6 +200,10 @@ class ConfluentKafka:
     def delete_group(self, arguments):
         for future in self._admin(arguments).delete_consumer_groups([arguments.group]).values():
             future.result(TIMEOUT_SECONDS)
+
+    def admin(self, arguments):
+        for outcome in call_all(self._admin(arguments), arguments.group, arguments.topic):
+            say(outcome)
 
     def delete_topic(self, arguments):
         for future in self._admin(arguments).delete_topics([arguments.topic]).values():

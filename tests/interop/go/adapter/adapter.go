@@ -93,6 +93,8 @@ type Client interface {
 	Groups(context.Context, Arguments) ([]string, error)
 	DeleteGroup(context.Context, Arguments) error
 	DeleteTopic(context.Context, Arguments) error
+	// Admin calls each method of the admin client through CallAll.
+	Admin(context.Context, Arguments) error
 }
 
 // Output accepts records up to a limit. It is safe for concurrent use.
@@ -236,6 +238,8 @@ func run(client Client) error {
 		err = client.Group(ctx, arguments, output)
 	case "transact":
 		err = transact(ctx, client, arguments)
+	case "admin":
+		err = client.Admin(ctx, arguments)
 	case "groups":
 		var groups []string
 		if groups, err = client.Groups(ctx, arguments); err == nil {
