@@ -15,9 +15,10 @@ pub(super) fn listener(text: &str, default_port: u16) -> Result<String, Rejectio
         return Ok("off".into());
     }
     let address = normalize(text, default_port)?;
-    // As in Kafka's `PLAINTEXT://:9092`, an empty host before the colon means every interface.
+    // As in Kafka's `PLAINTEXT://:9092`, an empty host before the colon means every interface. The broker binds `[::]` for
+    // both IPv4 and IPv6.
     match without_scheme(text).strip_prefix(':').and_then(|port| port.parse::<u16>().ok()) {
-        Some(port) => Ok(format!("0.0.0.0:{port}")),
+        Some(port) => Ok(format!("[::]:{port}")),
         None => Ok(address),
     }
 }

@@ -206,7 +206,7 @@ mod tests {
         let expected = [
             "kafka/default 127.0.0.1:9092  true scram,plain",
             "grpc/default 127.0.0.1:1  false none",
-            "kafka/outside 0.0.0.0:2 host:2 true scram,mtls",
+            "kafka/outside [::]:2 host:2 true scram,mtls",
         ];
         for separator in [" ", ",", ";", ",\n  "] {
             let entries = [

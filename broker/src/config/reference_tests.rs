@@ -20,7 +20,7 @@ No key is required. Each key can be set in three ways, and the first one that ap
 `cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. `--help` lists the common keys and
 `--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC` shows them.
 
-Some defaults [follow the machine](../operate/memory.md#defaults-by-machine). This page shows them for two cores.
+Some defaults [follow the machine](../operate/memory.md#defaults-by-machine). This page shows them for two cores and 1 GiB.
 
 An unknown key is an error. An unknown `CAIRN_` variable causes only a warning, unless it looks like a misspelled key.
 
@@ -35,7 +35,7 @@ All three sources accept the same forms. In TOML, quote everything except plain 
 | size | `4096`, `1GB`, `512MiB` | A plain number is bytes. `GB` is decimal and `GiB` binary; `G` is ambiguous and rejected. A rate may end in `/s`. |
 | duration | `250`, `30s`, `1h30m`, `7d` | A plain number is milliseconds. Months and years are rejected. |
 | boolean | `true`, `yes`, `on`, `1`; `false`, `no`, `off`, `0` | Any letter case, as for `text`, `json` and other fixed words. A flag without a value means `true`. |
-| listener | `10.0.0.1:9092`, `10.0.0.1`, `9092`, `:9092`, `PLAINTEXT://host:9092`, `off` | A missing port is the default one. `9092` listens on loopback and `:9092` on every IPv4 interface. Schemes that ask for TLS or SASL are rejected: use `listeners`, which [security.md](../operate/security.md#listeners) describes. |
+| listener | `10.0.0.1:9092`, `10.0.0.1`, `9092`, `:9092`, `PLAINTEXT://host:9092`, `off` | A missing port is the default one. `9092` listens on loopback. `:9092` and `[::]:9092` listen on every interface, with IPv4 and, if the machine has it, IPv6. `0.0.0.0:9092` is IPv4 only. Schemes that ask for TLS or SASL are rejected: use `listeners`, which [security.md](../operate/security.md#listeners) describes. |
 | advertised address | `broker-1:9092`, `broker-1`, `19092` | A missing host or port is the listener's. `0.0.0.0` and `[::]` are rejected. |
 | voters | `1@a:9096,2@b,3@c` | A missing port is 9096. TOML also takes an array of strings. |
 | log filter | `warn`, `warning`, `info,cairn_storage=debug` | `cairn_broker` covers all of the broker's crates. The broker prints a fatal error at every level, even `off`. |

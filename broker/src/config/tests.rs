@@ -134,7 +134,7 @@ fn every_source_accepts_the_same_forms() {
         ("listen-http", "OFF", "off"),
         ("listen-grpc", "1234", "127.0.0.1:1234"),
         ("listen-grpc", "http://localhost/", "localhost:9095"),
-        ("listen-kafka", "PLAINTEXT://:1234", "0.0.0.0:1234"),
+        ("listen-kafka", "PLAINTEXT://:1234", "[::]:1234"),
         ("quorum", "1@a, 2@http://b:7, 3@[::1]", "1@a:9096,2@b:7,3@[::1]:9096"),
     ] {
         let expected = resolve("", &[], &[(name, plain)]).expect(plain).config;

@@ -7,13 +7,15 @@ use cairn_metadata::Endpoints;
 use cairn_service::{ListenerKind, ListenerPolicy, security::InternalTls, socket::BoundListener};
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
 };
-use tokio::net::{TcpListener, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
 /// The host name that may resolve to both an IPv4 and an IPv6 address.
 const LOCALHOST: &str = "localhost";
+/// How many connections to a dual-stack socket may wait to be accepted. The kernel may allow fewer.
+const BACKLOG: u32 = 4096;
 
 /// One listener that is on: its configuration key, its addresses as configured, and what its own resolves to.
 #[derive(Debug)]
@@ -232,7 +234,30 @@ fn check_advertised(target: &ListenAddress) -> Result<(), StartError> {
 
 /// Binds the first resolved address that is available.
 async fn bind(target: &ListenAddress) -> Result<TcpListener, StartError> {
-    TcpListener::bind(target.resolved.as_slice()).await.map_err(|error| bind_error(target, &error))
+    listen(&target.resolved).await.map_err(|error| bind_error(target, &error))
+}
+
+/// Like `TcpListener::bind`, but `[::]` means every address of both families.
+async fn listen(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
+    match addresses {
+        [any] if any.is_ipv6() && any.ip().is_unspecified() => {
+            listen_dual_stack(*any, Ipv4Addr::UNSPECIFIED).await
+        }
+        _ => TcpListener::bind(addresses).await,
+    }
+}
+
+/// Binds an IPv6 socket that also accepts IPv4, regardless of `net.ipv6.bindv6only`. Binds `fallback` on a machine without IPv6.
+async fn listen_dual_stack(address: SocketAddr, fallback: Ipv4Addr) -> io::Result<TcpListener> {
+    if let Ok(socket) = TcpSocket::new_v6() {
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+        socket.set_reuseaddr(true)?;
+        match socket.bind(address) {
+            Err(error) if is_absent(&error) => {}
+            bound => return bound.and_then(|()| socket.listen(BACKLOG)),
+        }
+    }
+    TcpListener::bind((fallback, address.port())).await
 }
 
 /// Binds all resolved addresses on one port. Skips addresses that this machine lacks, such as IPv6, but fails if none
@@ -245,7 +270,7 @@ async fn bind_all(target: &ListenAddress) -> Result<Vec<TcpListener>, StartError
         if let Some(first) = bound.first().and_then(|first| first.local_addr().ok()) {
             address.set_port(first.port());
         }
-        match TcpListener::bind(address).await {
+        match listen(&[address]).await {
             Ok(listener) => bound.push(listener),
             Err(error) if is_absent(&error) => missing = Some(error),
             Err(error) => return Err(bind_error(target, &error)),
@@ -286,6 +311,17 @@ mod tests {
     fn advertised_port_zero_becomes_the_bound_port() {
         for (configured, expected) in [("", "127.0.0.1:7"), ("host:0", "host:7"), ("host:80", "host:80")] {
             assert_eq!(advertised_or(configured.into(), "127.0.0.1:7".into()), expected);
+        }
+    }
+
+    /// The second address is reserved for documentation, so no machine has it.
+    #[tokio::test]
+    async fn dual_stack_listener_accepts_ipv4_with_and_without_ipv6() {
+        for address in ["[::ffff:127.0.0.1]:0", "[2001:db8::1]:0"] {
+            let bound =
+                listen_dual_stack(address.parse().expect(address), Ipv4Addr::LOCALHOST).await.expect(address);
+            let port = bound.local_addr().expect(address).port();
+            tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect(address);
         }
     }
 
