@@ -4,7 +4,6 @@
 use cairn_base::ids::{LogId, TopicId};
 use cairn_metadata::ClusterState;
 use parking_lot::Mutex;
-use regex_lite::RegexBuilder;
 use std::{collections::HashMap, sync::Arc};
 use tokio::sync::OnceCell;
 
@@ -57,10 +56,7 @@ impl TopicPatterns {
 }
 
 fn find_matches(pattern: &str, image: &ClusterState) -> Matches {
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
-    // Compile it alone first, so that an unbalanced parenthesis cannot close the group around it.
-    let regex = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
-    let regex = regex.map_err(|error| error.to_string())?;
+    let regex = crate::re2::compile(pattern, COMPILED_BYTES_MAX)?;
     let matching = image.topics.values().filter(|topic| !topic.internal && regex.is_match(&topic.name));
     Ok(matching.map(|topic| topic.id).collect())
 }

@@ -113,6 +113,41 @@ async fn pattern_follows_new_topics_and_skips_internal_ones() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_topic_is_assigned_to_all_matching_members_together() -> Result<()> {
+    let (mut server, address) = start().await?;
+    let (mut a, mut b) = (Consumer::open(&address, "a").await?, Consumer::open(&address, "b").await?);
+    for (member, pattern) in [(&mut a, r"\Qnew.\E.*"), (&mut b, r"new[\w-.]+")] {
+        let subscribed_topic_regex = Some(pattern.into());
+        member
+            .send(Heartbeat { subscribed_topic_names: None, subscribed_topic_regex, ..member.join() })
+            .await?;
+    }
+    server.kafka.create_topic("new.both", 4).await?;
+    ensure!(a.poll().await?.is_empty(), "the topic waits for b");
+    ensure!(b.poll().await?.len() == 2 && a.poll().await?.len() == 2);
+    server.kafka.create_topic("new-only-b", 1).await?;
+    let b = tokio::sync::Mutex::new(b);
+    let assigned = async || Ok((b.lock().await.confirm().await?.len() == 3).then_some(()));
+    cairn_tests::waiting::eventually("a topic that only one pattern matches", assigned).await?;
+    server.stop().await
+}
+
+/// librdkafka sends such a join after it has unsubscribed during a revocation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_needs_only_a_subscription_and_keeps_a_static_members_identity() -> Result<()> {
+    let (mut server, address) = start().await?;
+    let mut member = Consumer::open(&address, "a").await?;
+    let incomplete = Heartbeat { rebalance_timeout_ms: -1, topic_partitions: None, ..member.join() };
+    for (instance_id, member_epoch) in [(None, -1), (Some("one".to_owned()), -2)] {
+        member.send(Heartbeat { instance_id: instance_id.clone(), ..member.join() }).await?;
+        member.send(Heartbeat { instance_id: instance_id.clone(), member_epoch, ..member.echo() }).await?;
+        ensure!(member.send(incomplete.clone()).await? == [0, 1, 2, 3]);
+        assert_eq!(describe(&mut server.kafka).await?.members[0].instance_id, instance_id);
+    }
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn static_member_returns_to_its_partitions() -> Result<()> {
     let (server, address) = start().await?;
     let as_instance = |request| Heartbeat { instance_id: Some("one".into()), ..request };
@@ -200,10 +235,9 @@ async fn invalid_heartbeats_create_no_group() -> Result<()> {
         (Heartbeat { member_id: String::new(), ..join.clone() }, invalid),
         (Heartbeat { member_id: "x".repeat(1025), ..join.clone() }, invalid),
         (Heartbeat { instance_id: Some(String::new()), ..join.clone() }, invalid),
-        (Heartbeat { rebalance_timeout_ms: -1, ..join.clone() }, invalid),
         (Heartbeat { subscribed_topic_names: None, ..join.clone() }, invalid),
         (Heartbeat { subscribed_topic_names: Some(vec!["x".repeat(250)]), ..join.clone() }, invalid),
-        (Heartbeat { topic_partitions: None, ..join.clone() }, invalid),
+        (Heartbeat { topic_partitions: Some(vec![Default::default()]), ..join.clone() }, invalid),
         (Heartbeat { member_epoch: -2, ..join.clone() }, invalid),
         (Heartbeat { member_epoch: i32::MIN, ..join.clone() }, invalid),
         (

@@ -14,6 +14,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// The heartbeat interval of a member that has not reached its target assignment.
 const RECONCILING_INTERVAL: Duration = Duration::from_millis(100);
+/// The rebalance timeout of a member that has sent none: the clients' default for `max.poll.interval.ms`.
+const DEFAULT_REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// An assignor that runs on the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,15 +188,24 @@ impl NativeGroup {
             Some(_) if known.is_some() => return Err(NativeError::FencedInstance),
             _ => {}
         }
+        // After unsubscribing during a revocation, librdkafka joins with only its subscription. A static member is still
+        // known then, and keeps its settings.
+        let earlier = known.filter(|_| heartbeat.rebalance_timeout.is_none());
+        let settings = earlier.and_then(NativeMember::consumer).map(|state| ConsumerState {
+            rack: state.rack.clone(),
+            assignor: state.assignor,
+            ..ConsumerState::default()
+        });
         let blank = Profile {
-            instance_id: heartbeat.instance_id.clone(),
+            instance_id: heartbeat.instance_id.clone().or_else(|| earlier?.profile.instance_id.clone()),
             client_id: heartbeat.client_id.clone(),
             client_host: heartbeat.client_host.clone(),
             session_timeout: cluster.session_timeout,
-            rebalance_timeout: cluster.session_timeout,
+            rebalance_timeout: earlier
+                .map_or(DEFAULT_REBALANCE_TIMEOUT, |member| member.profile.rebalance_timeout),
             topics: BTreeSet::new(),
         };
-        let (profile, protocol) = heartbeat.apply_to(blank, ConsumerState::default());
+        let (profile, protocol) = heartbeat.apply_to(blank, settings.unwrap_or_default());
         self.check_size(id, &profile, &protocol)?;
         if known.is_some() {
             return Ok((self.rejoin(id, (profile, protocol), now), None));
@@ -268,6 +279,7 @@ impl NativeGroup {
         let is_changed = profile != member.profile || protocol != member.protocol;
         if is_changed {
             self.check_size(id, &profile, &protocol)?;
+            self.defer_new_matches(id, &protocol, cluster, now);
         }
         let member = self.members.get_mut(id).ok_or(NativeError::UnknownMember)?;
         let subscription_changed = is_changed && member.replace_state((profile, protocol));

@@ -31,6 +31,7 @@ mod heartbeat;
 mod member;
 mod membership;
 mod migrate;
+mod new_matches;
 mod range;
 mod reconcile;
 mod stored;
@@ -124,6 +125,8 @@ pub(crate) struct NativeGroup {
     catalog_index: Option<MetadataIndex>,
     /// Names of the topics in the catalog, and of all topics in which a member owns a partition.
     names: BTreeMap<TopicId, String>,
+    /// New topics that stay out of the catalog until all patterns have matched them, each with its deadline. Not stored.
+    deferred_topics: BTreeMap<String, Monotonic>,
     /// The target assignment: the desired owner of each partition.
     target: BTreeMap<TopicPartition, String>,
     /// Increases with each change that must be written.
@@ -149,6 +152,7 @@ impl NativeGroup {
             catalog: None,
             catalog_index: None,
             names: BTreeMap::new(),
+            deferred_topics: BTreeMap::new(),
             target: BTreeMap::new(),
             version: 0,
             durable_version: 0,

@@ -16,7 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 impl NativeGroup {
     /// Applies the consequences of a request, and of changes to the topics. Returns whether other members may be affected.
     pub(super) fn rebalance(&mut self, changes: Changes, cluster: &Cluster<'_>, now: Monotonic) -> bool {
-        let needs_lookup = changes.subscription_changed || self.catalog_index != Some(cluster.index);
+        let has_new_topics = self.release_deferred_topics(now);
+        let needs_lookup =
+            has_new_topics || changes.subscription_changed || self.catalog_index != Some(cluster.index);
         let topics_changed = needs_lookup && self.refresh_catalog(cluster);
         let needs_target = changes.subscription_changed || topics_changed;
         if needs_target {
@@ -32,7 +34,8 @@ impl NativeGroup {
     /// Looks up the subscribed topics. Returns whether they have changed since the last lookup.
     fn refresh_catalog(&mut self, cluster: &Cluster<'_>) -> bool {
         self.catalog_index = Some(cluster.index);
-        let names: BTreeSet<&String> = self.topics().collect();
+        let names: BTreeSet<&String> =
+            self.topics().filter(|name| !self.deferred_topics.contains_key(*name)).collect();
         let mut catalog = Catalog::new();
         for name in names {
             if let Some((id, partitions)) = (cluster.lookup)(name) {

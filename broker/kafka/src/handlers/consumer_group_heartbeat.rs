@@ -73,16 +73,12 @@ fn find_problem(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str>
             "only a static member can leave with epoch -2",
         ),
         (
-            is_joining && request.rebalance_timeout_ms < 0,
-            "a member that joins must send its rebalance timeout",
-        ),
-        (
             is_joining && topics.is_none() && request.subscribed_topic_regex.is_none(),
             "a member that joins must send topic names or a regular expression",
         ),
         (
-            is_joining && request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()),
-            "a member that joins must send an empty list of owned partitions",
+            is_joining && request.topic_partitions.as_ref().is_some_and(|owned| !owned.is_empty()),
+            "a member that joins cannot own partitions",
         ),
     ];
     rules.into_iter().find_map(|(is_broken, problem)| is_broken.then_some(problem))

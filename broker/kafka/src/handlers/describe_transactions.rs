@@ -11,7 +11,7 @@ use cairn_proto::kafka::{
     },
     transactions::TransactionTopic,
 };
-use regex_lite::{Regex, RegexBuilder};
+use cairn_service::re2;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The total wait for all ids of a request to load. Clients retry afterwards.
@@ -77,7 +77,7 @@ fn encode(call: &Call, found: TransactionDescription) -> DescribedTransaction {
 pub(super) async fn list(call: &Call, request: ListTransactionsRequest) -> ListTransactionsResponse {
     let failed = |error_code| ListTransactionsResponse { error_code, ..Default::default() };
     let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let Ok(pattern) = pattern.map(compile).transpose() else {
+    let Ok(pattern) = pattern.map(|pattern| re2::compile(pattern, PATTERN_BYTES_MAX)).transpose() else {
         return failed(ErrorCode::INVALID_REGULAR_EXPRESSION);
     };
     let all = match call.shared.broker.list_transactions(&call.context) {
@@ -104,11 +104,4 @@ pub(super) async fn list(call: &Call, request: ListTransactionsRequest) -> ListT
         unknown_state_filters: states.into_iter().filter(|state| !STATES.contains(&state.as_str())).collect(),
         ..Default::default()
     }
-}
-
-/// Compiles a pattern that must match a whole id.
-fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
-    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
-    // Alone first, so that an unbalanced parenthesis cannot close the group around it.
-    build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
 }
