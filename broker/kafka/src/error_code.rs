@@ -152,6 +152,8 @@ impl ToErrorCode for TopicError {
             Self::Unknown { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::Internal { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
             Self::Partitions { .. } => ErrorCode::INVALID_PARTITIONS,
+            Self::Throttled { .. } => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+            Self::FactorChange { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
             Self::Config(ConfigChangeError::Duplicate { .. }) | Self::NothingToChange => {
                 ErrorCode::INVALID_REQUEST
             }

@@ -17,6 +17,8 @@ named_enum! {
         ConnectionCreationRate = 3, "connection_creation_rate";
         /// Open connections of a user or an address.
         ConnectionsMax = 4, "connections_max";
+        /// Partitions created or deleted per second.
+        ControllerMutationRate = 5, "controller_mutation_rate";
     }
 }
 
@@ -124,7 +126,8 @@ impl QuotaEntity {
         if !fits {
             return Err(format!("{key} applies to {entities}"));
         }
-        if key != QuotaKey::RequestPercentage && value.get().fract() > 0.0 {
+        let allows_fraction = matches!(key, QuotaKey::RequestPercentage | QuotaKey::ControllerMutationRate);
+        if !allows_fraction && value.get().fract() > 0.0 {
             return Err(format!("{key} must be a whole number"));
         }
         Ok(())

@@ -133,9 +133,10 @@ impl ToErrorCode for TopicError {
             Self::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::Internal { .. } => ErrorCode::InvalidRequest,
             Self::Partitions { .. } => ErrorCode::InvalidPartitions,
-            Self::Config(ConfigChangeError::Duplicate { .. }) | Self::NothingToChange => {
-                ErrorCode::InvalidRequest
-            }
+            Self::Throttled { .. } => ErrorCode::Throttled,
+            Self::Config(ConfigChangeError::Duplicate { .. })
+            | Self::NothingToChange
+            | Self::FactorChange { .. } => ErrorCode::InvalidRequest,
             Self::Config(_) => ErrorCode::InvalidConfig,
             Self::DirectoryFailed(_) => ErrorCode::StorageFailed,
             Self::Propose(error) => error.code(),

@@ -159,6 +159,22 @@ mod tests {
     }
 
     #[test]
+    fn mutation_quota_can_be_removed_but_not_set_below_its_level() {
+        let (mut old, level) = (Cluster::with_brokers(1), cairn_base::levels::Feature::Security.level());
+        let brokers = old.state.registrations().collect();
+        old.apply(Command::RaiseLevel { level, brokers }).unwrap();
+        let change = |value| SecurityChange::AlterQuotas {
+            entity: QuotaEntity::user("u"),
+            values: [(QuotaKey::ControllerMutationRate, value)].into(),
+        };
+        let (set, remove) = (change(QuotaValue::new(0.5).ok()), change(None));
+        assert!(old.apply(Command::AlterSecurity(set.clone().at_level(level))).is_err());
+        assert!(old.apply(Command::AlterSecurity(remove.clone())).is_err());
+        old.apply(Command::AlterSecurity(remove.at_level(level))).unwrap();
+        cluster().apply(Command::AlterSecurity(set)).unwrap();
+    }
+
+    #[test]
     fn bootstrap_applies_once_and_the_state_survives_a_snapshot() {
         let mut cluster = cluster();
         let acls = SecurityChange::CreateAcls(vec![Acl::allow(

@@ -12,6 +12,7 @@ use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::{
     BrokerSet, ClusterState, Command, Outcome, ProposeError, Reason, Rejection, Topic, explain,
+    throttles::only_selects_replicas,
     topic_config::{self, Values},
 };
 use cairn_replication::PartitionStatus;
@@ -95,11 +96,19 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn create_topic(&self, context: &Context, new: NewTopic) -> Result<CreatedTopic, TopicError> {
-        let timeout = self.admission().admit(context, Access::CreateTopic(&new.name))?;
+        let mut timeout = self.admission().admit(context, Access::CreateTopic(&new.name))?;
         if [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&new.name.as_str()) {
             return Err(TopicError::Internal { name: new.name });
         }
-        self.propose_topic(timeout, new, false).await
+        let redact = |error: TopicError| error.redacted(&self.security().permissions(&context.principal));
+        if !new.validate_only && self.has_mutation_quota(context) {
+            let valid = self
+                .propose_topic(timeout, NewTopic { validate_only: true, ..new.clone() }, false)
+                .await
+                .map_err(redact)?;
+            timeout = self.charge_mutations(context, valid.partitions, timeout).await?;
+        }
+        self.propose_topic(timeout, new, false).await.map_err(redact)
     }
 
     /// Creates a client topic or an internal topic.
@@ -141,7 +150,7 @@ impl Broker {
     pub async fn delete_topic(&self, context: &Context, name: &str) -> Result<(), TopicError> {
         let timeout = self.admission().admit(context, Access::DeleteTopic(name))?;
         let topic = self.await_user_topic(name).await?.id;
-        self.delete(topic, timeout).await
+        self.delete(context, topic, timeout).await
     }
 
     /// Deletes the topic with this id.
@@ -159,10 +168,13 @@ impl Broker {
         if let Some(topic) = self.image().topic(topic).filter(|topic| topic.internal) {
             return Err(TopicError::Internal { name: topic.name.clone() });
         }
-        self.delete(topic, timeout).await
+        let deleted = self.delete(context, topic, timeout).await;
+        deleted.map_err(|error| error.redacted(&self.security().permissions(&context.principal)))
     }
 
-    async fn delete(&self, topic: TopicId, timeout: Duration) -> Result<(), TopicError> {
+    async fn delete(&self, context: &Context, topic: TopicId, timeout: Duration) -> Result<(), TopicError> {
+        let partitions = self.image().topic(topic).map_or(0, |topic| topic.partitions.len());
+        let timeout = self.charge_mutations(context, partitions, timeout).await?;
         with_timeout(timeout, self.commit(Command::DeleteTopic { topic }))
             .await
             .ok_or(TopicError::TimedOut)??;
@@ -178,8 +190,15 @@ impl Broker {
         if change.partitions.is_some() && !(change.set.is_empty() && change.reset.is_empty()) {
             admit(Operation::AlterConfigs)?;
         }
-        let timeout =
+        let mut timeout =
             admit(if change.partitions.is_some() { Operation::Alter } else { Operation::AlterConfigs })?;
+        if let Some(total) =
+            change.partitions.filter(|_| !change.validate_only && self.has_mutation_quota(context))
+        {
+            self.alter(TopicChange { validate_only: true, ..change.clone() }).await?;
+            let current = u32::try_from(self.topic_named(&change.name)?.partitions.len()).unwrap_or(total);
+            timeout = self.charge_mutations(context, total.saturating_sub(current), timeout).await?;
+        }
         let alter = async {
             let _shared = self.config_changes().read().await;
             self.alter(change).await
@@ -187,13 +206,16 @@ impl Broker {
         with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
     }
 
-    /// Alters a topic without a timeout. The caller must hold the `config_changes` lock.
+    /// Alters a topic without a timeout. Unless it only validates, the caller must hold the `config_changes` lock.
     pub(crate) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
         let TopicChange { name, partitions, assignment, set, mut reset, validate_only } = change;
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
             return Err(TopicError::NothingToChange);
         }
-        let topic = self.await_user_topic(&name).await?;
+        let topic = match partitions.is_none() && only_selects_replicas(set.keys().chain(&reset)) {
+            true => self.await_topic(&name).await?,
+            false => self.await_user_topic(&name).await?,
+        };
         if let Some(total) = partitions {
             let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
             self.check_partitions(total, total.saturating_sub(current))?;

@@ -13,6 +13,8 @@ use tokio::time::sleep;
 
 /// An idle client may use this much of its rate at once.
 const BURST: Duration = Duration::from_secs(1);
+/// The same for `controller_mutation_rate`. It equals Kafka's default, because applications create their topics together.
+const MUTATION_BURST: Duration = Duration::from_secs(11);
 /// Clients choose their ids, so the buckets are limited. Beyond the limit, one user's new ids share a bucket.
 const BUCKETS_MAX: usize = 10_000;
 /// A paused client checks this often whether its quota was raised or removed.
@@ -52,11 +54,12 @@ impl Buckets {
         if self.buckets.len() >= BUCKETS_MAX && !self.buckets.contains_key(&id) {
             id.1 = QuotaEntity::new(id.1.user, None, None);
         }
+        let burst = if id.0 == QuotaKey::ControllerMutationRate { MUTATION_BURST } else { BURST };
         let bucket = self.buckets.entry(id).or_insert(Bucket { full_at: now, rate });
         let missing = bucket.full_at.since(now).as_secs_f64() * bucket.rate + amount;
         let refill = Duration::try_from_secs_f64((missing / rate).min(DEBT_SECONDS_MAX)).unwrap_or_default();
         *bucket = Bucket { full_at: Monotonic(now.0 + refill), rate };
-        refill.saturating_sub(BURST)
+        refill.saturating_sub(burst)
     }
 }
 
@@ -85,7 +88,7 @@ impl Security {
             sleep(delay).await;
         }
         if client.listener.tls || !client.listener.auth.is_none() {
-            let pending = self.0.pending_logins.add(client);
+            let pending = self.0.pending_logins.add(client.evicted.clone());
             client.state.lock().pending = Some(pending);
         }
         Ok(())
@@ -99,7 +102,7 @@ impl Security {
             .ok_or(LoginError::TooManyConnections)
     }
 
-    fn quota(&self, context: &Context, key: QuotaKey) -> Option<(QuotaEntity, QuotaValue)> {
+    pub(crate) fn quota(&self, context: &Context, key: QuotaKey) -> Option<(QuotaEntity, QuotaValue)> {
         let session = context.principal.session().filter(|session| !session.is_broker())?;
         self.0.images.borrow().security.quotas.of_client(
             key,
@@ -108,9 +111,21 @@ impl Security {
         )
     }
 
-    fn charge(&self, context: &Context, key: QuotaKey, amount: f64) -> Duration {
+    pub(crate) fn charge(&self, context: &Context, key: QuotaKey, amount: f64) -> Duration {
         let Some((entity, rate)) = self.quota(context, key) else { return Duration::ZERO };
         self.0.buckets.lock().charge((key, entity), rate.get(), amount, self.0.clock.now())
+    }
+
+    /// Charges `amount` unless the client is in debt. The error is the time until it has paid that debt.
+    pub(crate) fn try_charge(&self, context: &Context, key: QuotaKey, amount: f64) -> Result<(), Duration> {
+        let Some((entity, rate)) = self.quota(context, key) else { return Ok(()) };
+        let (mut buckets, now) = (self.0.buckets.lock(), self.0.clock.now());
+        let debt = buckets.charge((key, entity.clone()), rate.get(), 0.0, now);
+        if !debt.is_zero() {
+            return Err(debt);
+        }
+        buckets.charge((key, entity), rate.get(), amount, now);
+        Ok(())
     }
 
     /// Charges produced or fetched bytes, and returns how long the client must pause.
@@ -175,7 +190,12 @@ impl Security {
     #[doc(hidden)]
     pub async fn pause(&self, context: &Context, end: Option<Monotonic>) {
         let Some(end) = end else { return };
-        let keys = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate, QuotaKey::RequestPercentage];
+        let keys = [
+            QuotaKey::ProducerByteRate,
+            QuotaKey::ConsumerByteRate,
+            QuotaKey::RequestPercentage,
+            QuotaKey::ControllerMutationRate,
+        ];
         loop {
             let left = end.since(self.0.clock.now());
             if left.is_zero() || keys.iter().all(|key| self.debt(context, *key).is_zero()) {

@@ -29,7 +29,7 @@ pub(crate) enum QuotaCommand {
     Set {
         #[command(flatten)]
         entity: EntityArgs,
-        /// producer_byte_rate, consumer_byte_rate, request_percentage, connection_creation_rate or connections_max
+        /// producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, connection_creation_rate or connections_max
         #[arg(required = true, value_name = "QUOTA=VALUE", value_parser = quota)]
         values: Vec<(QuotaKey, f64)>,
     },

@@ -1,7 +1,7 @@
 //! Errors of topic operations.
 
-use crate::AdmissionError;
-use cairn_metadata::{ConfigError, ProposeError};
+use crate::{AdmissionError, security::Permissions};
+use cairn_metadata::{ConfigError, ProposeError, Rejection};
 
 /// Why a topic could not be created, altered, deleted or described.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -32,6 +32,14 @@ pub enum TopicError {
     /// The request names nothing to change.
     #[error("the request changes nothing: specify a partition count, or a setting to set or reset")]
     NothingToChange,
+    /// A reassignment would change the replication factor, and the request forbids that.
+    #[error("the request does not allow changing the replication factor from {current} to {wanted}")]
+    FactorChange {
+        /// The number of replicas, or the target of a reassignment in progress.
+        current: usize,
+        /// The requested number.
+        wanted: usize,
+    },
     /// The change to the settings is invalid.
     #[error(transparent)]
     Config(#[from] ConfigChangeError),
@@ -44,20 +52,41 @@ pub enum TopicError {
     /// The deadline passed before the outcome was known.
     #[error("the request timed out and may still take effect: check its result before retrying")]
     TimedOut,
+    /// The client has used up its `controller_mutation_rate`. The call had no effect.
+    #[error("too many partitions were created or deleted for the quota controller_mutation_rate: retry in {} s", retry_after.as_secs() + 1)]
+    Throttled {
+        /// The time until the quota allows another change.
+        retry_after: std::time::Duration,
+    },
 }
 
 impl TopicError {
+    /// Hides the name of a topic that the caller may not describe, in the rejections that can name one that the request did not.
+    pub(crate) fn redacted(mut self, permissions: &Permissions<'_>) -> Self {
+        if let Self::Propose(ProposeError::Rejected(
+            Rejection::TopicNameCollides { existing: name, .. }
+            | Rejection::TopicProtected { name }
+            | Rejection::Config(ConfigError::InTopic { topic: name, .. }),
+        )) = &mut self
+            && !permissions.may_describe_topic(name)
+        {
+            *name = Rejection::HIDDEN_TOPIC.into();
+        }
+        self
+    }
+
     /// Whether the same request may succeed later.
     pub fn retryable(&self) -> bool {
         match self {
             Self::Rejected(rejection) => rejection.retryable(),
             Self::Propose(error) => error.retryable(),
-            Self::TimedOut => true,
+            Self::TimedOut | Self::Throttled { .. } => true,
             Self::DirectoryFailed(_)
             | Self::Unknown { .. }
             | Self::Internal { .. }
             | Self::Partitions { .. }
             | Self::Config(_)
+            | Self::FactorChange { .. }
             | Self::NothingToChange => false,
         }
     }
