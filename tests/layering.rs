@@ -45,6 +45,7 @@ const CRATES: &[Layers] = &[
                 "frame_reader",
                 "handlers",
                 "leader_hint",
+                "mutation_quota",
                 "names",
             ],
         ],
@@ -71,7 +72,8 @@ const CRATES: &[Layers] = &[
             &["view"],
             &["admission"],
             &["security"],
-            &["image_cache", "topic_patterns"],
+            &["connection_memory", "image_cache", "topic_patterns"],
+            &["re2"],
         ],
     },
     Layers {

@@ -10,6 +10,7 @@ mod groups;
 mod idle;
 mod invalid_requests;
 mod limits;
+mod log_dirs;
 mod partitions;
 mod producing;
 mod sequences;
@@ -42,8 +43,11 @@ impl TestServer {
     async fn start_with(arguments: &[&str]) -> Result<Self> {
         let fixture =
             Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
-        // Many tests send unsupported APIs and versions on purpose.
-        let command = fixture.small_broker().expecting_warning("is not supported; the client id is");
+        // Many tests send unsupported and malformed requests on purpose.
+        let command = fixture
+            .small_broker()
+            .expecting_warning("; the client id is")
+            .expecting_warning("invalid frame length");
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = tokio::task::block_in_place(|| command.start())?;
         let kafka = KafkaConnection::open(broker.kafka_address()).await?;

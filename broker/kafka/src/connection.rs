@@ -8,9 +8,9 @@ use super::{
     frame_reader::{FrameError, FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
 };
-use bytes::{BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use cairn_base::clock::Monotonic;
-use cairn_proto::kafka::ExtendedRequest;
+use cairn_proto::kafka::{DecodeError, ExtendedRequest};
 use cairn_service::{
     AdmissionError, Principal, Session,
     security::{Client, LoginError, SessionEnd},
@@ -41,6 +41,10 @@ pub(super) enum CloseReason {
     Dispatch(#[from] DispatchError),
     #[error("{error}; the client id is {client_id:?}")]
     Unsupported { error: DispatchError, client_id: String },
+    #[error(
+        "cannot decode a request of API {api} version {version}: {error}; the client id is {client_id:?}"
+    )]
+    Undecodable { api: i16, version: i16, error: Box<DecodeError>, client_id: String },
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("the client is not reading responses")]
@@ -62,26 +66,37 @@ pub(super) enum CloseReason {
 }
 
 impl CloseReason {
-    /// Adds the client id to the error of an unsupported request.
+    /// Adds the client id to the error of an unsupported or undecodable request.
     fn from_request(error: DispatchError, request: &[u8]) -> Self {
         match error {
             DispatchError::Unsupported { .. } => {
                 Self::Unsupported { error, client_id: client_id(request).unwrap_or_default() }
             }
+            DispatchError::Decode(error) => {
+                let mut header = request;
+                Self::Undecodable {
+                    api: header.try_get_i16().unwrap_or(-1),
+                    version: header.try_get_i16().unwrap_or(-1),
+                    error: Box::new(error),
+                    client_id: client_id(request).unwrap_or_default(),
+                }
+            }
             error => Self::Dispatch(error),
         }
     }
 
-    /// Whether a request was unsupported, lacked a login, or exceeded a configurable size or count limit.
+    /// Whether a request was unsupported or undecodable, lacked a login, or exceeded a configurable size or count limit.
     fn needs_warning(&self) -> bool {
         matches!(
             self,
             Self::Frame(
                 FrameError::TooLarge { .. }
+                    | FrameError::Length { .. }
                     | FrameError::BeforeLogin(_)
                     | FrameError::Rejected(AdmissionError::LimitExceeded { .. })
             ) | Self::Dispatch(DispatchError::Rejected(AdmissionError::LimitExceeded { .. }))
                 | Self::Unsupported { .. }
+                | Self::Undecodable { .. }
                 | Self::NotLoggedIn
                 | Self::Sasl(_)
         )
@@ -157,7 +172,7 @@ impl Connection {
         let opened = Box::pin(Self::open(&shared, stream, client)).await;
         match async { opened?.serve().await }.await {
             // The client receives no error and retries indefinitely, so warn the operator.
-            Err(reason) if reason.needs_warning() && shared.should_warn() => {
+            Err(reason) if reason.needs_warning() && shared.should_warn(&reason) => {
                 tracing::warn!(%peer, "Kafka connection closed: {reason}")
             }
             Err(reason) => tracing::debug!(%peer, "Kafka connection closed: {reason}"),
@@ -195,7 +210,11 @@ impl Connection {
     }
 
     pub(super) async fn next_login_request(&mut self) -> Result<Request, CloseReason> {
-        let bytes = self.frames.next_of_login(&mut self.stream).await?.ok_or(CloseReason::Disconnected)?;
+        let bytes = self
+            .frames
+            .next_of_login(&mut self.stream, &self.client)
+            .await?
+            .ok_or(CloseReason::Disconnected)?;
         decode(ReceivedFrame { bytes, memory: None })
     }
 

@@ -10,8 +10,8 @@ use super::{
         self,
         produce::{self, PendingProduce},
     },
+    mutation_quota,
 };
-use bytes::Bytes;
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::{
@@ -38,18 +38,6 @@ const PRODUCE_PAUSES_SINCE: i16 = 6;
 const FETCH_PAUSES_SINCE: i16 = 8;
 /// Longer client ids are truncated.
 const CLIENT_ID_CHARACTERS_MAX: usize = 255;
-
-/// Repairs librdkafka's `Metadata` request for all topics. It encodes the topic count as four zero bytes instead of a
-/// one-byte varint, followed by two or three flags depending on the version (seen in 2.12 and 2.16). Apache Kafka
-/// ignores trailing bytes. Cairn rejects them, so it needs this exception.
-fn fix_librdkafka_all_topics(version: i16, body: &Bytes) -> Option<Bytes> {
-    let is_match = match (version, &**body) {
-        (9..=10, [0, 0, 0, 0, flags @ .., 0]) => flags.len() == 3 && flags.iter().all(|flag| *flag <= 1),
-        (11.., [0, 0, 0, 0, flags @ .., 0]) => flags.len() == 2 && flags.iter().all(|flag| *flag <= 1),
-        _ => false,
-    };
-    is_match.then(|| body.slice(3..))
-}
 
 /// A decoded request.
 pub(super) struct Request {
@@ -88,18 +76,13 @@ impl Request {
     pub(super) fn decode(frame: ReceivedFrame) -> Result<Self, DispatchError> {
         let (bytes, memory) = (frame.bytes.len(), frame.memory);
         let decoded_bytes_max = bytes.saturating_mul(DECODED_FACTOR).saturating_add(DECODED_BYTES);
-        let mut reader = Reader::new(frame.bytes, decoded_bytes_max.min(DECODED_BYTES_MAX));
+        // Kafka ignores trailing bytes, and librdkafka and kafka-go send them in some requests.
+        let mut reader =
+            Reader::new(frame.bytes, decoded_bytes_max.min(DECODED_BYTES_MAX)).ignoring_trailing_bytes();
         let header = RequestHeader::decode(&mut reader)?;
         let RequestHeader { api_key, correlation_id, api_version: version, .. } = header;
         let body = match (header.api().filter(|api| handlers::serves(*api)), header.extended_api()) {
-            (Some(api), _) => {
-                if api == ApiKey::Metadata
-                    && let Some(fixed) = fix_librdkafka_all_topics(version, &reader.rest())
-                {
-                    reader = Reader::new(fixed, DECODED_BYTES);
-                }
-                Body::Original(RequestBody::decode(api, version, &mut reader)?)
-            }
+            (Some(api), _) => Body::Original(RequestBody::decode(api, version, &mut reader)?),
             (None, Some(api)) if handlers::SERVED_EXTENDED.contains(&api) => {
                 Body::Extended(ExtendedRequest::decode(api, version, &mut reader)?)
             }
@@ -126,14 +109,17 @@ impl Request {
         matches!(
             self.body,
             Body::Original(RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
-                | Body::Extended(ExtendedRequest::ConsumerGroupHeartbeat(_))
+                | Body::Extended(
+                    ExtendedRequest::ConsumerGroupHeartbeat(_) | ExtendedRequest::OffsetCommit(_)
+                )
         )
     }
 
     /// Whether a client may send this request to any broker, and needs a current response to make progress.
     pub(super) fn is_for_any_broker(&self) -> bool {
         match &self.body {
-            Body::Original(RequestBody::Metadata(_) | RequestBody::FindCoordinator(_)) => true,
+            Body::Original(RequestBody::Metadata(_) | RequestBody::FindCoordinator(_))
+            | Body::Extended(ExtendedRequest::Metadata(_)) => true,
             Body::Original(RequestBody::InitProducerId(request)) => request.transactional_id.is_none(),
             _ => false,
         }
@@ -148,19 +134,23 @@ impl Request {
     ) -> Result<(Reply, Option<Box<Throttle>>), DispatchError> {
         let Self { header, body, api, client_id, bytes, memory } = self;
         let (context, security) = (context(client_id, principal), shared.broker.security());
-        let Body::Original(RequestBody::Produce(request)) = body else {
-            let (shared, memory) = (Arc::clone(shared), Mutex::new(memory));
-            let call = Call {
-                shared,
-                context,
-                version: header.version,
-                correlation_id: header.correlation_id,
-                connection,
-                api,
-                memory,
-                is_stale: AtomicBool::new(false),
-            };
-            return Ok((Reply::Deferred(call, body), None));
+        let request = match body {
+            Body::Original(RequestBody::Produce(request)) => request.into(),
+            Body::Extended(ExtendedRequest::Produce(request)) => request.into(),
+            body => {
+                let (shared, memory) = (Arc::clone(shared), Mutex::new(memory));
+                let call = Call {
+                    shared,
+                    context,
+                    version: header.version,
+                    correlation_id: header.correlation_id,
+                    connection,
+                    api,
+                    memory,
+                    is_stale: AtomicBool::new(false),
+                };
+                return Ok((Reply::Deferred(call, body), None));
+            }
         };
         let (pending, delay) = security
             .run_metered(&context, async { produce::start(&shared.broker, &context, header, request) })
@@ -191,6 +181,10 @@ impl Call {
                     ApiVersionsResponse::unsupported_version().and_extended([ExtendedApi::ApiVersions]);
                 return Ok((response_frame(self.correlation_id, 0, &body)?, None));
             }
+            body if mutation_quota::is_paused_instead(self) => {
+                let handler = Box::pin(mutation_quota::run_whole(self, handlers::answer(self, body)));
+                security.run_metered(&self.context, caller.scope(handler)).await
+            }
             body => security.run_metered(&self.context, caller.scope(handlers::answer(self, body))).await,
         };
         if self.is_stale.load(Ordering::Relaxed) {
@@ -200,6 +194,7 @@ impl Call {
         if is_fetch {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));
         }
+        delay = delay.max(mutation_quota::delay(self, &response));
         handlers::set_throttle_time(&mut response, throttle_time_ms(delay));
         let frame =
             response.frame(ReplyHeader { correlation_id: self.correlation_id, version: self.version })?;

@@ -20,6 +20,7 @@ mod handlers;
 mod leader_hint;
 mod login;
 mod metering;
+mod mutation_quota;
 mod names;
 
 use cairn_base::clock::Monotonic;
@@ -28,12 +29,17 @@ use cairn_service::{
     accept::{ConnectionLimits, accept_clients},
     socket::BoundListener,
 };
-use connection::Connection;
+use connection::{CloseReason, Connection};
 use fetch_sessions::FetchSessions;
 use futures_util::future::BoxFuture;
 use metering::ApiMeters;
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    mem::{Discriminant, discriminant},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tokio_util::sync::CancellationToken;
@@ -58,20 +64,20 @@ struct Shared {
     meters: ApiMeters,
     /// Counts the connections so far.
     connections: std::sync::atomic::AtomicU64,
-    /// When a request over a limit was last logged.
-    warned_at: Mutex<Option<Monotonic>>,
+    /// When each kind of closed connection last caused a warning.
+    warned_at: Mutex<HashMap<Discriminant<CloseReason>, Monotonic>>,
 }
 
-/// The minimum interval between warnings about requests over a limit.
+/// The minimum interval between warnings of one kind.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Shared {
-    /// Rate-limits the warning about a request over a limit, because clients resend it several times per second.
-    fn should_warn(&self) -> bool {
+    /// Rate-limits the warning about a closed connection, because clients retry several times per second.
+    fn should_warn(&self, reason: &CloseReason) -> bool {
         let (now, mut warned_at) = (self.broker.clock().now(), self.warned_at.lock());
-        let is_due = warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL);
+        let is_due = warned_at.get(&discriminant(reason)).is_none_or(|at| now.since(*at) >= WARN_INTERVAL);
         if is_due {
-            *warned_at = Some(now);
+            warned_at.insert(discriminant(reason), now);
         }
         is_due
     }
@@ -99,7 +105,7 @@ async fn run_server(
 ) -> Result<(), String> {
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
     let mut accepted = accept_clients(listeners, &options.connections, &[], broker.metrics());
-    let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::new(None));
+    let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::default());
     let shared = Arc::new(Shared {
         meters: ApiMeters::new(&broker),
         connections: Default::default(),

@@ -25,6 +25,7 @@ pub struct Reader {
     field: &'static str,
     memory_left_bytes: usize,
     tagged_fields_read: usize,
+    ignores_trailing_bytes: bool,
 }
 
 impl Reader {
@@ -41,7 +42,14 @@ impl Reader {
             field: NO_FIELD,
             memory_left_bytes: memory_bytes_max,
             tagged_fields_read: 0,
+            ignores_trailing_bytes: false,
         }
+    }
+
+    /// Makes the reader accept bytes after the end of a message, as a Kafka broker does.
+    #[must_use]
+    pub fn ignoring_trailing_bytes(self) -> Self {
+        Self { ignores_trailing_bytes: true, ..self }
     }
 
     /// Returns the number of tagged fields read so far, including skipped ones.
@@ -65,11 +73,12 @@ impl Reader {
     /// Checks that the whole frame has been read.
     ///
     /// # Errors
-    /// Unread bytes remain.
+    /// Unread bytes remain, and the reader does not [ignore them](Self::ignoring_trailing_bytes).
     pub fn finish(&mut self) -> Result<(), DecodeError> {
         self.field = NO_FIELD;
         match self.remaining() {
             0 => Ok(()),
+            _ if self.ignores_trailing_bytes => Ok(()),
             extra_bytes => Err(self.error(DecodeProblem::TrailingBytes { extra_bytes })),
         }
     }

@@ -100,7 +100,8 @@ fn units_letter_case_and_kafka_values_are_accepted() -> Result<()> {
 
 #[test]
 fn addresses_take_a_scheme_and_the_kafka_port_is_recognized() -> Result<()> {
-    let (_fixture, broker, cairn) = start_broker()?;
+    let (_fixture, mut broker, cairn) = start_broker()?;
+    broker.expect_warning("invalid frame length");
     let address = broker.grpc_address();
     let (_, port) = address.rsplit_once(':').context("a port")?;
     for option in [

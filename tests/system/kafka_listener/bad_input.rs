@@ -57,12 +57,11 @@ async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
     let group = frame(b"\0\x0b\0\x05\0\0\0\x01\xff\xff");
     let old_produce = frame(b"\0\0\0\x02\0\0\0\x01\xff\xff\xff\xff\0\0\0\0\0\0\0\0");
     let future_metadata = frame(b"\0\x03\0\x63\0\0\0\x01\xff\xff");
-    let trailing = frame(b"\0\x03\0\x01\0\0\0\x01\xff\xff\xff\xff\xff\xff!");
     let count = frame(b"\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff");
     let client_id = frame(b"\0\x03\0\x01\0\0\0\x01\0\x09short");
     let not_utf8 = frame(b"\0\x03\0\x01\0\0\0\x01\0\x02\xff\xfe\xff\xff\xff\xff");
     let large_call = [&(5_u32 << 20).to_be_bytes()[..], b"\0\x03\0\x01\0\0\0\x01"].concat();
-    let rows: [(&str, &[u8]); 16] = [
+    let rows: [(&str, &[u8]); 15] = [
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
         ("TLS", b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03"),
         ("HTTP/2", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
@@ -75,7 +74,6 @@ async fn invalid_protocol_bytes_close_the_connection() -> Result<()> {
         ("an API without a handler", &group),
         ("a version that is only advertised", &old_produce),
         ("a future version", &future_metadata),
-        ("trailing bytes", &trailing),
         ("a count beyond the end", &count),
         ("a string beyond the end", &client_id),
         ("a client id that is not UTF-8", &not_utf8),
@@ -101,9 +99,12 @@ async fn corrupt_requests_get_a_response_or_close_the_connection() -> Result<()>
     let mut random = seed::random();
     let apis = server.kafka.call(0, &cairn_proto::kafka::api_versions::ApiVersionsRequest::default()).await?;
     for row in apis.api_keys {
-        let (api, extended) = (ApiKey::from_number(row.api_key), ExtendedApi::from_number(row.api_key));
-        let served = api.map(ApiKey::served).or(extended.map(ExtendedApi::served));
-        for version in served.ok_or_else(|| anyhow::anyhow!("{row:?} has no codec"))? {
+        let api = ApiKey::from_number(row.api_key);
+        for version in row.min_version..=row.max_version {
+            let extended = ExtendedApi::ALL
+                .iter()
+                .copied()
+                .find(|api| api.number() == row.api_key && api.served().contains(&version));
             for round in 0..6 {
                 let mut entropy = [0; 300];
                 random.fill_bytes(&mut entropy);

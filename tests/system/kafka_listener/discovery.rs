@@ -36,7 +36,9 @@ async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
         for api in TIER_1 {
             let row = response.api_keys.iter().find(|row| row.api_key == api.number()).context(api)?;
             let expected = match api {
-                ApiKey::Produce => 0..=12,
+                ApiKey::Produce | ApiKey::Metadata => 0..=13,
+                ApiKey::ListOffsets => 1..=11,
+                ApiKey::DescribeCluster => 0..=2,
                 ApiKey::ApiVersions => 0..=5,
                 _ => api.served(),
             };
@@ -161,9 +163,15 @@ async fn metadata_accepts_librdkafkas_four_byte_topic_count() -> Result<()> {
         let (number, response) = server.kafka.receive::<MetadataRequest>(version.into()).await?;
         ensure!(number == 7 && response.topics.len() == 1, "{version}: {response:?}");
     }
-    // Other trailing bytes are still rejected.
-    server.kafka.send_bytes(b"\0\0\0\x19\0\x03\0\x0c\0\0\0\x07\0\x07rdkafka\0\0\x01\0\0\x01\0\0").await?;
-    server.kafka.wait_for_close(Duration::from_secs(10)).await?;
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trailing_bytes_are_ignored() -> Result<()> {
+    let mut server = TestServer::start().await?;
+    server.kafka.send_bytes(b"\0\0\0\x13\0\x03\0\x01\0\0\0\x07\xff\xff\xff\xff\xff\xffspare").await?;
+    ensure!(server.kafka.receive::<MetadataRequest>(1).await?.0 == 7);
+    server.kafka.call(12, &MetadataRequest::default()).await?;
     server.stop().await
 }
 
@@ -257,5 +265,22 @@ async fn unsupported_api_is_logged_once_with_the_client_id() -> Result<()> {
         async || Ok(Some(server.broker.output().matches(warning).count()).filter(|count| *count > 0));
     let count = cairn_tests::waiting::eventually("a warning", logged).await?;
     ensure!(count == 1, "logged {count} times");
+    server.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undecodable_request_and_foreign_protocol_are_each_logged_once() -> Result<()> {
+    let server = TestServer::start().await?;
+    let truncated = b"\0\0\0\x0d\0\x03\0\x01\0\0\0\x07\0\x02id\0";
+    for bytes in [&truncated[..], truncated, b"GET / HTTP/1.1\r\n\r\n"] {
+        let mut client = server.connect().await?;
+        client.send_bytes(bytes).await?;
+        client.wait_for_close(Duration::from_secs(20)).await?;
+    }
+    for warning in ["invalid frame length", "cannot decode a request of API 3 version 1"] {
+        let logged =
+            async || Ok(Some(server.broker.output().matches(warning).count()).filter(|count| *count > 0));
+        assert_eq!(cairn_tests::waiting::eventually(warning, logged).await?, 1);
+    }
     server.stop().await
 }
