@@ -6,7 +6,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use cairn_proto::kafka::ApiKey;
 use cairn_service::{
     Admission, AdmissionError, MemoryPermit, MemoryPool,
-    socket::{Socket, poll_readable},
+    security::Client,
+    socket::{Socket, poll_readable, set_receive_buffer},
 };
 use std::{
     future::poll_fn,
@@ -57,7 +58,9 @@ pub(super) enum FrameError {
         "rejected a produce request of {given} bytes: {limit} is {max}, raise it or make producers send smaller requests"
     )]
     TooLarge { given: usize, max: usize, limit: &'static str },
-    #[error("the client sent {0}, but must first log in with requests of at most 16 KiB")]
+    #[error(
+        "the client sent {0}, but must first log in with requests of at most 16 KiB, or 80 KiB where tokens are accepted"
+    )]
     BeforeLogin(&'static str),
     #[error("the connection closed in the middle of a frame")]
     Truncated,
@@ -96,13 +99,15 @@ pub(super) struct FrameReader {
     memory: Option<MemoryPermit>,
     /// The deadline for the frame at the front, or for the connection's first frame.
     deadline: Option<Pin<Box<Sleep>>>,
+    /// The size of the socket's receive buffer, once the broker has set it.
+    socket_buffer_bytes: Option<u32>,
 }
 
 impl FrameReader {
     /// Creates a reader. The first frame must arrive within `handshake_timeout`.
     pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration) -> Self {
         let deadline = Some(Box::pin(sleep(handshake_timeout)));
-        Self { limits, buffer: BytesMut::new(), memory: None, deadline }
+        Self { limits, buffer: BytesMut::new(), memory: None, deadline, socket_buffer_bytes: None }
     }
 
     /// Reads the next frame, or `None` if the client closed the connection between frames. The idle timeout applies
@@ -119,6 +124,11 @@ impl FrameReader {
         loop {
             let head = self.peek_head()?;
             if let Some(head) = &head {
+                if let Some(bytes) = admission.resize_socket_buffer(self.socket_buffer_bytes)
+                    && set_receive_buffer(stream, bytes).is_ok()
+                {
+                    self.socket_buffer_bytes = Some(bytes);
+                }
                 self.admit(head, admission).await?;
                 if let Some(frame) = self.take(head) {
                     return Ok(Some(frame));
@@ -130,28 +140,31 @@ impl FrameReader {
         }
     }
 
-    /// Like `next`, for a client that is logging in. Its frames fit the read-ahead buffer and need no admission, and a SASL token
-    /// may have any length.
+    /// Like `next`, for a client that is logging in. Its frames are small and need no admission, and a SASL token has no minimum
+    /// length.
     pub(super) async fn next_of_login(
         &mut self,
         stream: &mut Socket<TcpStream>,
+        client: &Client,
     ) -> Result<Option<Bytes>, FrameError> {
         loop {
             if let Some((length, rest)) = self.buffer.split_first_chunk::<LENGTH_BYTES>() {
                 let bytes = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-                if bytes > READ_AHEAD_BYTES - LENGTH_BYTES {
+                if bytes > client.listener.login_bytes_max() - LENGTH_BYTES {
                     return Err(FrameError::BeforeLogin(if length.starts_with(TLS_HELLO) {
                         "a TLS handshake"
                     } else {
                         "a large request"
                     }));
                 }
+                client.set_login_request_bytes(bytes);
                 if let Some(frame) = rest.get(..bytes).map(Bytes::copy_from_slice) {
                     self.buffer.advance(LENGTH_BYTES + bytes);
                     self.deadline = None;
                     self.release_buffer();
                     return Ok(Some(frame));
                 }
+                self.grow_to(LENGTH_BYTES + bytes);
             }
             if !self.receive(stream, None, false).await? {
                 return Ok(None);
@@ -234,6 +247,10 @@ impl FrameReader {
             Some(head) if self.memory.is_some() => LENGTH_BYTES + head.bytes,
             _ => READ_AHEAD_BYTES,
         };
+        self.grow_to(capacity);
+    }
+
+    fn grow_to(&mut self, capacity: usize) {
         if self.buffer.capacity() >= capacity {
             return;
         }

@@ -72,7 +72,10 @@ impl Connection {
         if is_bare {
             return Ok((
                 None,
-                self.frames.next_of_login(&mut self.stream).await?.ok_or(CloseReason::Disconnected)?,
+                self.frames
+                    .next_of_login(&mut self.stream, &self.client)
+                    .await?
+                    .ok_or(CloseReason::Disconnected)?,
             ));
         }
         let request = self.next_login_request().await?;

@@ -2,10 +2,11 @@
 //! longest, so idle or stalled clients cannot keep a probe waiting. A connection whose request is being handled is never evicted.
 
 use axum::{
-    extract::{ConnectInfo, Request, connect_info::Connected},
+    Router,
+    extract::{ConnectInfo, Request},
+    http::{HeaderValue, header::CONNECTION},
     middleware::Next,
     response::Response,
-    serve::IncomingStream,
 };
 use cairn_base::clock::{Monotonic, SharedClock};
 use cairn_service::{
@@ -13,10 +14,12 @@ use cairn_service::{
     security::Client,
     socket::{LazySocket, accept_tls},
 };
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use std::{
-    fmt, io,
-    pin::Pin,
+    io,
+    pin::{Pin, pin},
     sync::{Arc, Weak},
     task::{Context, Poll, Waker},
     time::Duration,
@@ -27,12 +30,13 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Sleep, sleep, timeout},
 };
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tonic::codegen::Service as _;
 
 /// A connection is closed after this long without a complete request or progress with a response.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// A connection must be idle this long before it is evicted, which gives a new connection time to deliver its request.
 const IDLE_MIN: Duration = Duration::from_millis(10);
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -42,6 +46,7 @@ pub(super) struct LimitedListener {
     policy: Arc<ListenerPolicy>,
     certificates: Certificates,
     clock: SharedClock,
+    handshake_timeout: Duration,
     slots: Arc<Semaphore>,
     open: Vec<Weak<Mutex<Usage>>>,
 }
@@ -51,6 +56,7 @@ impl LimitedListener {
     pub(super) fn new(
         listener: TcpListener,
         connections_max: usize,
+        handshake_timeout: Duration,
         policy: Arc<ListenerPolicy>,
         certificates: Certificates,
         clock: SharedClock,
@@ -60,12 +66,13 @@ impl LimitedListener {
             policy,
             certificates,
             clock,
+            handshake_timeout,
             slots: Arc::new(Semaphore::new(connections_max)),
             open: Vec::new(),
         }
     }
 
-    async fn admit(&mut self, stream: TcpStream) -> LimitedConnection {
+    async fn admit(&mut self, stream: TcpStream, client: Arc<Client>) -> LimitedConnection {
         let slot = loop {
             if self.slots.available_permits() == 0 {
                 self.evict_longest_idle();
@@ -77,10 +84,17 @@ impl LimitedListener {
         // A failure costs only latency.
         let _ = stream.set_nodelay(true);
         let usage = Usage { idle_since: Some(self.clock.now()), is_evicted: false, waker: None };
-        let activity = Activity { usage: Arc::new(Mutex::new(usage)), clock: Arc::clone(&self.clock) };
+        let activity = Activity {
+            usage: Arc::new(Mutex::new(usage)),
+            clock: Arc::clone(&self.clock),
+            client,
+            opened: self.clock.now(),
+            handshake_timeout: self.handshake_timeout,
+        };
         self.open.retain(|usage| usage.strong_count() > 0);
         self.open.push(Arc::downgrade(&activity.usage));
-        LimitedConnection { stream, activity, idle_check: Box::pin(sleep(IDLE_MAX)), _slot: slot }
+        let idle_check = Box::pin(sleep(activity.idle_max()));
+        LimitedConnection { stream, activity, idle_check, _slot: slot }
     }
 
     fn evict_longest_idle(&self) {
@@ -96,22 +110,44 @@ impl LimitedListener {
             waker.wake();
         }
     }
-}
 
-impl axum::serve::Listener for LimitedListener {
-    type Io = LazySocket<LimitedConnection>;
-    type Addr = Origin;
+    /// Serves until `stop` is cancelled and the last response is sent.
+    pub(super) async fn serve(mut self, router: Router, stop: CancellationToken) {
+        let connections = TaskTracker::new();
+        while let Some((socket, origin)) = stop.run_until_cancelled(self.accept()).await {
+            let (router, stop) = (router.clone(), stop.clone());
+            let service = service_fn(move |mut request: Request<Incoming>| {
+                request.extensions_mut().insert(ConnectInfo(origin.clone()));
+                router.clone().call(request)
+            });
+            let connection = http1::Builder::new()
+                .max_buf_size(self.policy.login_bytes_max())
+                .serve_connection(TokioIo::new(socket), service);
+            connections.spawn(async move {
+                let mut connection = pin!(connection);
+                if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
+                    connection.as_mut().graceful_shutdown();
+                    // A failure concerns only this client.
+                    let _ = connection.await;
+                }
+            });
+        }
+        drop(self);
+        connections.close();
+        connections.wait().await;
+    }
 
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
+    async fn accept(&mut self) -> (LazySocket<LimitedConnection>, Origin) {
         loop {
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
-                    let (connection, certificates) = (self.admit(stream).await, self.certificates.clone());
                     let client = Client::new(Arc::clone(&self.policy), peer);
+                    let connection = self.admit(stream, Arc::clone(&client)).await;
+                    let certificates = self.certificates.clone();
                     let origin =
                         Origin { activity: connection.activity.clone(), client: Arc::clone(&client) };
                     let opening = async move { accept_tls(connection, &client, &certificates).await };
-                    return (LazySocket::new(opening, HANDSHAKE_TIMEOUT), origin);
+                    return (LazySocket::new(opening, self.handshake_timeout), origin);
                 }
                 Err(error) => {
                     tracing::warn!("an HTTP connection could not be accepted, trying again: {error}");
@@ -119,10 +155,6 @@ impl axum::serve::Listener for LimitedListener {
                 }
             }
         }
-    }
-
-    fn local_addr(&self) -> io::Result<Origin> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 }
 
@@ -140,6 +172,19 @@ struct Usage {
 struct Activity {
     usage: Arc<Mutex<Usage>>,
     clock: SharedClock,
+    client: Arc<Client>,
+    opened: Monotonic,
+    handshake_timeout: Duration,
+}
+
+impl Activity {
+    fn lacks_login(&self) -> bool {
+        !self.client.listener.auth.is_none() && self.client.session().is_none()
+    }
+
+    fn idle_max(&self) -> Duration {
+        if self.lacks_login() { self.handshake_timeout.min(IDLE_MAX) } else { IDLE_MAX }
+    }
 }
 
 /// The connection that a request arrived on.
@@ -149,26 +194,18 @@ pub(super) struct Origin {
     pub(super) client: Arc<Client>,
 }
 
-impl fmt::Debug for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.client.address.fmt(f)
-    }
-}
-
-impl Connected<IncomingStream<'_, LimitedListener>> for Origin {
-    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
-        stream.remote_addr().clone()
-    }
-}
-
-/// Middleware that protects a connection from eviction while its request is handled.
+/// Middleware that protects a connection from eviction while its request is handled. After the handshake timeout, a
+/// response is the last one unless the client has logged in.
 pub(super) async fn track_request(
     ConnectInfo(Origin { activity, .. }): ConnectInfo<Origin>,
     request: Request,
     next: Next,
 ) -> Response {
     activity.usage.lock().idle_since = None;
-    let response = next.run(request).await;
+    let mut response = next.run(request).await;
+    if activity.lacks_login() && activity.clock.now().since(activity.opened) >= activity.handshake_timeout {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
     activity.usage.lock().idle_since = Some(activity.clock.now());
     response
 }
@@ -191,10 +228,11 @@ impl LimitedConnection {
         while self.idle_check.as_mut().poll(context).is_ready() {
             let since = self.activity.usage.lock().idle_since;
             let idle = since.map_or(Duration::ZERO, |since| self.activity.clock.now().since(since));
-            if idle >= IDLE_MAX {
+            let idle_max = self.activity.idle_max();
+            if idle >= idle_max {
                 return closed("the connection was idle for too long");
             }
-            self.idle_check.set(sleep(IDLE_MAX - idle));
+            self.idle_check.set(sleep(idle_max - idle));
         }
         let polled = operation(Pin::new(&mut self.stream), context);
         let mut usage = self.activity.usage.lock();

@@ -9,7 +9,7 @@ pub(crate) use api::ApiServices;
 
 use axum::{
     Extension, Router,
-    extract::{Query, State},
+    extract::{ConnectInfo, Query, State},
     http::{
         HeaderMap, StatusCode,
         header::{ACCEPT, CONTENT_TYPE, VARY},
@@ -23,7 +23,10 @@ use cairn_service::{Broker, Certificates, ListenerPolicy, Readiness};
 use cairn_telemetry::metrics::Format;
 use connection::{LimitedListener, Origin, track_request};
 use serde::Deserialize;
-use std::sync::{Arc, OnceLock};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -47,6 +50,7 @@ pub struct HttpOptions {
     pub(crate) policy: Arc<ListenerPolicy>,
     pub(crate) certificates: Certificates,
     pub(crate) connections_max: usize,
+    pub(crate) handshake_timeout: Duration,
     /// `None` if the listener does not serve the API and the console.
     pub(crate) site: Option<cairn_console::Site>,
 }
@@ -57,7 +61,7 @@ pub struct HttpOptions {
 /// The listener as a whole failed.
 pub async fn serve(
     listener: TcpListener,
-    HttpOptions { policy, certificates, connections_max, site }: HttpOptions,
+    HttpOptions { policy, certificates, connections_max, handshake_timeout, site }: HttpOptions,
     state: HttpState,
     stop: CancellationToken,
 ) -> Result<(), String> {
@@ -73,12 +77,17 @@ pub async fn serve(
         .fallback_service(api::service(site, state.clone()))
         .layer(middleware::from_fn(track_request))
         .with_state(state);
-    let listener =
-        LimitedListener::new(listener, connections_max, policy, certificates, SystemClock::shared());
-    axum::serve(listener, router.into_make_service_with_connect_info::<Origin>())
-        .with_graceful_shutdown(stop.cancelled_owned())
-        .await
-        .map_err(|error| format!("the HTTP listener failed: {error}"))
+    LimitedListener::new(
+        listener,
+        connections_max,
+        handshake_timeout,
+        policy,
+        certificates,
+        SystemClock::shared(),
+    )
+    .serve(router, stop)
+    .await;
+    Ok(())
 }
 
 /// Succeeds whenever the process can respond.
@@ -86,9 +95,9 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(state): State<HttpState>) -> Response {
+async fn readyz(State(state): State<HttpState>, ConnectInfo(origin): ConnectInfo<Origin>) -> Response {
     let not_ready = match state.broker.get() {
-        Some(broker) => broker.not_ready_reason().await,
+        Some(broker) => broker.not_ready_reason_on(&origin.client.listener).await,
         None => state.readiness.not_ready_reason(),
     };
     match not_ready {
