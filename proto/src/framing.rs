@@ -113,7 +113,11 @@ impl Chunks {
 
     fn seal(&mut self) {
         if !self.gathered.is_empty() {
-            let rest = self.gathered.split().freeze();
+            // Keeping the spare capacity of a large buffer would keep all of it alive while the stream is idle.
+            let rest = match self.gathered.capacity() > CHUNK_BYTES_MIN / 4 {
+                true => std::mem::take(&mut self.gathered).freeze(),
+                false => self.gathered.split().freeze(),
+            };
             self.sealed.push_back(Chunk { bytes: rest.len(), rest });
         }
     }

@@ -33,6 +33,7 @@ const SERIAL_MODULES: &[&str] = &[
     "stalled_partition",
     // These use much of the process's limit of open files.
     "idle",
+    "overload",
     // These embed a broker, as `doctor` does, and a process has only one event timeline.
     "failed_directory",
     "raise_faults",

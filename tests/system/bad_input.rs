@@ -9,6 +9,7 @@ mod groups;
 mod idle;
 mod limits;
 mod open_files;
+mod overload;
 mod requests;
 
 use anyhow::Result;

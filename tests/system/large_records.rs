@@ -177,7 +177,12 @@ async fn concurrent_large_grpc_requests_share_bounded_memory() -> Result<()> {
     const STREAMS: usize = 16;
     const BYTES: usize = 20 * MIB;
     let fixture = fixture()?;
-    let broker = fixture.broker().argument("--kafka-request-bytes-max").argument("32MiB").start()?;
+    let broker = fixture
+        .broker()
+        .argument("--kafka-request-bytes-max")
+        .argument("32MiB")
+        .argument("--connection-memory-bytes-max=128MiB")
+        .start()?;
     KafkaConnection::open(broker.kafka_address()).await?.create_topic(TOPIC, 1).await?;
     let mut channels = Vec::new();
     for _ in 0..STREAMS {

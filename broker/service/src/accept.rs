@@ -2,7 +2,11 @@
 //! that cannot open its files fails permanently. An excess connection is closed immediately, so its client does not
 //! wait for a timeout. A failed `accept` is retried after a pause.
 
-use crate::{security::Client, socket::BoundListener};
+use crate::{
+    connection_memory::{ConnectionMemory, Reservation},
+    security::Client,
+    socket::BoundListener,
+};
 use cairn_telemetry::metrics::Metrics;
 use futures_util::{StreamExt as _, stream::select_all};
 use prometheus_client::metrics::gauge::Gauge;
@@ -32,6 +36,8 @@ pub struct ConnectionLimits {
     pub connections_max: usize,
     /// Each connection also takes a permit from this pool, which listeners may share.
     pub pool: Arc<Semaphore>,
+    /// Each connection also reserves its memory here. `None` for other brokers, whom clients must not lock out.
+    pub memory: Option<Arc<ConnectionMemory>>,
     /// No connection is accepted while the process has this many files open.
     pub open_files_max: usize,
     /// How long a client has to complete the protocol handshake.
@@ -45,6 +51,7 @@ pub struct Acceptor {
     rejection: Vec<u8>,
     permits: Arc<Semaphore>,
     has_warned: bool,
+    has_warned_of_memory: bool,
     metrics: Metrics,
     pause: Option<Pin<Box<Sleep>>>,
 }
@@ -58,7 +65,16 @@ impl Acceptor {
         metrics: Metrics,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(limits.connections_max));
-        Self { listeners, limits, rejection, permits, has_warned: false, metrics, pause: None }
+        Self {
+            listeners,
+            limits,
+            rejection,
+            permits,
+            has_warned: false,
+            has_warned_of_memory: false,
+            metrics,
+            pause: None,
+        }
     }
 
     /// Polls each socket for a new connection.
@@ -79,6 +95,18 @@ impl Acceptor {
             );
         }
         is_enough
+    }
+
+    /// Reserves a connection's memory, if this listener has a budget. Returns `None` if the budget is used up.
+    fn reserve_memory(&mut self) -> Option<Option<Reservation>> {
+        let Some(memory) = &self.limits.memory else { return Some(None) };
+        let reservation = memory.admit_connection();
+        if reservation.is_none() && !std::mem::replace(&mut self.has_warned_of_memory, true) {
+            tracing::warn!(
+                "rejecting connections: open connections and calls have used up connection-memory-bytes-max; give the broker more memory"
+            );
+        }
+        reservation.map(Some)
     }
 }
 
@@ -106,6 +134,7 @@ pub struct ConnectionSlot {
     open: Gauge,
     /// From the listener and from the pool.
     _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
+    _memory: Option<Reservation>,
 }
 
 impl Drop for ConnectionSlot {
@@ -134,7 +163,7 @@ impl Stream for Acceptor {
             let leaves_files = self.has_spare_files(&stream);
             let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
-            let Some(permits) = permits.filter(|_| leaves_files) else {
+            let Some((permits, memory)) = permits.filter(|_| leaves_files).zip(self.reserve_memory()) else {
                 self.metrics.connections_rejected.inc();
                 // Best effort: write what the socket accepts at once. A client that has already sent data may not see
                 // it.
@@ -148,7 +177,10 @@ impl Stream for Acceptor {
             }
             let open = self.metrics.connections.clone();
             open.inc();
-            return Poll::Ready(Some(Ok((stream, ConnectionSlot { open, _permits: permits }))));
+            return Poll::Ready(Some(Ok((
+                stream,
+                ConnectionSlot { open, _permits: permits, _memory: memory },
+            ))));
         }
     }
 }
@@ -165,6 +197,7 @@ mod tests {
         let limits = ConnectionLimits {
             connections_max: 10,
             pool: Arc::new(Semaphore::new(10)),
+            memory: None,
             open_files_max: 0,
             handshake_timeout: ACCEPT_PAUSE,
         };

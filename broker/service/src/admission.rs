@@ -9,10 +9,14 @@ use std::{fmt, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_util::sync::CancellationToken;
 
+/// The range of a socket's share of kernel memory. The kernel sizes a socket's buffer itself until its share is below the upper end.
+const SOCKET_BUFFER_BYTES: std::ops::RangeInclusive<u32> = 64 << 10..=4 << 20;
+
 /// Limits of the service layer. Each has a configuration key of the same name, which defines its default and range.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct Limits {
+    pub connection_memory_bytes_max: usize,
     pub request_memory_bytes_max: usize,
     pub kafka_request_bytes_max: usize,
     pub produce_stream_bytes_max: usize,
@@ -104,6 +108,8 @@ pub struct Admission {
     request_memory: Arc<Semaphore>,
     large_request_memory: Arc<Semaphore>,
     call_memory: Arc<Semaphore>,
+    /// Each caller that waits for memory holds a weak reference.
+    memory_waiters: Arc<()>,
     cold_reads: Arc<Semaphore>,
     draining: CancellationToken,
     /// Has one receiver per connection of a Kafka consumer.
@@ -123,6 +129,7 @@ impl Admission {
             request_memory: Arc::new(Semaphore::new(limits.request_memory_bytes_max)),
             large_request_memory: Arc::new(Semaphore::new(large_request_memory_max(&limits))),
             call_memory: Arc::new(Semaphore::new(limits.request_memory_bytes_max)),
+            memory_waiters: Arc::new(()),
             cold_reads: Arc::new(Semaphore::new(limits.cold_reads_max)),
             limits: Arc::new(limits),
             clock,
@@ -174,26 +181,38 @@ impl Admission {
         bytes: usize,
     ) -> Result<MemoryPermit, AdmissionError> {
         let max = self.limits.request_memory_bytes_max;
-        let (semaphore, max) = match pool {
-            MemoryPool::Batches if bytes > self.small_request_bytes_max() => {
-                (&self.large_request_memory, large_request_memory_max(&self.limits))
+        let global = match pool {
+            MemoryPool::Batches if bytes > max / 2 => {
+                let max = large_request_bytes_max(&self.limits);
+                // A request that is allowed but larger than the pool takes all of it.
+                let bytes =
+                    if bytes > max { bytes } else { bytes.min(large_request_memory_max(&self.limits)) };
+                acquire_bytes(&self.large_request_memory, bytes, max)
             }
-            MemoryPool::Batches => (&self.request_memory, max),
-            MemoryPool::Calls => (&self.call_memory, max),
+            MemoryPool::Batches => acquire_bytes(&self.request_memory, bytes, max),
+            MemoryPool::Calls => acquire_bytes(&self.call_memory, bytes, max),
         };
-        let global = acquire_bytes(semaphore, bytes, max);
-        // Poll the permit first: when memory is available, the call does not register as a shutdown waiter.
+        let waiting = async {
+            let _waiter = Arc::downgrade(&self.memory_waiters);
+            self.draining.cancelled().await;
+        };
+        // Poll the permit first: when memory is available, the call does not register as a waiter.
         tokio::select! {
             biased;
             permit = global => Ok(MemoryPermit { _global: permit? }),
-            () = self.draining.cancelled() => Err(AdmissionError::ShuttingDown),
+            () = waiting => Err(AdmissionError::ShuttingDown),
         }
     }
 
-    /// Larger produce requests draw from the pool for large requests.
+    /// Returns a new size for a socket's receive buffer, if it needs one. `current` is the previous result. The kernel fills the
+    /// buffers of connections that wait for memory, and a container's limit counts them.
     #[doc(hidden)]
-    pub fn small_request_bytes_max(&self) -> usize {
-        self.limits.request_memory_bytes_max / 2
+    pub fn resize_socket_buffer(&self, current: Option<u32>) -> Option<u32> {
+        let (min, max) = SOCKET_BUFFER_BYTES.into_inner();
+        let share =
+            self.limits.connection_memory_bytes_max / 2 / Arc::weak_count(&self.memory_waiters).max(1);
+        let bytes = 1 << u32::try_from(share).unwrap_or(max).clamp(min, max).ilog2();
+        (bytes != current.unwrap_or(max)).then_some(bytes)
     }
 
     /// Waits for a permit for a read that may block on disk. Never returns `None` while the broker runs.
@@ -229,8 +248,13 @@ impl Admission {
     }
 }
 
-/// The limit for large requests. By default it fits the largest request of either protocol.
+/// The size of the pool for large requests.
 fn large_request_memory_max(limits: &Limits) -> usize {
+    large_request_bytes_max(limits).min(limits.connection_memory_bytes_max / 4)
+}
+
+/// The largest request that is admitted. By default it fits the largest request of either protocol.
+fn large_request_bytes_max(limits: &Limits) -> usize {
     limits.kafka_request_bytes_max.max(limits.request_memory_bytes_max)
 }
 

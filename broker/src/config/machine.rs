@@ -1,5 +1,5 @@
 //! Derives the defaults of thread counts and budgets from the cores, the memory and the open files that the process may use.
-//! On two cores with at least 1 GiB and a low limit of open files, they are the defaults in the key table.
+//! On two cores with 1 GiB and a low limit of open files, they are the defaults in the key table.
 
 use super::Key;
 use rustix::process::{Resource, getrlimit};
@@ -52,6 +52,7 @@ impl Machine {
             "blocking-threads-max" => (2 * cores).clamp(16, 128),
             "cold-reads-max" => (cores / 2).clamp(COLD_READS_MIN as u64, 32),
             "request-memory-bytes-max" | "journal-queue-bytes-max" => buffer(16, 32),
+            "connection-memory-bytes-max" => (self.memory_bytes / 2 / MIB).clamp(16, 65_536) * MIB,
             "compaction-memory-bytes" => buffer(8, 64),
             // Each may have a memory map, and Linux allows 65,530 by default.
             "segment-open-max" => self.open_files.saturating_sub(OTHER_OPEN_FILES).clamp(400, 20_000),
@@ -121,6 +122,7 @@ mod tests {
             ((24, 16, 64, 16), 256, 128),
         ];
         assert_eq!([(1, 256), (2, 4096), (8, 16_384), (32, 65_536)].map(row), expected);
+        assert_eq!(config(1, 256, &[]).connection_memory_bytes_max, 128 << 20);
         assert_eq!(row((1024, 1)), ((64, 32, 128, 32), 4, 4));
     }
 

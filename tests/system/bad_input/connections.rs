@@ -93,7 +93,7 @@ async fn slow_handshake_times_out() -> Result<()> {
 }
 
 /// Builds the HEADERS frame of a call to `path`, without Huffman coding or the HPACK table.
-fn call_headers(path: &str) -> Result<Vec<u8>> {
+pub(super) fn call_headers(path: &str) -> Result<Vec<u8>> {
     let mut block = Vec::new();
     for (name, value) in [
         (":method", "POST"),

@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns how many connections to open: fewer under a low open-file limit. The broker has the same limit, and needs
 /// most of a low one for storage and other brokers.
-fn connections() -> usize {
+pub(super) fn connections() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let allowed = setrlimit(Resource::Nofile, raised).map_or(limit.current, |()| limit.maximum);

@@ -6,8 +6,11 @@ use cairn_service::{accept::ConnectionSlot, security::Client, socket::LazySocket
 use std::{
     io,
     pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::{
@@ -128,8 +131,35 @@ impl AsyncWrite for Connection {
 #[derive(Clone)]
 pub(crate) struct Origin(pub(super) Option<Arc<Client>>);
 
+/// Limits and counts the bytes that HTTP/2 reads from a socket. Only the connection's task uses it.
+pub(super) struct ReadGate {
+    allowance: AtomicUsize,
+    bytes_read: AtomicUsize,
+}
+
+impl ReadGate {
+    /// Sets how many more bytes may be read, and returns the previous number. If that is zero, the caller must poll the socket again.
+    pub(super) fn allow(&self, bytes: usize) -> usize {
+        self.allowance.swap(bytes, Relaxed)
+    }
+
+    /// Returns the bytes read since the last call.
+    pub(super) fn take_bytes_read(&self) -> usize {
+        self.bytes_read.swap(0, Relaxed)
+    }
+}
+
 /// An accepted socket, which gives each of its calls their [`Origin`].
-pub(super) struct ServerSocket(pub(super) LazySocket<Connection>);
+pub(super) struct ServerSocket {
+    socket: LazySocket<Connection>,
+    pub(super) gate: Arc<ReadGate>,
+}
+
+impl ServerSocket {
+    pub(super) fn new(socket: LazySocket<Connection>) -> Self {
+        Self { socket, gate: Arc::new(ReadGate { allowance: usize::MAX.into(), bytes_read: 0.into() }) }
+    }
+}
 
 impl AsyncRead for ServerSocket {
     fn poll_read(
@@ -137,7 +167,25 @@ impl AsyncRead for ServerSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        let (allowance, before) = (self.gate.allowance.load(Relaxed), buffer.filled().len());
+        let socket = Pin::new(&mut self.socket);
+        if allowance == 0 {
+            // The flush fails once the login is overdue.
+            ready!(socket.poll_flush(context))?;
+            return Poll::Pending;
+        }
+        if allowance < buffer.remaining() {
+            let mut part = ReadBuf::new(buffer.initialize_unfilled_to(allowance));
+            ready!(socket.poll_read(context, &mut part))?;
+            let read = part.filled().len();
+            buffer.advance(read);
+        } else {
+            ready!(socket.poll_read(context, buffer))?;
+        }
+        let read = buffer.filled().len() - before;
+        self.gate.allowance.store(allowance - read, Relaxed);
+        self.gate.bytes_read.fetch_add(read, Relaxed);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -147,7 +195,7 @@ impl AsyncWrite for ServerSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -155,19 +203,19 @@ impl AsyncWrite for ServerSocket {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, parts)
+        Pin::new(&mut self.socket).poll_write_vectored(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.socket.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.socket).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.socket).poll_shutdown(context)
     }
 }
 
@@ -175,7 +223,7 @@ impl Connected for ServerSocket {
     type ConnectInfo = Origin;
 
     fn connect_info(&self) -> Origin {
-        Origin(self.0.client.clone())
+        Origin(self.socket.client.clone())
     }
 }
 
@@ -183,8 +231,9 @@ impl Connected for ServerSocket {
 /// `ENHANCE_YOUR_CALM` and the reason as text.
 pub(super) fn goaway_frame(connections_max: usize) -> Vec<u8> {
     const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
-    let message =
-        format!("this broker has reached its connection limit (at most {connections_max}, connections-max)");
+    let message = format!(
+        "this broker has reached its connection limit (at most {connections_max}, connections-max) or connection-memory-bytes-max"
+    );
     // The length fits in a byte, because the text is fixed except for one number.
     let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];

@@ -22,6 +22,7 @@ mod produce;
 mod push_body;
 mod records;
 mod security;
+mod server;
 mod service_macro;
 mod silence;
 mod streams;
@@ -40,20 +41,16 @@ use cairn_proto::v1::{
     transactions_server::TransactionsServer,
 };
 use cairn_service::{
-    Broker, Security,
-    accept::{ConnectionLimits, accept_clients},
-    diagnostics::Monitor,
-    socket::{BoundListener, LazySocket},
+    Broker, accept::ConnectionLimits, connection_memory::ConnectionMemory, diagnostics::Monitor,
+    socket::BoundListener,
 };
-use cairn_telemetry::metrics::Metrics;
-use connection::{Connection, ServerSocket};
 use futures_util::future::BoxFuture;
 use records::RecordsService;
-use std::{io, time::Duration};
+use server::Server;
+use std::{sync::Arc, time::Duration};
 use streams::LogService;
-use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::{server::NamedService, service::Routes, transport::Server};
+use tonic::{server::NamedService, service::Routes};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 /// A generous bound on the bytes of a message other than its batch.
@@ -62,19 +59,20 @@ const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 const SMALL_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The HTTP/2 frame size, which is the setting that affects throughput most.
 const FRAME_BYTES_MAX: u32 = 1 << 20;
-/// The size limit of a request's headers.
+/// The largest message of the health service, which needs no login, and of reflection. Each holds one name.
+const NAME_REQUEST_BYTES_MAX: usize = 1 << 10;
+/// The size limit of the headers of another broker's request.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// The HTTP/2 flow-control window for streams from other brokers.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// In effect no timeout for an unanswered ping: [`Connection`] detects silent clients.
-const PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// Limits and timeouts of this listener. Each has a configuration key, which defines its default and range.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "each field is documented in the configuration key table")]
 pub struct GrpcOptions {
     pub connections: ConnectionLimits,
+    pub memory: Arc<ConnectionMemory>,
     pub streams_per_connection_max: u32,
     pub request_bytes_max: usize,
     pub stream_window_bytes: u32,
@@ -158,49 +156,31 @@ async fn run_server(
     let (health, health_service) = tonic_health::server::health_reporter();
     set_health(&health, ServingStatus::Serving).await;
     let routes = routes
-        .add_service(reflection().build_v1().map_err(invalid_descriptors)?)
-        .add_service(reflection().build_v1alpha().map_err(invalid_descriptors)?)
-        .add_service(health_service);
+        .add_service(
+            reflection()
+                .build_v1()
+                .map_err(invalid_descriptors)?
+                .max_decoding_message_size(NAME_REQUEST_BYTES_MAX),
+        )
+        .add_service(
+            reflection()
+                .build_v1alpha()
+                .map_err(invalid_descriptors)?
+                .max_decoding_message_size(NAME_REQUEST_BYTES_MAX),
+        )
+        .add_service(health_service.max_decoding_message_size(NAME_REQUEST_BYTES_MAX));
     let (routes, cluster) = (guard::guarded(routes, broker.security()), broker.cluster_id());
-    let router = server(&options).add_routes(identity::checked(routes, broker.id(), move || cluster));
-    let incoming = incoming(listeners, &options, broker.security().clone(), broker.metrics());
+    let routes = identity::checked(routes, broker.id(), move || cluster);
     let until = async {
         stop.cancelled().await;
         set_health(&health, ServingStatus::NotServing).await;
     };
-    let outcome = router.serve_with_incoming_shutdown(incoming, until).await;
+    Server { routes, options, security: broker.security().clone() }
+        .run(listeners, broker.metrics(), until)
+        .await;
     services.streams.close();
     services.streams.wait().await;
-    outcome.map_err(|error| format!("the gRPC listener failed: {error}"))
-}
-
-fn server(options: &GrpcOptions) -> Server {
-    Server::builder()
-        .accept_http1(false)
-        .initial_stream_window_size(options.stream_window_bytes)
-        .initial_connection_window_size(options.connection_window_bytes)
-        .max_concurrent_streams(options.streams_per_connection_max)
-        .http2_keepalive_interval(Some(options.keepalive_interval))
-        .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .max_frame_size(FRAME_BYTES_MAX)
-}
-
-fn incoming(
-    listeners: Vec<BoundListener>,
-    options: &GrpcOptions,
-    security: Security,
-    metrics: &Metrics,
-) -> impl Stream<Item = io::Result<ServerSocket>> + use<> {
-    let rejection = connection::goaway_frame(options.connections.connections_max);
-    let accepted = accept_clients(listeners, &options.connections, &rejection, metrics);
-    let handshake_timeout = options.connections.handshake_timeout;
-    let silence_timeout = options.keepalive_interval + options.keepalive_timeout;
-    accepted.map(move |(stream, slot, client)| {
-        let connection =
-            Connection::new(stream, slot, handshake_timeout).with_silence_timeout(silence_timeout);
-        Ok(ServerSocket(LazySocket::of_client(connection, client, security.clone(), handshake_timeout)))
-    })
+    Ok(())
 }
 
 async fn set_health(health: &HealthReporter, status: ServingStatus) {

@@ -7,6 +7,7 @@ use super::{
     convert::{self, InvalidField},
     error_code::ToErrorCode,
     leader_hint::{HintedError, with_leader_hint},
+    server::{MessageMemory, UNRESERVED_BYTES_MAX},
 };
 use crate::peers::Messages;
 use cairn_access::{Operation, QuotaKey};
@@ -14,7 +15,7 @@ use cairn_base::{clock::Monotonic, ids::TopicPartition};
 use cairn_proto::{keepalive, v1};
 use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
 use cairn_service as service;
-use cairn_service::{AdmissionError, BatchPermits, Broker, ProduceSession, ReplySlot};
+use cairn_service::{AdmissionError, Broker, ProduceSession, ReplySlot};
 use std::{
     pin::Pin,
     sync::{Arc, OnceLock},
@@ -23,14 +24,10 @@ use std::{
 };
 use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    time::{Sleep, sleep, timeout},
+    time::{Sleep, sleep},
 };
 use tokio_stream::Stream;
 use tonic::{Status, metadata::MetadataMap};
-
-/// A large request keeps its memory only while it arrives at this many bytes per [`PROGRESS_INTERVAL`].
-pub(super) const PROGRESS_BYTES: u64 = 128 << 10;
-pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A queued reply. It holds its request's slot until it is taken, which bounds the channel.
 type Reply = (v1::ProduceResponse, ReplySlot);
@@ -79,6 +76,7 @@ pub(super) fn open(
     context: service::Context,
     metadata: &MetadataMap,
     requests: Messages<v1::ProduceRequest>,
+    memory: Option<MessageMemory>,
 ) -> Result<ProduceReplies, Status> {
     let session = match transactional_id(metadata)? {
         Some(id) => services.broker.produce_in_transactions(&context, &id),
@@ -87,7 +85,8 @@ pub(super) fn open(
     let session = session.map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, replies) = unbounded_channel();
     let end = Arc::new(OnceLock::new());
-    let reader = Reader { services: services.clone(), context: Arc::new(context), session, to_client };
+    let reader =
+        Reader { services: services.clone(), context: Arc::new(context), session, memory, to_client };
     let reason = Arc::clone(&end);
     services.streams.spawn(async move {
         if let Err(status) = reader.run(requests).await {
@@ -103,6 +102,8 @@ struct Reader {
     services: Services,
     context: Arc<service::Context>,
     session: ProduceSession,
+    /// `None` for a stream from another broker.
+    memory: Option<MessageMemory>,
     to_client: UnboundedSender<Reply>,
 }
 
@@ -127,7 +128,7 @@ impl Reader {
                 () = self.to_client.closed() => return Ok(()),
             };
             let Some(slot) = slot else { break };
-            let (request, permits) = tokio::select! {
+            let request = tokio::select! {
                 biased;
                 received = self.receive(requests) => received?,
                 () = draining.cancelled() => break,
@@ -135,7 +136,10 @@ impl Reader {
             };
             let Some(request) = request else { return Ok(()) };
             let (security, bytes) = (self.services.broker.security(), request.batch.len());
-            let ((), delay) = security.run_metered(&self.context, self.handle(request, permits, slot)).await;
+            let ((), delay) = security.run_metered(&self.context, self.handle(request, slot)).await;
+            if let Some(memory) = &self.memory {
+                memory.release();
+            }
             let delay = delay.max(security.charge_bytes(&self.context, QuotaKey::ProducerByteRate, bytes));
             if let Some(end) = security.pause_for(delay) {
                 Box::pin(draining.run_until_cancelled(security.pause(&self.context, Some(end)))).await;
@@ -144,35 +148,22 @@ impl Reader {
         Err(shutting_down())
     }
 
-    /// Reads the next request. A large one is read only after its memory is reserved, so that many streams cannot each
-    /// buffer one.
-    ///
-    /// A request that stops arriving loses its reservation and continues without it. Its client may have stalled, or
-    /// streams that wait for this memory may have used up the flow-control window of their shared connection.
+    /// Reads the next request. The stream waits for its own limit before the request reserves shared memory, so that a partition
+    /// that cannot commit blocks no other stream.
     async fn receive(
         &self,
         requests: &mut Messages<v1::ProduceRequest>,
-    ) -> Result<(Option<v1::ProduceRequest>, Option<BatchPermits>), Status> {
-        let small_bytes_max = self.services.broker.admission().small_request_bytes_max();
-        let bytes = match requests.message_up_to(small_bytes_max).await? {
-            Ok(request) => return Ok((request, None)),
-            Err(bytes) => bytes,
-        };
-        // A rejection needs the request's id, so `handle` reports it.
-        if let Ok(permits) = self.session.permits(bytes).await {
-            loop {
-                let before = requests.bytes_received();
-                match timeout(PROGRESS_INTERVAL, requests.message()).await {
-                    Ok(request) => return Ok((request?, Some(permits))),
-                    Err(_elapsed) if requests.bytes_received() - before < PROGRESS_BYTES => break,
-                    Err(_elapsed) => {}
-                }
+    ) -> Result<Option<v1::ProduceRequest>, Status> {
+        match requests.message_up_to(UNRESERVED_BYTES_MAX).await? {
+            Ok(request) => Ok(request),
+            Err(bytes) => {
+                self.session.wait_for_room(bytes).await;
+                requests.message().await
             }
         }
-        Ok((requests.message().await?, None))
     }
 
-    async fn handle(&self, request: v1::ProduceRequest, permits: Option<BatchPermits>, slot: ReplySlot) {
+    async fn handle(&self, request: v1::ProduceRequest, slot: ReplySlot) {
         let replier = Replier {
             broker: self.services.broker.clone(),
             context: Arc::clone(&self.context),
@@ -195,11 +186,7 @@ impl Reader {
             self.services.broker.record_rejection(&request.batch);
             return replier.reject(&error);
         }
-        let permits = match permits {
-            Some(permits) => Ok(permits),
-            None => self.session.permits(request.batch.len()).await,
-        };
-        match permits {
+        match self.session.permits(request.batch.len()).await {
             Ok(permits) => {
                 let done = move |outcome| replier.respond(partition, outcome, no_ack);
                 self.session.send_with(permits, request, done);

@@ -46,8 +46,10 @@ impl LogService {
     }
 
     fn produce(&self, request: http::Request<Body>) -> Result<Body, Status> {
+        let memory = request.extensions().get().cloned();
         let (context, metadata, body) = split(request);
-        let replies = produce::open(&self.services, context, &metadata, Messages::new(body, self.bytes_max))?;
+        let replies =
+            produce::open(&self.services, context, &metadata, Messages::new(body, self.bytes_max), memory)?;
         let encoder = ProstEncoder::new(BufferSettings::default());
         let uncompressed = SingleMessageCompressionOverride::default();
         Ok(Body::new(EncodeBody::new_server(encoder, replies, None, uncompressed, None)))

@@ -12,14 +12,13 @@ pub(crate) struct Messages<M> {
     body: Body,
     chunks: Chunks,
     bytes_max: usize,
-    bytes_received: u64,
     message: PhantomData<fn() -> M>,
 }
 
 impl<M: Message + Default> Messages<M> {
     /// Reads messages of at most `bytes_max` each from `body`.
     pub(crate) fn new(body: Body, bytes_max: usize) -> Self {
-        Self { body, chunks: Chunks::default(), bytes_max, bytes_received: 0, message: PhantomData }
+        Self { body, chunks: Chunks::default(), bytes_max, message: PhantomData }
     }
 
     /// Returns the next message, or `None` if the sender ended the stream or disconnected. Cancel-safe.
@@ -70,19 +69,11 @@ impl<M: Message + Default> Messages<M> {
         }
     }
 
-    /// Total bytes received on the stream.
-    pub(crate) fn bytes_received(&self) -> u64 {
-        self.bytes_received
-    }
-
     /// Buffers the next HTTP/2 frame. Returns `false` at the end of the stream.
     async fn receive(&mut self) -> Result<bool, Status> {
         match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await {
             Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => {
-                    self.bytes_received += data.len() as u64;
-                    self.chunks.push(data);
-                }
+                Ok(data) => self.chunks.push(data),
                 Err(frame) => check_trailers(frame)?,
             },
             Some(Err(status)) if status.code() == Code::Cancelled => return Ok(false),

@@ -157,6 +157,13 @@ impl ProduceSession {
         self.broker.admission().admit(context, access).map(drop)
     }
 
+    /// Waits until the stream's own limit admits a batch of `bytes`. The stream's only reader calls this before it receives the batch.
+    #[doc(hidden)]
+    pub async fn wait_for_room(&self, bytes: usize) {
+        let max = self.broker.limits().produce_stream_bytes_max;
+        drop(acquire_bytes(&self.bytes, bytes.min(max), max).await);
+    }
+
     /// Acquires stream memory before broker memory, so a stream at its own limit holds nothing that others need. A
     /// batch above the stream's limit takes all of the stream's memory, so it is in flight alone.
     #[doc(hidden)]

@@ -105,14 +105,19 @@ async fn run_server(
     stop: CancellationToken,
 ) -> Result<(), String> {
     let pool = Arc::new(Semaphore::new(connections_max));
-    let limits =
-        ConnectionLimits { connections_max, pool, open_files_max, handshake_timeout: HANDSHAKE_TIMEOUT };
+    let limits = ConnectionLimits {
+        connections_max,
+        pool,
+        memory: None,
+        open_files_max,
+        handshake_timeout: HANDSHAKE_TIMEOUT,
+    };
     let accepted = Acceptor::new(vec![listener], limits, connection::goaway_frame(connections_max), metrics);
     let certificates = services.certificates.clone();
     let incoming = accepted.map(move |accepted| {
         let ((stream, slot), certificates) = (accepted?, certificates.clone());
         let wrap = |stream| Connection::new(stream, slot, HANDSHAKE_TIMEOUT);
-        std::io::Result::Ok(ServerSocket(LazySocket::new(
+        std::io::Result::Ok(ServerSocket::new(LazySocket::new(
             async move { accept_broker(stream, wrap, &certificates).await },
             HANDSHAKE_TIMEOUT,
         )))

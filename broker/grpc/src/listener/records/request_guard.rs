@@ -2,11 +2,7 @@
 //! hundred in memory, so the size limit alone does not bound the decoded request.
 
 use super::{Failure, HEADERS_MAX, Handler, RECORDS_MAX, send};
-use crate::listener::{
-    SMALL_REQUEST_BYTES_MAX, Services,
-    produce::{PROGRESS_BYTES, PROGRESS_INTERVAL},
-    streams,
-};
+use crate::listener::{SMALL_REQUEST_BYTES_MAX, Services, streams};
 use axum::body::BodyDataStream;
 use bytes::{Bytes, BytesMut};
 use cairn_proto::{
@@ -20,10 +16,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll},
 };
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::timeout,
-};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{
     Status,
     body::Body,
@@ -111,7 +104,8 @@ impl RecordsService {
 
     async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
         let (head, body) = request.into_parts();
-        let (body, reservation) = match self.receive(body).await {
+        let mut chunks = axum::body::Body::new(body).into_data_stream();
+        let body = match self.receive(&mut chunks).await {
             Ok(received) => received,
             Err(status) => return Ok(status.into_http()),
         };
@@ -123,10 +117,9 @@ impl RecordsService {
             // The generated code rejects a truncated or compressed message.
             _ => 0,
         };
-        let _memory = match reservation {
-            Some(mut reservation) => reservation.split(bytes.min(reservation.num_permits())),
-            None => self.reserve(bytes).await,
-        };
+        let _memory = self.reserve(bytes).await;
+        // Until here, the request counted against the memory budget of the connections.
+        drop(chunks);
         let request = http::Request::from_parts(head, axum::body::Body::from(body));
         self.server(self.bytes_max).call(request).await
     }
@@ -136,12 +129,9 @@ impl RecordsService {
         self.memory.acquire_many(permits).await.ok()
     }
 
-    /// Reads a request. A large one is read only after its memory is reserved, so that many calls cannot each buffer
-    /// one. As on a produce stream, it loses the reservation if it stops arriving.
-    async fn receive(&self, body: Body) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Status> {
-        let mut chunks = axum::body::Body::new(body).into_data_stream();
+    async fn receive(&self, chunks: &mut BodyDataStream) -> Result<Bytes, Status> {
         let mut received = BytesMut::new();
-        read_until(&mut chunks, &mut received, PREFIX_BYTES).await?;
+        read_until(chunks, &mut received, PREFIX_BYTES).await?;
         let declared = received.first_chunk::<PREFIX_BYTES>().map_or(0, |[_flag, length @ ..]| {
             usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX)
         });
@@ -149,22 +139,9 @@ impl RecordsService {
             let message = format!("the request has {declared} bytes, more than request-bytes-max: split it");
             return Err(Status::out_of_range(message));
         }
-        let mut reservation = None;
-        if declared > SMALL_REQUEST_BYTES_MAX {
-            reservation =
-                self.reserve(declared + RECORDS_MAX * RECORD_BYTES + HEADERS_MAX * HEADER_BYTES).await;
-        }
-        loop {
-            let before = received.len();
-            let rest = read_until(&mut chunks, &mut received, PREFIX_BYTES + declared);
-            match timeout(PROGRESS_INTERVAL, rest).await {
-                Ok(done) => break done?,
-                Err(_elapsed) if ((received.len() - before) as u64) < PROGRESS_BYTES => reservation = None,
-                Err(_elapsed) => {}
-            }
-        }
+        read_until(chunks, &mut received, PREFIX_BYTES + declared).await?;
         received.truncate(PREFIX_BYTES + declared);
-        Ok((received.freeze(), reservation))
+        Ok(received.freeze())
     }
 
     fn reject(&self, failure: Failure) -> http::Response<Body> {
