@@ -26,14 +26,24 @@ impl ClusterState {
         if !self.feature_level.allows(Feature::TopicDefaults) || self.broker(broker)?.epoch != epoch {
             return None;
         }
+        // The broker reports a newer setting once the level allows it.
+        let mut values = values.clone();
+        values.retain(|name, _| {
+            topic_config::find(name).is_none_or(|setting| setting.exists_at(self.feature_level))
+        });
         let is_recorded =
-            self.reported_defaults.get(&broker).map_or(values.is_empty(), |known| known == values);
+            self.reported_defaults.get(&broker).map_or(values.is_empty(), |known| *known == values);
         let is_due = !is_recorded || matches!(self.adoptable_defaults(), Ok(Some(_)));
-        is_due.then(|| Command::ReportTopicDefaults { broker, epoch, values: values.clone() })
+        is_due.then_some(Command::ReportTopicDefaults { broker, epoch, values })
     }
 
     /// Explains each difference between the brokers' configured defaults and those in force.
     pub fn pending_defaults(&self) -> Vec<String> {
+        self.pending_defaults_for(|_| true)
+    }
+
+    /// Like [`Self::pending_defaults`], but names only the topics that are visible.
+    pub fn pending_defaults_for(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
         let disputed =
             SETTINGS.iter().map(|setting| setting.name).filter(|name| self.agreed_default(name).is_none());
         let explain = |name: &str| {
@@ -47,7 +57,14 @@ impl ClusterState {
                 values.join(", ")
             )
         };
-        let conflict = self.adoptable_defaults().err().map(|error| format!("topic-defaults: {error}"));
+        let conflict = self.adoptable_defaults().err().map(|mut error| {
+            if let ConfigError::InTopic { topic, .. } = &mut error
+                && !is_visible(topic)
+            {
+                *topic = Rejection::HIDDEN_TOPIC.into();
+            }
+            format!("topic-defaults: {error}")
+        });
         disputed.map(explain).chain(conflict).collect()
     }
 

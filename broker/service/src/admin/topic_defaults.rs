@@ -63,7 +63,9 @@ impl Broker {
     pub fn describe_topic_defaults(&self, context: &Context) -> Result<DescribedDefaults, AdmissionError> {
         let image = self.image_for(context, Operation::DescribeConfigs)?;
         let defaults = describe_defaults(&image, self.default_replication_factor(&image));
-        Ok(DescribedDefaults { defaults, pending: image.pending_defaults() })
+        let permissions = self.security().permissions(&context.principal);
+        let pending = image.pending_defaults_for(|topic| permissions.may_describe_topic(topic));
+        Ok(DescribedDefaults { defaults, pending })
     }
 
     /// Changes the defaults that are set at run time, atomically. With `validate_only`, only checks the changes.
@@ -81,8 +83,11 @@ impl Broker {
         let alter = async {
             let _exclusive = self.config_changes().write().await;
             let image = self.image();
-            let (set, reset) = changes.resolve(&image.topic_defaults.cluster, &image.topic_defaults)?;
+            let (set, mut reset) = changes.resolve(&image.topic_defaults.cluster, &image.topic_defaults)?;
             // Below the feature level there is no default to reset.
+            reset.retain(|name| {
+                topic_config::find(name).is_none_or(|setting| setting.exists_at(image.feature_level))
+            });
             if set.is_empty() && (reset.is_empty() || !image.feature_level.allows(Feature::TopicDefaults)) {
                 return Ok(());
             }
@@ -93,6 +98,7 @@ impl Broker {
             };
             Ok(())
         };
-        with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
+        let altered = with_timeout(timeout, alter).await.unwrap_or(Err(TopicError::TimedOut));
+        altered.map_err(|error| error.redacted(&self.security().permissions(&context.principal)))
     }
 }

@@ -46,6 +46,8 @@ pub struct Setting {
     pub documentation: &'static str,
     /// The values that feature level 1 allows; `None` if that level does not know the setting.
     pub level_one: Option<Kind>,
+    /// The feature that allows the setting with all of its values.
+    pub feature: Feature,
     /// Whether descriptions omit the setting unless it is set. Kafka 4 has removed or hides such a setting.
     pub is_hidden: bool,
 }
@@ -85,7 +87,7 @@ pub fn normalize(name: &str, value: &str) -> String {
 /// Rejects a setting, or a value of it, that `level` does not allow. A reset has no `value`. Unknown names and invalid
 /// values pass, because [`Setting::check`] rejects them at every level.
 pub(crate) fn check_level(name: &str, value: Option<&str>, level: FeatureLevel) -> Result<(), ConfigError> {
-    let Some(setting) = find(name).filter(|_| !level.allows(Feature::TopicSettings)) else { return Ok(()) };
+    let Some(setting) = find(name).filter(|setting| !level.allows(setting.feature)) else { return Ok(()) };
     let subject = match (setting.level_one, value) {
         (None, _) => name.to_owned(),
         (Some(kind), Some(value)) if !kind.allows(value) && setting.kind.allows(value) => {
@@ -93,7 +95,7 @@ pub(crate) fn check_level(name: &str, value: Option<&str>, level: FeatureLevel) 
         }
         _ => return Ok(()),
     };
-    Err(ConfigError::NeedsLevel { subject, needed: Feature::TopicSettings.level(), level })
+    Err(ConfigError::NeedsLevel { subject, needed: setting.feature.level(), level })
 }
 
 impl Setting {
@@ -113,7 +115,7 @@ impl Setting {
 
     /// Whether a cluster at `level` knows this setting.
     pub fn exists_at(&self, level: FeatureLevel) -> bool {
-        self.level_one.is_some() || level.allows(Feature::TopicSettings)
+        self.level_one.is_some() || level.allows(self.feature)
     }
 }
 

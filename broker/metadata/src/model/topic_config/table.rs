@@ -1,10 +1,12 @@
-//! The table of topic settings: every setting of Kafka 4.3, the legacy ones that tools still send, and Cairn's own.
+//! The table of topic settings: every setting of Kafka 4.4, the legacy ones that tools still send, and Cairn's own.
 //! A test compares `docs/reference/topic-settings.md` with it.
 
 use super::setting::{
     Kind::{self, Boolean, Choice, GzipLevel, List, Number, OptionalList, Ratio, Replicas, Version},
     Setting,
 };
+use crate::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
+use cairn_base::levels::Feature::{self, Kafka44Settings, TopicSettings};
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -44,7 +46,6 @@ const CODECS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "
 
 const NO_LEVEL: &str = "No effect: a broker that compresses a batch uses the codec's default level.";
 const NO_TIERED_STORAGE: &str = "No effect: it applies only to tiered storage.";
-const NO_THROTTLE: &str = "No effect: producers have priority over replicas that catch up, and the broker's catch-up-bytes-per-second limits those.";
 
 const fn long_from(min: i64) -> Kind {
     Number { min, max: i64::MAX }
@@ -56,7 +57,16 @@ const fn int_from(min: i64) -> Kind {
 
 /// A setting that needs feature level 2.
 const fn new(name: &'static str, kind: Kind, default: &'static str, documentation: &'static str) -> Setting {
-    Setting { name, broker_name: None, kind, default, documentation, level_one: None, is_hidden: false }
+    Setting {
+        name,
+        broker_name: None,
+        kind,
+        default,
+        documentation,
+        level_one: None,
+        feature: TopicSettings,
+        is_hidden: false,
+    }
 }
 
 /// A setting that feature level 1 has, with the same values.
@@ -80,6 +90,10 @@ impl Setting {
 
     const fn same_broker_name(self) -> Self {
         self.broker(self.name)
+    }
+
+    const fn needs(self, feature: Feature) -> Self {
+        Self { feature, ..self }
     }
 
     const fn hidden(self) -> Self {
@@ -150,6 +164,10 @@ pub const SETTINGS: &[Setting] = &[
     new(UNCLEAN_LEADER_ELECTION, Boolean, "false",
         "Whether a partition with no complete replica running elects another replica, which can lose acknowledged records.")
         .same_broker_name(),
+    new(LEADER_REPLICAS, Replicas, "",
+        "While one of these replicas leads, its broker's leader.replication.throttled.rate limits what it sends to replicas outside the ISR; PARTITION:BROKER pairs, or *."),
+    new(FOLLOWER_REPLICAS, Replicas, "",
+        "While one of these replicas is outside the ISR, its broker's follower.replication.throttled.rate limits what it receives; PARTITION:BROKER pairs, or *."),
     new(TIMESTAMP_DIFFERENCE_MAX_MS, long_from(0), UNLIMITED,
         "Legacy: sets message.timestamp.before.max.ms and message.timestamp.after.max.ms, unless they are set beside it.")
         .broker("log.message.timestamp.difference.max.ms").hidden(),
@@ -174,12 +192,20 @@ pub const SETTINGS: &[Setting] = &[
     new("preallocate", Boolean, "false",
         "No effect: the broker always allocates disk space ahead of its writes.")
         .broker("log.preallocate"),
-    new("leader.replication.throttled.replicas", Replicas, "", NO_THROTTLE),
-    new("follower.replication.throttled.replicas", Replicas, "", NO_THROTTLE),
     new("local.retention.ms", long_from(-2), "-2", NO_TIERED_STORAGE).broker("log.local.retention.ms"),
     new("local.retention.bytes", long_from(-2), "-2", NO_TIERED_STORAGE).broker("log.local.retention.bytes"),
     new("remote.log.copy.disable", Boolean, "false", NO_TIERED_STORAGE),
     new("remote.log.delete.on.disable", Boolean, "false", NO_TIERED_STORAGE),
+    new("remote.copy.lag.ms", long_from(-1), "0", NO_TIERED_STORAGE)
+        .broker("log.remote.copy.lag.ms").needs(Kafka44Settings),
+    new("remote.copy.lag.bytes", long_from(-1), "-1", NO_TIERED_STORAGE)
+        .broker("log.remote.copy.lag.bytes").needs(Kafka44Settings),
+    new("max.decompressed.message.bytes", Number { min: 1, max: 2_147_483_639 }, "2147483639",
+        "No effect: the broker's decompressed-bytes-max limits the batches of all topics.")
+        .same_broker_name().needs(Kafka44Settings),
+    new("errors.deadletterqueue.group.enable", Boolean, "false",
+        "No effect: it applies only to share groups.")
+        .needs(Kafka44Settings),
     new("internal.segment.bytes", int_from(i32::MIN as i64), "0",
         "No effect: Kafka has it for its own tests; use segment.bytes.")
         .hidden(),
