@@ -16,6 +16,7 @@ mod repair;
 mod slow_quorum;
 mod stalled_partition;
 mod survivors;
+mod throttles;
 mod tombstones;
 mod truncation;
 

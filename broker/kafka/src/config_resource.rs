@@ -7,9 +7,9 @@ use cairn_proto::kafka::ErrorCode;
 use cairn_service::{ConfigSource, ConfigType};
 
 /// The protocol's resource types.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const GROUP: i8 = 32;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const GROUP: i8 = 32;
 
 /// A resource that has settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,7 @@ impl<'a> ConfigResource<'a> {
 pub(super) fn source_number(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::Topic => 1,
+        ConfigSource::BrokerAtRunTime => 2,
         ConfigSource::Cluster => 3,
         ConfigSource::Broker => 4,
         ConfigSource::Default => 5,

@@ -40,4 +40,4 @@ pub use model::rejection::Rejection;
 pub use model::security::{QuotaValues, Quotas, SecurityChange, SecurityState, User};
 pub use model::topic_config::{CleanupPolicy, ConfigError, TimestampType, TopicConfig};
 pub use model::topic_name::{NAME_LENGTH_MAX as TOPIC_NAME_LENGTH_MAX, TopicNameError, is_topic_name};
-pub use model::{generation::Generation, group_config, log_deletion, topic_config};
+pub use model::{generation::Generation, group_config, log_deletion, throttles, topic_config};

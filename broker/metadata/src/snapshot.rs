@@ -15,6 +15,7 @@ use crate::{
     BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic,
     group_config,
     model::{command::format_at, topic_name},
+    throttles::Throttles,
     topic_config::{TopicDefaults, Values, check_defaults},
 };
 use cairn_base::{
@@ -52,6 +53,8 @@ struct SnapshotRef<'a, P> {
     reported_defaults: BTreeMap<BrokerId, &'a Values>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     group_configs: BTreeMap<&'a String, &'a Values>,
+    #[serde(skip_serializing_if = "Throttles::is_empty")]
+    throttles: &'a Throttles,
     #[serde(skip_serializing_if = "SecurityState::is_unused")]
     security: &'a SecurityState,
     #[serde(skip_serializing_if = "BalancerState::is_unused")]
@@ -79,6 +82,8 @@ struct SnapshotBody<P> {
     reported_defaults: BTreeMap<BrokerId, Values>,
     #[serde(default)]
     group_configs: BTreeMap<String, Values>,
+    #[serde(default)]
+    throttles: Throttles,
     #[serde(default)]
     security: SecurityState,
     #[serde(default)]
@@ -116,6 +121,7 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         topic_defaults: &state.topic_defaults,
         reported_defaults: state.reported_defaults.iter().map(|(id, values)| (*id, values)).collect(),
         group_configs: state.group_configs.iter().collect(),
+        throttles: &state.throttles,
         security: &state.security,
         balancer: state.balancer,
         decommissioned: state.decommissioned.iter().map(|(id, directories)| (*id, directories)).collect(),
@@ -212,6 +218,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         topic_defaults,
         reported_defaults,
         group_configs,
+        throttles,
         security,
         balancer,
         decommissioned,
@@ -239,6 +246,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         topic_defaults: Arc::new(topic_defaults),
         reported_defaults: reported_defaults.into_iter().collect(),
         group_configs: group_configs.into_iter().collect(),
+        throttles: Arc::new(throttles),
         security: Arc::new(security),
         balancer,
         decommissioned: decommissioned.into_iter().collect(),

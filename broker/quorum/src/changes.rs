@@ -130,6 +130,13 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
             };
             with_differences(change, &values(before), &values(after))
         }
+        Command::AlterThrottles { broker, .. } => {
+            let change = Change {
+                broker: *broker,
+                ..Change::new("throttle_altered", "a replication throttle changed")
+            };
+            with_differences(change, before.throttles.of(*broker), after.throttles.of(*broker))
+        }
         Command::AlterBalancer { .. } => balancer_altered(before, after),
         Command::RaiseLevel { .. } => Some(Change {
             before: Some(before.feature_level.to_string()),

@@ -300,7 +300,7 @@ fn description(described: &DescribedTopic, configs: &[DescribedConfig]) -> v1::D
 
 fn config(described: &DescribedConfig) -> v1::ConfigEntry {
     let source = match described.source() {
-        ConfigSource::Topic | ConfigSource::Group => v1::ConfigSource::Topic,
+        ConfigSource::Topic | ConfigSource::Group | ConfigSource::BrokerAtRunTime => v1::ConfigSource::Topic,
         ConfigSource::Cluster | ConfigSource::Broker => v1::ConfigSource::Broker,
         ConfigSource::Default => v1::ConfigSource::Default,
     };

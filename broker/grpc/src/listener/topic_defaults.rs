@@ -50,7 +50,9 @@ impl Services {
 
 fn topic_default((setting, described): &(&'static str, DescribedConfig)) -> v1::TopicDefault {
     let source = match described.source() {
-        ConfigSource::Topic | ConfigSource::Group | ConfigSource::Cluster => TopicDefaultSource::Cluster,
+        ConfigSource::Topic | ConfigSource::Group | ConfigSource::BrokerAtRunTime | ConfigSource::Cluster => {
+            TopicDefaultSource::Cluster
+        }
         ConfigSource::Broker => TopicDefaultSource::Configuration,
         ConfigSource::Default => TopicDefaultSource::BuiltIn,
     };

@@ -39,34 +39,10 @@ pub(super) async fn handle(
     Ok(IncrementalAlterConfigsResponse { responses, ..Default::default() })
 }
 
-/// The rate limits that Kafka's reassignment tool sets. Cairn does not support them: producer traffic already has
-/// priority over reassignments.
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
-
 async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
-    let changes = changes(resource.configs)?;
+    let changes = resource.configs.into_iter().map(change).collect::<Result<_, _>>()?;
     let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
     apply(call, resource_type, name, ConfigChanges::Incremental(changes), validate_only).await
-}
-
-/// Converts the changes, and rejects a throttle with advice.
-fn changes(configs: Vec<AlterableConfig>) -> Result<Vec<(String, ConfigChange)>, ApiError> {
-    let mut changes = Vec::with_capacity(configs.len());
-    for config in configs {
-        let (name, change) = change(config)?;
-        if change != ConfigChange::Reset && THROTTLES.contains(&name.as_str()) {
-            let message = format!(
-                "{name}: this throttle is not supported, because producer traffic already has priority over reassignments: omit --throttle"
-            );
-            return Err((ErrorCode::INVALID_CONFIG, message));
-        }
-        changes.push((name, change));
-    }
-    Ok(changes)
 }
 
 fn change(config: AlterableConfig) -> Result<(String, ConfigChange), ApiError> {
@@ -88,20 +64,6 @@ fn change(config: AlterableConfig) -> Result<(String, ConfigChange), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn throttle_can_be_reset_but_not_set() {
-        let given = |name: &str, config_operation, value: Option<&str>| {
-            let value = value.map(str::to_owned);
-            let config = AlterableConfig { name: name.into(), config_operation, value };
-            changes(vec![config]).map(|changes| changes.len()).map_err(|(code, _)| code)
-        };
-        for name in THROTTLES {
-            assert_eq!(given(name, 1, None), Ok(1), "{name}");
-            assert_eq!(given(name, 0, Some("1000")), Err(ErrorCode::INVALID_CONFIG), "{name}");
-        }
-        assert_eq!(given("retention.ms", 1, None), Ok(1));
-    }
 
     #[test]
     fn operation_codes_map_to_changes() {

@@ -164,6 +164,7 @@ impl ClusterState {
             )));
         }
         self.brokers.remove(&broker);
+        std::sync::Arc::make_mut(&mut self.throttles).brokers.remove(&broker);
         let waiting: Vec<_> =
             self.deleted.values().filter(|topic| topic.remaining.contains(broker)).cloned().collect();
         for topic in waiting {

@@ -13,6 +13,7 @@ pub(crate) mod reconcile;
 mod recovery_election;
 mod security;
 pub(crate) mod state;
+mod throttles;
 pub(crate) mod topic;
 pub(crate) mod topic_defaults;
 pub(crate) mod unclean_stop;

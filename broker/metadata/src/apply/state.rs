@@ -7,6 +7,7 @@ use crate::{
     BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SecurityState,
     Topic,
     model::{command::Rules, topic_name},
+    throttles::Throttles,
     topic_config::{TopicDefaults, Values},
 };
 use cairn_base::{
@@ -48,6 +49,8 @@ pub struct ClusterState {
     pub reported_defaults: OrdMap<BrokerId, Values>,
     /// The settings of each consumer group that has any.
     pub group_configs: OrdMap<String, Values>,
+    /// The rates of replication throttles.
+    pub throttles: Arc<Throttles>,
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityState>,
     /// The balancer's settings, and the rebalance in progress.
@@ -87,6 +90,7 @@ impl ClusterState {
             topic_defaults: Arc::default(),
             reported_defaults: OrdMap::new(),
             group_configs: OrdMap::new(),
+            throttles: Arc::default(),
             security: Arc::default(),
             balancer: BalancerState::default(),
             decommissioned: OrdMap::new(),
@@ -179,6 +183,7 @@ impl ClusterState {
             Command::AllocateProducerIds { count } => self.allocate_producer_ids(*count),
             Command::ChangePartition { .. } => self.change_partition(command),
             Command::ConfirmDurability { .. } => self.confirm_durability(command),
+            Command::AlterThrottles { broker, set, reset } => self.alter_throttles(*broker, set, reset),
             Command::AlterGroup { group, set, reset } => self.alter_group(group, set, reset),
             Command::AlterSecurity(change) => self.alter_security(change),
             Command::ReportListeners { broker, epoch, named } => {

@@ -279,6 +279,15 @@ pub enum Command {
         /// Must be true. Acknowledged records may be lost, and the loss is recorded permanently.
         accept_data_loss: bool,
     },
+    /// Changes the rates of replication throttles.
+    AlterThrottles {
+        /// The broker, or `None` for the defaults of all brokers.
+        broker: Option<BrokerId>,
+        /// Rates to set.
+        set: BTreeMap<String, String>,
+        /// Rates to remove.
+        reset: Vec<String>,
+    },
     /// Changes the settings of a consumer group.
     AlterGroup {
         /// The group's name.

@@ -16,5 +16,6 @@ pub(crate) mod record;
 pub(crate) mod registration;
 pub(crate) mod rejection;
 pub(crate) mod security;
+pub mod throttles;
 pub mod topic_config;
 pub(crate) mod topic_name;

@@ -13,6 +13,7 @@ mod repair;
 mod replaced_process;
 mod replicating;
 mod sequences;
+mod throttles;
 
 use super::*;
 use crate::{

@@ -110,6 +110,8 @@ impl Reconciler {
             self.shared.set_brokers(&image.brokers);
             self.table.all().iter().for_each(Partition::on_brokers);
         }
+        // Before the topics, so that a new replica is throttled from its first batch.
+        self.shared.set_throttle(image);
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {

@@ -3,7 +3,7 @@
 
 use super::Replicas;
 use crate::{
-    partition::{Effects, SendOutcome, SenderQueue},
+    partition::{Effects, QueueEntry, SendOutcome, SenderQueue},
     protocol::{
         messages::{Push, Report},
         scheduler::Priority,
@@ -88,6 +88,28 @@ impl ReplicaSender {
         }
     }
 
+    /// Builds a partition's next push within its replication throttle. Returns `None` if the partition must wait.
+    fn next_push(&self, entry: &QueueEntry, bytes_max: usize, residency: Residency) -> Option<SendOutcome> {
+        let (shared, partition, follower) =
+            (&self.replicas.inner.shared, &entry.partition, self.queue.follower);
+        let push = |bytes_max| partition.next_push((&self.queue, entry.number), bytes_max, residency);
+        let allowance = shared
+            .throttle()
+            .and_then(|mut throttle| throttle.allowance(partition.id, follower, shared.clock.now()));
+        // Producers wait for a joining follower before the metadata has it in the ISR.
+        match allowance.filter(|_| !partition.waits_for(follower)) {
+            None => Some(push(bytes_max)),
+            Some(0) => None,
+            Some(allowance) => {
+                let outcome = push(bytes_max.min(allowance));
+                if let (SendOutcome::Push { bytes, .. }, Some(mut throttle)) = (&outcome, shared.throttle()) {
+                    throttle.charge(partition.id, follower, *bytes);
+                }
+                Some(outcome)
+            }
+        }
+    }
+
     /// Applies the positions that arrived before this broker became the leader.
     fn apply_deferred(&self) {
         let (now, mut effects) = (self.replicas.inner.shared.clock.now(), Effects::default());
@@ -111,7 +133,11 @@ impl ReplicaSender {
             let slot_bytes =
                 if priority == Priority::CatchUp { self.catch_up_slot_bytes() } else { SLOT_BYTES };
             let slot_bytes = slot_bytes.min(bytes_max - bytes);
-            match entry.partition.next_push((&self.queue, entry.number), slot_bytes, Residency::Required) {
+            let Some(outcome) = self.next_push(&entry, slot_bytes, Residency::Required) else {
+                self.queue.hold_throttled(entry);
+                continue;
+            };
+            match outcome {
                 SendOutcome::Push { push, bytes: sent, more } => {
                     bytes += sent;
                     self.record_sent(sent, priority);
@@ -140,7 +166,11 @@ impl ReplicaSender {
         let shared = &self.replicas.inner.shared;
         let bytes_max = bytes_max.min(self.catch_up_slot_bytes());
         while let Some(entry) = self.queue.next_cold(shared.clock.now()) {
-            match entry.partition.next_push((&self.queue, entry.number), bytes_max, Residency::MayBlock) {
+            let Some(outcome) = self.next_push(&entry, bytes_max, Residency::MayBlock) else {
+                self.queue.hold_throttled(entry);
+                continue;
+            };
+            match outcome {
                 SendOutcome::Push { push, bytes, more } => {
                     self.record_sent(bytes, Priority::CatchUp);
                     if let Some(rate) = shared.catch_up_bytes_per_second {

@@ -41,7 +41,7 @@ use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 pub(crate) type SharedState = registry::SharedState<Arc<Partition>>;
 pub(crate) type SenderQueue = sender::SenderQueue<Arc<Partition>>;
 pub(crate) type ReceiverQueue = receiver::ReceiverQueue<Arc<Partition>>;
-type QueueEntry = sender::QueueEntry<Arc<Partition>>;
+pub(crate) type QueueEntry = sender::QueueEntry<Arc<Partition>>;
 
 /// This broker's role for the partition.
 #[expect(clippy::large_enum_variant, reason = "a box would add an indirection to every append")]

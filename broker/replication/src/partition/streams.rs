@@ -79,6 +79,11 @@ impl Partition {
         QueueEntry { partition: Arc::clone(self), number: stream_id.number }
     }
 
+    /// Whether this broker leads the partition, and its high watermark waits for the follower.
+    pub(crate) fn waits_for(&self, follower: BrokerId) -> bool {
+        matches!(&self.state.lock().role, Role::Leader(leading) if leading.state.waits_for(follower))
+    }
+
     /// Queues all followers' streams after an append or a new probe.
     pub(super) fn push_records(self: &Arc<Self>, leading: &mut LeaderRole, effects: &mut Effects) {
         for stream in leading.streams.iter_mut().filter(|stream| !stream.queued) {

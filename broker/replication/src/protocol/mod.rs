@@ -10,3 +10,4 @@ pub(crate) mod proof;
 pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;
+pub(crate) mod throttle;

@@ -9,6 +9,7 @@ use crate::{
     ReplicasOptions, RequestGrant,
     protocol::{
         leader::IsrContext, links::LinkMonitor, rejections::Rejections, scheduler::CATCH_UP_BYTES_MAX,
+        throttle::Throttle,
     },
     traffic::BrokerTraffic,
 };
@@ -16,10 +17,10 @@ use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{BrokerEpoch, BrokerId, LogId, TopicPartition},
 };
-use cairn_metadata::{BrokerRecord, DiskCondition, InboundLinks};
+use cairn_metadata::{BrokerRecord, ClusterState, DiskCondition, InboundLinks};
 use cairn_record::BatchHeader;
 use imbl::OrdMap;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -44,6 +45,9 @@ pub(crate) struct SharedState<P> {
     pub(crate) catch_up_window: AtomicU64,
     /// Catch-up bytes sent to all followers since startup.
     pub(crate) catch_up_bytes_sent: AtomicU64,
+    throttle: Mutex<Throttle>,
+    /// Whether `throttle` limits anything. Otherwise the senders do not lock it.
+    is_throttling: AtomicBool,
     #[cfg(feature = "planted-bugs")]
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
@@ -87,6 +91,8 @@ impl<P: PartitionHandle> SharedState<P> {
             catch_up_bytes_per_second: options.catch_up_bytes_per_second,
             catch_up_window: AtomicU64::new(CATCH_UP_BYTES_MAX),
             catch_up_bytes_sent: AtomicU64::new(0),
+            throttle: Mutex::default(),
+            is_throttling: AtomicBool::new(false),
             #[cfg(feature = "planted-bugs")]
             plant: options.plant,
             traffic: BrokerTraffic::default(),
@@ -119,6 +125,18 @@ impl<P: PartitionHandle> SharedState<P> {
     /// Stores the brokers of an image.
     pub(crate) fn set_brokers(&self, brokers: &OrdMap<BrokerId, BrokerRecord>) {
         *self.brokers.write() = brokers.clone();
+    }
+
+    /// Adopts the replication throttles of an image.
+    pub(crate) fn set_throttle(&self, image: &ClusterState) {
+        let next = Throttle::new(image, self.broker, self.clock.now());
+        self.is_throttling.store(!next.is_empty(), Ordering::Relaxed);
+        self.throttle.lock().update(next);
+    }
+
+    /// Locks the replication throttles, if any apply.
+    pub(crate) fn throttle(&self) -> Option<MutexGuard<'_, Throttle>> {
+        self.is_throttling.load(Ordering::Relaxed).then(|| self.throttle.lock())
     }
 
     /// Whether the cluster has no other broker.

@@ -62,6 +62,8 @@ struct Queues<P> {
     cold_sent: Option<(QueueEntry<P>, Priority)>,
     /// Partitions whose logs were blocked on disk I/O during their send slot.
     blocked: Vec<(QueueEntry<P>, Priority)>,
+    /// Partitions that a replication throttle holds back until the next tick.
+    throttled: Vec<QueueEntry<P>>,
     /// Positions for leader epochs in which this broker is not yet the leader.
     deferred: BTreeMap<TopicPartition, Position>,
     /// Partitions whose entry in `deferred` must be retried: this broker now leads them, or their logs were blocked on
@@ -86,6 +88,7 @@ impl<P> Queues<P> {
             cold_next: Vec::new(),
             cold_sent: None,
             blocked: Vec::new(),
+            throttled: Vec::new(),
             deferred: BTreeMap::new(),
             retries: Vec::new(),
             asleep: false,
@@ -161,6 +164,11 @@ impl<P: PartitionHandle> SenderQueue<P> {
     /// Holds back a partition whose log is blocked on disk I/O until [`Self::resume`].
     pub(crate) fn hold_blocked(&self, entry: QueueEntry<P>, priority: Priority) {
         self.queues.lock().blocked.push((entry, priority));
+    }
+
+    /// Holds back a throttled partition until [`Self::on_tick`].
+    pub(crate) fn hold_throttled(&self, entry: QueueEntry<P>) {
+        self.queues.lock().throttled.push(entry);
     }
 
     /// Holds back the partition of the last disk read, if it has more to send, until [`Self::requeue_cold_sent`].
@@ -292,8 +300,16 @@ impl<P: PartitionHandle> SenderQueue<P> {
         queues.cold_due = Monotonic(from + duration);
     }
 
-    /// Wakes the disk reader if its next read is due.
+    /// Queues the throttled partitions again, and wakes the disk reader if its next read is due.
     pub(crate) fn on_tick(&self, now: Monotonic) {
+        let throttled = std::mem::take(&mut self.queues.lock().throttled);
+        let mut must_wake = false;
+        for entry in throttled {
+            must_wake |= self.push(entry, Priority::CatchUp);
+        }
+        if must_wake {
+            self.wake();
+        }
         let mut queues = self.queues.lock();
         let due = !queues.cold.is_empty() && queues.cold_due <= now && queues.scheduler.may_catch_up();
         if due && std::mem::take(&mut queues.cold_asleep) {

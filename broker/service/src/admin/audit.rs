@@ -75,6 +75,10 @@ impl Audit {
             Command::CreateTopic { name, .. } => Self::begin("create_topic").topic(name),
             Command::AlterTopic { topic, .. } => Self::begin("alter_topic").topic(&name(*topic)),
             Command::DeleteTopic { topic } => Self::begin("delete_topic").topic(&name(*topic)),
+            Command::AlterThrottles { broker: None, .. } => Self::begin("alter_throttle"),
+            Command::AlterThrottles { broker: Some(broker), .. } => {
+                Self::begin("alter_throttle").broker(*broker)
+            }
             Command::AlterGroup { group, .. } => Self::begin("alter_group").group(group),
             Command::AlterTopicDefaults { .. } => Self::begin("alter_topic_defaults"),
             _ => return None,

@@ -4,7 +4,10 @@
 use super::configs::{ConfigType, config_type};
 use crate::{Access, Broker, ConfigChangeError, Context, TopicChange, TopicError, with_timeout};
 use cairn_access::Operation;
-use cairn_metadata::topic_config::{self, TopicDefaults};
+use cairn_metadata::{
+    throttles::only_selects_replicas,
+    topic_config::{self, TopicDefaults},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A change to one setting.
@@ -143,7 +146,10 @@ impl Broker {
             // Another broker may have created the topic a moment ago.
             self.await_topic(name).await?;
             let _exclusive = self.config_changes().write().await;
-            let topic = self.user_topic(name)?;
+            let topic = match only_selects_replicas(changes.names()) {
+                true => self.topic_named(name)?,
+                false => self.user_topic(name)?,
+            };
             let changes = changes.without_unknown_resets(|name| topic_config::find(name).is_some());
             let (set, reset) = changes.resolve(&topic.configs, &topic.defaults)?;
             if set.is_empty() && reset.is_empty() {

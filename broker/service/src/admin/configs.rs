@@ -32,6 +32,8 @@ pub enum ConfigSource {
     Topic,
     /// Set for the group.
     Group,
+    /// Set for one broker at run time.
+    BrokerAtRunTime,
     /// A cluster-wide default that was set at run time.
     Cluster,
     /// The broker's configuration: file, environment or flag.

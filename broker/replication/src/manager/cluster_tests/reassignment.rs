@@ -4,7 +4,7 @@ use super::*;
 use cairn_base::ids::LogId;
 use cairn_metadata::BrokerSet;
 
-fn reassign(cluster: &mut Cluster, partition: TopicPartition, replicas: &[u32]) {
+pub(super) fn reassign(cluster: &mut Cluster, partition: TopicPartition, replicas: &[u32]) {
     let partition_epoch = cluster.record(partition).partition_epoch;
     let replicas: BrokerSet = replicas.iter().copied().map(BrokerId).collect();
     cluster
