@@ -38,6 +38,31 @@ impl TopicKey<'_> {
     }
 }
 
+/// A topic as a request names it, kept for the response.
+pub(super) enum RequestedTopic {
+    Name(String),
+    Id(Uuid),
+}
+
+impl RequestedTopic {
+    pub(super) fn key(&self) -> TopicKey<'_> {
+        match self {
+            Self::Name(name) => TopicKey::Name(name),
+            Self::Id(id) => TopicKey::Id(*id),
+        }
+    }
+
+    /// The name in the request; empty if it had an id.
+    pub(super) fn into_name(self) -> String {
+        if let Self::Name(name) = self { name } else { String::new() }
+    }
+
+    /// The id in the request; nil if it had a name.
+    pub(super) fn id(&self) -> Uuid {
+        if let Self::Id(id) = self { *id } else { Uuid::nil() }
+    }
+}
+
 /// Resolves a partition index within a topic.
 pub(super) fn partition(topic: &Topic, index: i32) -> Result<TopicPartition, ErrorCode> {
     let index = u32::try_from(index).ok().map(PartitionIndex);

@@ -95,12 +95,20 @@ impl ClusterView<'_> {
     }
 
     fn is_visible(&self, topic: &Topic) -> bool {
-        self.permissions.allows(Access::topic(Operation::Describe, &topic.name))
+        self.permissions.may_describe_topic(&topic.name)
     }
 
     /// The leader of a partition that the caller has already been given. The outer `None` means that it was deleted.
     pub fn leader_of(&self, partition: TopicPartition) -> Option<Option<BrokerId>> {
         self.image.partition(partition).map(|record| record.leader)
+    }
+
+    /// The groups that have settings and that the caller may describe.
+    pub fn configured_groups(&self) -> impl Iterator<Item = &String> {
+        self.image
+            .group_configs
+            .keys()
+            .filter(|group| self.permissions.allows(Access::group(Operation::Describe, group)))
     }
 
     /// Whether any group can exist yet.

@@ -83,7 +83,8 @@ macro_rules! apis {
 apis! {
     // Old librdkafka versions disable compression unless a Produce version below 3 is advertised.
     Produce = 0, 3-12 advertised 0, 9, produce::{ProduceRequest, ProduceResponse};
-    Fetch = 1, 4-16, 12, fetch::{FetchRequest, FetchResponse};
+    // Versions 17 and 18 add only tagged fields for Kafka's controllers, which the decoder skips.
+    Fetch = 1, 4-18, 12, fetch::{FetchRequest, FetchResponse};
     ListOffsets = 2, 1-9, 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
     Metadata = 3, 0-12, 9, metadata::{MetadataRequest, MetadataResponse};
     OffsetCommit = 8, 2-9, 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};

@@ -45,12 +45,13 @@ pub(super) fn encode_in<B: Wire>(
 }
 
 /// Defines APIs, in ascending key order. A row is `Name = key, served versions [advertised from], flexible from,
-/// module::{request, response}`.
+/// module::{request, response}`. A second row of one API has an unused number in place of its key, and then `continues First`.
 macro_rules! api_table {
     (
         $(#[$key_about:meta])* $key:ident, $(#[$request_about:meta])* $requests:ident, $(#[$response_about:meta])* $responses:ident;
         $(
-            $name:ident = $number:literal, $min:literal - $max:literal $(advertised $advertised:literal)?,
+            $name:ident = $number:literal $(continues $first:ident)?,
+            $min:literal - $max:literal $(advertised $advertised:literal)?,
             $flexible:expr, $module:ident::{$request:ident, $response:ident};
         )*
     ) => {
@@ -59,7 +60,7 @@ macro_rules! api_table {
         #[repr(i16)]
         pub enum $key {
             $(
-                #[doc = concat!("API key ", $number, ", served in versions ", $min, " to ", $max, ".")]
+                #[doc = concat!($("Continues ", stringify!($first), " under its key. ",)? "Number ", $number, ", served in versions ", $min, " to ", $max, ".")]
                 $name = $number,
             )*
         }
@@ -71,8 +72,8 @@ macro_rules! api_table {
             fn row(self) -> super::api_table::Row {
                 match self {
                     $(Self::$name => super::api_table::Row {
-                        number: $number,
-                        name: stringify!($name),
+                        number: [$(Self::$first as i16,)? $number][0],
+                        name: [$(stringify!($first),)? stringify!($name)][0],
                         version_min: $min,
                         version_max: $max,
                         advertised_min: [$($advertised,)? $min][0],

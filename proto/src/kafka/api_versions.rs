@@ -77,7 +77,10 @@ impl ApiVersionsResponse {
         for api in apis {
             let (min_version, max_version) = api.advertised().into_inner();
             match self.api_keys.iter_mut().find(|listed| listed.api_key == api.number()) {
-                Some(listed) => listed.max_version = max_version,
+                Some(listed) => {
+                    listed.min_version = listed.min_version.min(min_version);
+                    listed.max_version = listed.max_version.max(max_version);
+                }
                 None => self.api_keys.push(ApiVersion { api_key: api.number(), min_version, max_version }),
             }
         }

@@ -60,7 +60,10 @@ impl RequestHeader {
     /// Like [`RequestHeader::api`], for the APIs that were added after the first release.
     #[must_use]
     pub fn extended_api(&self) -> Option<ExtendedApi> {
-        ExtendedApi::from_number(self.api_key).filter(|api| api.served().contains(&self.api_version))
+        ExtendedApi::ALL
+            .iter()
+            .copied()
+            .find(|api| api.number() == self.api_key && api.served().contains(&self.api_version))
     }
 
     /// Returns `None` if the API or its version is not served.

@@ -354,11 +354,11 @@ async fn group_apis_are_advertised() -> Result<()> {
         (ApiKey::SyncGroup, 5),
         (ApiKey::Heartbeat, 4),
         (ApiKey::LeaveGroup, 5),
-        (ApiKey::OffsetCommit, 9),
-        (ApiKey::OffsetFetch, 9),
+        (ApiKey::OffsetCommit, 10),
+        (ApiKey::OffsetFetch, 10),
         (ApiKey::DescribeGroups, 6),
         (ApiKey::ListGroups, 5),
-        (ApiKey::DeleteGroups, 2),
+        (ApiKey::DeleteGroups, 3),
         (ApiKey::OffsetDelete, 0),
     ] {
         let row = response.api_keys.iter().find(|row| row.api_key == api.number()).context(api)?;

@@ -87,7 +87,7 @@ impl Tester {
         let rows = server.kafka.call(0, &ApiVersionsRequest::default()).await?.api_keys;
         // `bad_input` corrupts the requests of the extended APIs.
         let rows = rows.iter().filter(|row| {
-            ExtendedApi::from_number(row.api_key).is_none_or(|api| api == ExtendedApi::ApiVersions)
+            ExtendedApi::from_number(row.api_key).is_none() || ApiKey::from_number(row.api_key).is_some()
         });
         let apis: Option<Vec<ApiKey>> = rows.map(|row| ApiKey::from_number(row.api_key)).collect();
         let apis = apis.context("an advertised API has no codec")?;
@@ -366,7 +366,9 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
         framed(&[&api.to_be_bytes()[..], &version.to_be_bytes(), &correlation_id, rest].concat())
     };
     for api in known.iter().copied().filter(|api| *api != ApiKey::ApiVersions) {
-        let (first, last) = (*api.served().start(), *api.served().end());
+        let later = ExtendedApi::ALL.iter().rfind(|later| later.number() == api.number());
+        let (first, last) =
+            (*api.served().start(), *later.map_or(api.served(), |later| later.served()).end());
         for version in [first - 1, last + 1, last + 100, i16::MIN, i16::MAX] {
             let bytes = raw_request(api.number(), version, b"\xff\xff\0\0\0\0\0\0\0\0")?;
             cases.push(case((api, version), "an unknown version", bytes, Expected::Closed));

@@ -129,7 +129,7 @@ async fn trap_02_no_tagged_field_is_sent() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_03_produce_is_advertised_from_zero_and_served_from_three() -> Result<()> {
     let mut server = TestServer::start().await?;
-    ensure!(advertised(&versions(&mut server.kafka).await?, ApiKey::Produce)? == (0, 12), "not from 0 to 12");
+    ensure!(advertised(&versions(&mut server.kafka).await?, ApiKey::Produce)? == (0, 13), "not from 0 to 13");
     server.kafka.create_topic(TOPIC, 1).await?;
     for version in 3..=12 {
         let result = server.kafka.produce(version, TOPIC, batch(&[b"x"])?).await?;

@@ -32,6 +32,10 @@ macro_rules! m {
     }};
 }
 
+// After the macro, which they use.
+mod cluster;
+mod topic_ids;
+
 enum Call {
     Original(RequestBody, i16),
     Extended(ExtendedRequest),
@@ -298,47 +302,9 @@ fn consumer_group_rules(name: &str) -> Vec<Rule> {
     ]
 }
 
-fn cluster_rules() -> Vec<Rule> {
-    let cluster = &Pattern::cluster();
-    let extended = |request: ExtendedRequest, operation| extended(request, [(operation, cluster)]);
-    let filter = m!(acls::DescribeAclsRequest {
-        resource_type: 1_i8,
-        operation: 1_i8,
-        permission_type: 1_i8,
-        principal: "User:x".to_owned()
-    });
-    let deletion = m!(scram_credentials::ScramCredentialDeletion { name: "x", mechanism: 1_i8 });
-    vec![
-        rule(0, m!(api_versions::ApiVersionsRequest {}), []),
-        rule(1, m!(describe_cluster::DescribeClusterRequest {}), []),
-        rule(4, m!(describe_log_dirs::DescribeLogDirsRequest {}), [(Describe, cluster)]),
-        rule(1, m!(describe_quorum::DescribeQuorumRequest {}), [(Describe, cluster)]),
-        rule(
-            0,
-            m!(list_partition_reassignments::ListPartitionReassignmentsRequest {}),
-            [(Describe, cluster)],
-        ),
-        rule(0, m!(alter_partition_reassignments::AlterPartitionReassignmentsRequest {}), [(Alter, cluster)]),
-        rule(2, m!(elect_leaders::ElectLeadersRequest {}), [(Alter, cluster)]),
-        extended(filter.clone().into(), Describe),
-        extended(m!(acls::CreateAclsRequest { creations: [Default::default()] }).into(), Alter),
-        extended(m!(acls::DeleteAclsRequest { filters: [filter] }).into(), Alter),
-        extended(m!(client_quotas::DescribeClientQuotasRequest {}).into(), DescribeConfigs),
-        extended(
-            m!(client_quotas::AlterClientQuotasRequest { entries: [Default::default()] }).into(),
-            AlterConfigs,
-        ),
-        extended(m!(scram_credentials::DescribeUserScramCredentialsRequest {}).into(), Describe),
-        extended(
-            m!(scram_credentials::AlterUserScramCredentialsRequest { deletions: [deletion] }).into(),
-            Alter,
-        ),
-    ]
-}
-
 fn rules(topic: &str) -> Result<Vec<Rule>> {
     let groups = [group_rules(topic), transaction_rules(topic), consumer_group_rules(topic)];
-    Ok([record_rules(topic)?, topic_rules(topic), cluster_rules()]
+    Ok([record_rules(topic)?, topic_rules(topic), cluster::rules(topic)]
         .into_iter()
         .chain(groups)
         .flatten()
@@ -365,7 +331,8 @@ async fn every_api_needs_exactly_its_permissions() -> Result<()> {
     let covered: BTreeSet<i16> =
         rules(TOPIC)?.iter().map(|Rule(call, _)| call.api().0).chain(logins).collect();
     assert_eq!(advertised.iter().map(|api| api.api_key).collect::<BTreeSet<_>>(), covered);
-    for Rule(call, needs) in rules(TOPIC)? {
+    let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
+    for Rule(call, needs) in rules(TOPIC)?.into_iter().chain(topic_ids::rules(id)) {
         let either = [Pattern::topic(""), Pattern::cluster()];
         let codes: Vec<_> =
             needs.iter().map(|(_, pattern)| pattern).chain(&either).map(denial_code).collect();

@@ -5,12 +5,16 @@ use crate::{error_code::ToErrorCode as _, names::item_weight};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{BrokerSet, ProposeError, Rejection};
-use cairn_proto::kafka::{
-    ErrorCode,
-    alter_partition_reassignments::{
-        AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
-        ReassignablePartitionResponse, ReassignableTopicResponse,
+use cairn_proto::{
+    kafka::{
+        ErrorCode,
+        alter_partition_reassignments::{
+            AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+            ReassignablePartitionResponse, ReassignableTopicResponse,
+        },
+        later_versions,
     },
+    kafka_message,
 };
 use cairn_service::{Access, AdmissionError, Placement, Reassignment, TopicError};
 
@@ -19,6 +23,36 @@ type Outcome = Result<BrokerSet, TopicError>;
 pub(super) async fn handle(
     call: &Call,
     request: AlterPartitionReassignmentsRequest,
+) -> Result<AlterPartitionReassignmentsResponse, AdmissionError> {
+    reassign(call, request, Placement::Explicit).await
+}
+
+/// Handles version 1, in which the client can forbid a change of the replication factor.
+pub(super) async fn handle_later(
+    call: &Call,
+    request: later_versions::AlterPartitionReassignmentsRequest,
+) -> Result<later_versions::AlterPartitionReassignmentsResponse, AdmissionError> {
+    let later_versions::AlterPartitionReassignmentsRequest {
+        timeout_ms,
+        allow_replication_factor_change,
+        topics,
+        ..
+    } = request;
+    let placement = if allow_replication_factor_change { Placement::Explicit } else { Placement::SameFactor };
+    let AlterPartitionReassignmentsResponse { error_code, error_message, responses, .. } =
+        reassign(call, AlterPartitionReassignmentsRequest { timeout_ms, topics }, placement).await?;
+    Ok(kafka_message!(later_versions::AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change,
+        error_code,
+        error_message,
+        responses
+    }))
+}
+
+async fn reassign(
+    call: &Call,
+    request: AlterPartitionReassignmentsRequest,
+    placement: fn(BrokerSet) -> Placement,
 ) -> Result<AlterPartitionReassignmentsResponse, AdmissionError> {
     let broker = &call.shared.broker;
     let context = call.context_with_timeout(request.timeout_ms);
@@ -32,7 +66,7 @@ pub(super) async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut parse = |partition: ReassignablePartition| {
-            let entry = parse_reassignment(&topic.name, &partition);
+            let entry = parse_reassignment(&topic.name, &partition, placement);
             (partition.partition_index, entry.map(|entry| reassignments.push(entry)))
         };
         let partitions: Vec<_> = topic.partitions.into_iter().map(&mut parse).collect();
@@ -78,13 +112,15 @@ fn reject_all(
     }
 }
 
-fn parse_reassignment(topic: &str, partition: &ReassignablePartition) -> Result<Reassignment, ErrorCode> {
+fn parse_reassignment(
+    topic: &str,
+    partition: &ReassignablePartition,
+    placement: fn(BrokerSet) -> Placement,
+) -> Result<Reassignment, ErrorCode> {
     let index = u32::try_from(partition.partition_index).or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     let to = match &partition.replicas {
         None => Placement::Cancel,
-        Some(numbers) => {
-            Placement::Explicit(parse_brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?)
-        }
+        Some(numbers) => placement(parse_brokers(numbers).ok_or(ErrorCode::INVALID_REPLICA_ASSIGNMENT)?),
     };
     Ok(Reassignment { topic: topic.to_owned(), partition: PartitionIndex(index), to })
 }

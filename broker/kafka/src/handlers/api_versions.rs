@@ -14,7 +14,7 @@ const SOFTWARE_NAME_SINCE: i16 = 3;
 /// Features are tagged fields, which librdkafka before 2.2 misparses. It sends version 3.
 const FEATURES_SINCE: i16 = 4;
 /// Kafka's features by which clients choose a protocol, each with its version and the feature that enables it.
-const FEATURES: [(&str, i16, Feature); 2] =
+pub(super) const FEATURES: [(&str, i16, Feature); 2] =
     [("group.version", 1, Feature::ConsumerGroups), ("transaction.version", 2, Feature::Transactions)];
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
@@ -83,7 +83,9 @@ fn needed_feature(api: ExtendedApi) -> Option<Feature> {
         Api::AddPartitionsToTxn | Api::AddOffsetsToTxn | Api::EndTxn | Api::TxnOffsetCommit => {
             Some(Feature::Transactions)
         }
-        Api::DescribeTransactions | Api::ListTransactions => Some(Feature::Transactions),
+        Api::TxnOffsetCommitById | Api::DescribeTransactions | Api::ListTransactions => {
+            Some(Feature::Transactions)
+        }
         Api::ConsumerGroupHeartbeat | Api::ConsumerGroupDescribe => Some(Feature::ConsumerGroups),
         _ => None,
     }

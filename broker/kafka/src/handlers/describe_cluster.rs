@@ -1,11 +1,15 @@
 //! `DescribeCluster`: returns the brokers and the cluster id.
 
 use super::Call;
-use crate::names::{controller_number, kafka_brokers};
+use crate::names::{broker_number, controller_number, host_and_port, kafka_brokers};
 use cairn_access::{Operation, Pattern, ResourceType};
-use cairn_proto::kafka::{
-    ErrorCode,
-    describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
+use cairn_proto::{
+    kafka::{
+        ErrorCode,
+        describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
+        later_versions,
+    },
+    kafka_message,
 };
 use cairn_service::{Access, AdmissionError, ClusterView};
 
@@ -62,6 +66,40 @@ pub(super) async fn handle(
         response.cluster_authorized_operations = cluster_operations(&view);
     }
     Ok(response)
+}
+
+/// Handles version 2, which can list fenced brokers too.
+pub(super) async fn handle_later(
+    call: &Call,
+    request: later_versions::DescribeClusterRequest,
+) -> Result<later_versions::DescribeClusterResponse, AdmissionError> {
+    let later_versions::DescribeClusterRequest {
+        include_cluster_authorized_operations, endpoint_type, ..
+    } = request;
+    let earlier =
+        handle(call, DescribeClusterRequest { include_cluster_authorized_operations, endpoint_type }).await?;
+    let view = call.view()?;
+    let listed = view.brokers().filter(|(_, record)| {
+        earlier.error_code.is_none() && (request.include_fenced_brokers || !record.fenced)
+    });
+    let brokers = listed.filter_map(|(id, record)| {
+        let (host, port) = host_and_port(record.endpoints.kafka_at(view.listener)?)?;
+        Some(kafka_message!(later_versions::DescribeClusterBroker {
+            broker_id: broker_number(*id),
+            host,
+            port,
+            rack: record.rack.clone(),
+            is_fenced: record.fenced
+        }))
+    });
+    Ok(kafka_message!(later_versions::DescribeClusterResponse {
+        brokers: brokers.collect(),
+        error_code: earlier.error_code,
+        error_message: earlier.error_message,
+        cluster_id: earlier.cluster_id,
+        controller_id: earlier.controller_id,
+        cluster_authorized_operations: earlier.cluster_authorized_operations
+    }))
 }
 
 #[cfg(test)]

@@ -3,12 +3,16 @@
 use super::Call;
 use crate::error_code::ToErrorCode as _;
 use cairn_base::ids::PartitionIndex;
-use cairn_proto::kafka::{
-    ErrorCode,
-    describe_log_dirs::{
-        DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-        DescribeLogDirsTopic,
+use cairn_proto::{
+    kafka::{
+        ErrorCode,
+        describe_log_dirs::{
+            DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+            DescribeLogDirsTopic,
+        },
+        later_versions,
     },
+    kafka_message,
 };
 use cairn_service::{AdmissionError, DirectorySize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +45,25 @@ pub(super) async fn handle(
         results: directories.into_iter().map(result).collect(),
         ..Default::default()
     })
+}
+
+/// Handles version 5. No directory is ever cordoned.
+pub(super) async fn handle_later(
+    call: &Call,
+    request: DescribeLogDirsRequest,
+) -> Result<later_versions::DescribeLogDirsResponse, AdmissionError> {
+    let DescribeLogDirsResponse { error_code, results, .. } = handle(call, request).await?;
+    let convert = |DescribeLogDirsResult { error_code, log_dir, topics, total_bytes, usable_bytes }| {
+        kafka_message!(later_versions::DescribeLogDirsResult {
+            error_code,
+            log_dir,
+            topics,
+            total_bytes,
+            usable_bytes
+        })
+    };
+    let results = results.into_iter().map(convert).collect();
+    Ok(kafka_message!(later_versions::DescribeLogDirsResponse { error_code, results }))
 }
 
 fn result(directory: DirectorySize) -> DescribeLogDirsResult {

@@ -7,7 +7,7 @@ use crate::{
 };
 use cairn_access::Operation;
 use cairn_proto::kafka::{
-    ErrorCode,
+    ErrorCode, later_versions,
     list_offsets::{
         ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
         ListOffsetsTopicResponse,
@@ -16,9 +16,10 @@ use cairn_proto::kafka::{
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery};
 use cairn_service::{AdmissionError, ClusterView, OffsetRequest};
 
-/// The timestamp that requests the last offset in remote storage, and its first version. Cairn has no remote storage.
+/// The timestamps that request the last offset in remote storage and the first one that awaits its upload. Cairn has no
+/// remote storage.
 const LATEST_TIERED: i64 = -5;
-const TIERED_SINCE: i16 = 9;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The first version in which clients understand `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
@@ -67,6 +68,15 @@ pub(super) async fn handle(
     Ok(ListOffsetsResponse { topics: topics.collect(), ..Default::default() })
 }
 
+/// Handles version 10 and later. Their timeout applies only to remote storage.
+pub(super) async fn handle_later(
+    call: &Call,
+    request: later_versions::ListOffsetsRequest,
+) -> Result<ListOffsetsResponse, AdmissionError> {
+    let later_versions::ListOffsetsRequest { replica_id, isolation_level, topics, .. } = request;
+    handle(call, ListOffsetsRequest { replica_id, isolation_level, topics }).await
+}
+
 fn offset_request(
     view: &ClusterView<'_>,
     topic: &str,
@@ -76,7 +86,7 @@ fn offset_request(
 ) -> Result<OffsetRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(view, Operation::Describe)?;
     let partition = partition(topic, requested.partition_index)?;
-    if requested.timestamp == LATEST_TIERED && version >= TIERED_SINCE {
+    if matches!((requested.timestamp, version), (LATEST_TIERED, 9..) | (EARLIEST_PENDING_UPLOAD, 11..)) {
         // No error, and no offset.
         return Err(ErrorCode::NONE);
     }

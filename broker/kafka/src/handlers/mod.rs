@@ -4,6 +4,7 @@
 mod acls;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
 mod api_versions;
 mod client_quotas;
 mod consumer_group_describe;
@@ -29,6 +30,7 @@ mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
 mod leave_group;
+mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
@@ -41,6 +43,7 @@ pub(super) mod produce;
 mod scram_credentials;
 mod sync_group;
 mod transactions;
+mod update_features;
 
 use super::call::{Body, Call, Response};
 use cairn_proto::kafka::{ApiKey, ExtendedApi, ExtendedRequest, ExtendedResponse, RequestBody, ResponseBody};
@@ -52,11 +55,17 @@ macro_rules! handlers {
         original { $($api:ident => $module:ident,)* }
         without_throttle_time { $($bare_api:ident => $bare_module:ident,)* }
         extended { $($extended_api:ident => $handler:path,)* }
+        extended_fallible { $($fallible_api:ident => $fallible_handler:path,)* }
     ) => {
         /// The supported and advertised APIs.
         pub(super) const SERVED: &[ApiKey] = &[ApiKey::Produce, $(ApiKey::$api,)* $(ApiKey::$bare_api,)*];
-        pub(super) const SERVED_EXTENDED: &[ExtendedApi] =
-            &[ExtendedApi::SaslHandshake, ExtendedApi::SaslAuthenticate, $(ExtendedApi::$extended_api,)*];
+        pub(super) const SERVED_EXTENDED: &[ExtendedApi] = &[
+            ExtendedApi::Produce,
+            ExtendedApi::SaslHandshake,
+            ExtendedApi::SaslAuthenticate,
+            $(ExtendedApi::$extended_api,)*
+            $(ExtendedApi::$fallible_api,)*
+        ];
 
         /// Runs the request's handler and returns its response.
         ///
@@ -74,6 +83,9 @@ macro_rules! handlers {
                 $(Body::Extended(ExtendedRequest::$extended_api(request)) => {
                     Response::Extended(Box::pin($handler(call, request)).await.into())
                 })*
+                $(Body::Extended(ExtendedRequest::$fallible_api(request)) => {
+                    Response::Extended(Box::pin($fallible_handler(call, request)).await?.into())
+                })*
                 _ => unreachable!("a request was accepted but has no handler"),
             })
         }
@@ -82,6 +94,7 @@ macro_rules! handlers {
             match response {
                 $(Response::Original(ResponseBody::$api(body)) => body.throttle_time_ms = time_ms,)*
                 $(Response::Extended(ExtendedResponse::$extended_api(body)) => body.throttle_time_ms = time_ms,)*
+                $(Response::Extended(ExtendedResponse::$fallible_api(body)) => body.throttle_time_ms = time_ms,)*
                 _ => {}
             }
         }
@@ -135,6 +148,7 @@ handlers! {
         ConsumerGroupHeartbeat => consumer_group_heartbeat::handle,
         CreateAcls => acls::create,
         DeleteAcls => acls::delete,
+        DeleteGroups => delete_groups::handle_later,
         DescribeAcls => acls::describe,
         DescribeClientQuotas => client_quotas::describe,
         DescribeGroups => describe_groups::handle_later,
@@ -144,6 +158,19 @@ handlers! {
         ListTransactions => describe_transactions::list,
         OffsetFetch => offset_fetch::handle_later,
         TxnOffsetCommit => transactions::commit_offsets,
+        TxnOffsetCommitById => transactions::commit_offsets_by_id,
+        UpdateFeatures => update_features::handle,
+    }
+    extended_fallible {
+        AlterPartitionReassignments => alter_partition_reassignments::handle_later,
+        AlterReplicaLogDirs => alter_replica_log_dirs::handle,
+        DescribeCluster => describe_cluster::handle_later,
+        DescribeLogDirs => describe_log_dirs::handle_later,
+        ListConfigResources => list_config_resources::handle,
+        ListOffsets => list_offsets::handle_later,
+        Metadata => metadata::handle_later,
+        OffsetCommit => offset_commit::handle_by_id,
+        OffsetFetchById => offset_fetch::by_id::handle,
     }
 }
 

@@ -4,16 +4,19 @@
 use super::Call;
 use crate::{
     error_code::ToErrorCode as _,
-    names::{TopicKey, partition},
+    names::{RequestedTopic, TopicKey, partition},
 };
 use cairn_access::Operation;
 use cairn_coordinator::{CommittedOffsets, METADATA_BYTES_MAX, groups::MemberRef, record::CommittedOffset};
-use cairn_proto::kafka::{
-    ErrorCode,
-    offset_commit::{
-        OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
-        OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+use cairn_proto::{
+    kafka::{
+        ErrorCode, by_topic_id,
+        offset_commit::{
+            OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitResponse,
+            OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+        },
     },
+    kafka_message,
 };
 use cairn_service::{AdmissionError, ClusterView};
 
@@ -25,86 +28,127 @@ pub(super) async fn handle(
     request: OffsetCommitRequest,
 ) -> Result<OffsetCommitResponse, AdmissionError> {
     call.view()?;
-    let (offsets, parsed) = ParsedOffsets::parse(call, request.topics.into_iter());
+    let topics = request.topics.into_iter().map(|topic| (RequestedTopic::Name(topic.name), topic.partitions));
+    let (offsets, parsed) = ParsedOffsets::parse(call, topics);
     let member = MemberRef {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         generation: request.generation_id_or_member_epoch,
     };
-    let committed =
-        call.shared.broker.commit_offsets(&call.context, &request.group_id, &member, offsets).await;
-    let group_code = match committed.map_err(|error| error.code()) {
+    let code = commit(call, &request.group_id, &member, offsets).await;
+    Ok(OffsetCommitResponse { topics: parsed.results_by_name(code), ..Default::default() })
+}
+
+/// Handles version 10, which identifies topics by id.
+pub(super) async fn handle_by_id(
+    call: &Call,
+    request: by_topic_id::OffsetCommitRequest,
+) -> Result<by_topic_id::OffsetCommitResponse, AdmissionError> {
+    call.view()?;
+    let topics =
+        request.topics.into_iter().map(|topic| (RequestedTopic::Id(topic.topic_id), topic.partitions));
+    let (offsets, parsed) = ParsedOffsets::parse(call, topics);
+    let member = MemberRef {
+        member_id: request.member_id,
+        instance_id: request.group_instance_id,
+        generation: request.generation_id_or_member_epoch,
+    };
+    let code = commit(call, &request.group_id, &member, offsets).await;
+    Ok(kafka_message!(by_topic_id::OffsetCommitResponse { topics: parsed.results_by_id(code) }))
+}
+
+async fn commit(call: &Call, group: &str, member: &MemberRef, offsets: CommittedOffsets) -> ErrorCode {
+    let committed = call.shared.broker.commit_offsets(&call.context, group, member, offsets).await;
+    match committed.map_err(|error| error.code()) {
         Ok(()) => ErrorCode::NONE,
         Err(ErrorCode::STALE_MEMBER_EPOCH) if call.version < MEMBER_EPOCH_SINCE => {
             ErrorCode::ILLEGAL_GENERATION
         }
         Err(code) => code,
-    };
-    Ok(OffsetCommitResponse { topics: parsed.results(group_code), ..Default::default() })
+    }
 }
 
 /// The partitions of a commit in request order, each with its own error, if it has one.
-pub(super) struct ParsedOffsets(Vec<OffsetCommitResponseTopic>);
+pub(super) struct ParsedOffsets(Vec<(RequestedTopic, Vec<OffsetCommitResponsePartition>)>);
 
 impl ParsedOffsets {
     /// Also returns the offsets of the partitions without an error.
     pub(super) fn parse(
         call: &Call,
-        topics: impl Iterator<Item = OffsetCommitRequestTopic>,
+        topics: impl Iterator<Item = (RequestedTopic, Vec<OffsetCommitRequestPartition>)>,
     ) -> (CommittedOffsets, Self) {
         let (view, now_ms) =
             (call.view().or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)), call.shared.broker.clock().wall_ms());
         let (mut offsets, mut results) = (CommittedOffsets::new(), Vec::new());
-        for OffsetCommitRequestTopic { name, partitions } in topics {
+        for (topic, partitions) in topics {
             let collect = |requested: OffsetCommitRequestPartition| {
                 let partition_index = requested.partition_index;
                 let parsed = view
                     .as_ref()
                     .map_err(|code| *code)
-                    .and_then(|view| parse_offset(view, &name, requested, now_ms));
+                    .and_then(|view| parse_offset(view, topic.key(), requested, now_ms));
                 let added =
-                    parsed.map(|committed| offsets.insert((name.clone(), partition_index), committed));
+                    parsed.map(|(name, committed)| offsets.insert((name, partition_index), committed));
                 OffsetCommitResponsePartition {
                     partition_index,
                     error_code: added.err().unwrap_or(ErrorCode::NONE),
                 }
             };
             let partitions = partitions.into_iter().map(collect).collect();
-            results.push(OffsetCommitResponseTopic { name, partitions });
+            results.push((topic, partitions));
         }
         (offsets, Self(results))
     }
 
+    pub(super) fn results_by_name(self, code: ErrorCode) -> Vec<OffsetCommitResponseTopic> {
+        self.results(code)
+            .map(|(topic, partitions)| OffsetCommitResponseTopic { name: topic.into_name(), partitions })
+            .collect()
+    }
+
+    pub(super) fn results_by_id(self, code: ErrorCode) -> Vec<by_topic_id::OffsetCommitResponseTopic> {
+        self.results(code)
+            .map(|(topic, partitions)| {
+                kafka_message!(by_topic_id::OffsetCommitResponseTopic { topic_id: topic.id(), partitions })
+            })
+            .collect()
+    }
+
     /// Returns each partition's own error, or else `code`, the result of the commit. A denial of the whole commit hides the former.
-    pub(super) fn results(mut self, code: ErrorCode) -> Vec<OffsetCommitResponseTopic> {
+    fn results(
+        mut self,
+        code: ErrorCode,
+    ) -> impl Iterator<Item = (RequestedTopic, Vec<OffsetCommitResponsePartition>)> {
         let is_denied =
             [ErrorCode::GROUP_AUTHORIZATION_FAILED, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
                 .contains(&code);
-        let partitions = self.0.iter_mut().flat_map(|topic| &mut topic.partitions);
+        let partitions = self.0.iter_mut().flat_map(|(_, partitions)| partitions);
         partitions
             .filter(|partition| is_denied || partition.error_code.is_none())
             .for_each(|partition| partition.error_code = code);
-        self.0
+        self.0.into_iter()
     }
 }
 
+/// Returns the topic's name and the offset to store.
 fn parse_offset(
     view: &ClusterView<'_>,
-    topic: &str,
+    topic: TopicKey<'_>,
     requested: OffsetCommitRequestPartition,
     now_ms: i64,
-) -> Result<CommittedOffset, ErrorCode> {
-    let topic = TopicKey::Name(topic).find(view, Operation::Read)?;
+) -> Result<(String, CommittedOffset), ErrorCode> {
+    let topic = topic.find(view, Operation::Read)?;
     partition(topic, requested.partition_index)?;
     let metadata = requested.committed_metadata.unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
     }
-    Ok(CommittedOffset {
+    let offset = CommittedOffset {
         topic: topic.id,
         offset: requested.committed_offset,
         leader_epoch: Some(requested.committed_leader_epoch).filter(|epoch| *epoch >= 0),
         metadata,
         committed_ms: now_ms,
-    })
+    };
+    Ok((topic.name.clone(), offset))
 }

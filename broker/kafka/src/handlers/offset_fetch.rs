@@ -1,6 +1,8 @@
 //! `OffsetFetch`: returns committed offsets, with -1 for a partition that has none. An error is set on the group and on
 //! each requested partition, because some clients check only the partitions.
 
+pub(super) mod by_id;
+
 use super::Call;
 use crate::{
     error_code::ToErrorCode as _,
@@ -63,7 +65,7 @@ pub(super) async fn handle(
     Ok(OffsetFetchResponse { error_code: group.error_code, topics: topics.collect(), ..Default::default() })
 }
 
-/// Handles version 9 and later, in which a KIP-848 member identifies itself.
+/// Handles version 9, in which a KIP-848 member identifies itself.
 pub(super) async fn handle_later(
     call: &Call,
     request: later_versions::OffsetFetchRequest,
@@ -156,23 +158,8 @@ async fn fetch_group(
         };
         topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(keys).collect()
     });
-    let proved = call.shared.broker.wait_for_group(context, &group_id).await;
-    let (broker, requested) = (&call.shared.broker, requested.as_deref());
-    let check = |member| broker.check_offset_fetch(context, &group_id, &member);
-    let found = match proved.and_then(|()| member.map_or(Ok(()), check)) {
-        Err(error) => Err(error),
-        Ok(()) if is_stable => broker.stable_offsets(context, &group_id, requested).await,
-        Ok(()) => {
-            let offsets = broker.committed_offsets(context, &group_id, requested);
-            offsets.map(|offsets| StableOffsets { offsets, ..Default::default() })
-        }
-    };
-    let (found, error_code) = match found.map_err(|error| error.code()) {
-        Ok(found) => (found, ErrorCode::NONE),
-        // Some clients treat the first code as fatal. On the second they look up the coordinator again.
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (StableOffsets::default(), ErrorCode::NOT_COORDINATOR),
-        Err(error_code) => (StableOffsets::default(), error_code),
-    };
+    let (found, error_code) =
+        look_up(call, context, &group_id, requested.as_deref(), is_stable, member).await;
     let topics = topics.unwrap_or_else(|| topics_of(&found));
     let topics = topics.into_iter().map(|topic| {
         let error_code = if error_code.is_none() && denied.contains(&topic.name) {
@@ -185,6 +172,34 @@ async fn fetch_group(
         OffsetFetchResponseTopics { name: topic.name.clone(), partitions }
     });
     OffsetFetchResponseGroup { topics: topics.collect(), group_id, error_code }
+}
+
+/// Returns a group's offsets, or none and the group's error.
+async fn look_up(
+    call: &Call,
+    context: &Context,
+    group: &str,
+    requested: Option<&[PartitionKey]>,
+    is_stable: bool,
+    member: Option<MemberRef>,
+) -> (StableOffsets, ErrorCode) {
+    let broker = &call.shared.broker;
+    let proved = broker.wait_for_group(context, group).await;
+    let check = |member| broker.check_offset_fetch(context, group, &member);
+    let found = match proved.and_then(|()| member.map_or(Ok(()), check)) {
+        Err(error) => Err(error),
+        Ok(()) if is_stable => broker.stable_offsets(context, group, requested).await,
+        Ok(()) => {
+            let offsets = broker.committed_offsets(context, group, requested);
+            offsets.map(|offsets| StableOffsets { offsets, ..Default::default() })
+        }
+    };
+    match found.map_err(|error| error.code()) {
+        Ok(found) => (found, ErrorCode::NONE),
+        // Some clients treat the first code as fatal. On the second they look up the coordinator again.
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => (StableOffsets::default(), ErrorCode::NOT_COORDINATOR),
+        Err(error_code) => (StableOffsets::default(), error_code),
+    }
 }
 
 /// Keeps only the first occurrence of each partition, because a result can be much larger than its request.

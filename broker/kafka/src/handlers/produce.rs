@@ -1,24 +1,25 @@
 //! `Produce`: appends batches. They are queued before the next request is processed, so a connection's batches keep
 //! their order. The response is sent when the last batch completes or the client's timeout expires.
 
+mod versions;
+
 use crate::{
     call::{DispatchError, ReplyHeader, throttle_time_ms},
     error_code::{ToErrorCode, api_error},
     leader_hint::LeaderHints,
-    names::partition,
+    names::{RequestedTopic, partition},
 };
 use bytes::Bytes;
 use cairn_access::Operation;
-use cairn_base::{clock::Monotonic, ids::TopicPartition};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{TopicId, TopicPartition},
+};
 use cairn_metadata::Topic;
 use cairn_proto::{
     kafka::{
         ErrorCode, Frame,
-        produce::{
-            self as wire, BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceResponse,
-            TopicProduceResponse,
-        },
-        response_frame,
+        produce::{self as wire, BatchIndexAndErrorMessage, PartitionProduceResponse},
     },
     record::{BatchError, BatchHeader, Compression},
 };
@@ -52,7 +53,7 @@ pub(crate) struct PendingProduce {
 }
 
 struct PendingTopic {
-    name: String,
+    requested: RequestedTopic,
     /// Each partition's index and validation result. Accepted partitions take their results from `batches` in order.
     partitions: Vec<(i32, Result<TopicPartition, ApiError>)>,
 }
@@ -62,7 +63,7 @@ pub(crate) fn start(
     broker: &Broker,
     context: &Context,
     reply_header: ReplyHeader,
-    request: wire::ProduceRequest,
+    request: versions::Request,
 ) -> Result<PendingProduce, DispatchError> {
     let received_at = broker.clock().now();
     let view = broker.view(context)?;
@@ -73,14 +74,20 @@ pub(crate) fn start(
     let acks = transaction.transpose().map_err(api_error).and_then(|_| acks(request.acks));
     let rules = Rules { version: reply_header.version };
     let mut batches = Vec::new();
-    let mut topics = Vec::with_capacity(request.topic_data.len());
-    for topic in request.topic_data {
-        let wire::TopicProduceData { name, partition_data } = topic;
-        let topic = view.topic(Operation::Write, &name);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for (requested, partition_data) in request.topics {
+        let (topic, unknown) = match &requested {
+            RequestedTopic::Name(name) => {
+                (view.topic(Operation::Write, name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            }
+            RequestedTopic::Id(id) => {
+                (view.topic_by_id(Operation::Write, TopicId(*id)), ErrorCode::UNKNOWN_TOPIC_ID)
+            }
+        };
         let mut handle_partition = |data: wire::PartitionProduceData| {
             let records = data.records.unwrap_or_default();
             let outcome = acks.clone().and_then(|acks| {
-                let partition = resolve_partition(&topic, data.index)?;
+                let partition = resolve_partition(&topic, unknown, data.index)?;
                 let batch = rules.check(records.clone())?;
                 batches.push(ProduceRequest { partition, leader_epoch: None, acks, batch });
                 Ok(partition)
@@ -91,7 +98,7 @@ pub(crate) fn start(
             (data.index, outcome)
         };
         let partitions = partition_data.into_iter().map(&mut handle_partition).collect();
-        topics.push(PendingTopic { name, partitions });
+        topics.push(PendingTopic { requested, partitions });
     }
     let registers = reply_header.version >= REGISTERS_SINCE;
     let writer = request.transactional_id.map(|id| TransactionalWriter {
@@ -157,23 +164,24 @@ impl PendingProduce {
             }
             response
         };
-        let topics = self.topics.into_iter().map(|topic| TopicProduceResponse {
-            name: topic.name,
-            partition_responses: topic.partitions.into_iter().map(&mut encode).collect(),
-        });
+        let topics = self
+            .topics
+            .into_iter()
+            .map(|topic| (topic.requested, topic.partitions.into_iter().map(&mut encode).collect()));
         let responses = topics.collect();
         let node_endpoints = hints.endpoints;
         let elapsed = broker.clock().now().since(self.received_at);
         let throttle_time_ms = throttle_time_ms(self.throttle.saturating_sub(elapsed));
-        let response = ProduceResponse { responses, node_endpoints, throttle_time_ms };
         broker.requests().kafka.produce.record(elapsed, first_error);
         match (self.no_ack, first_error.is_some()) {
             (true, true) => Err(DispatchError::NoAckRejected),
             (true, false) => Ok(None),
-            (false, _) => {
-                let ReplyHeader { correlation_id, version } = self.reply_header;
-                Ok(Some(response_frame(correlation_id, version, &response)?))
-            }
+            (false, _) => Ok(Some(versions::encode_response(
+                self.reply_header,
+                responses,
+                node_endpoints,
+                throttle_time_ms,
+            )?)),
         }
     }
 }
@@ -196,12 +204,13 @@ fn deadline(broker: &Broker, timeout_ms: i32) -> Monotonic {
 
 fn resolve_partition(
     topic: &Result<&Arc<Topic>, TopicAccessError>,
+    unknown: ErrorCode,
     index: i32,
 ) -> Result<TopicPartition, ApiError> {
     let found = match topic {
         Ok(topic) => partition(topic, index),
         Err(TopicAccessError::Denied(denial)) => return Err(api_error(denial.clone())),
-        Err(unknown) => Err(unknown.code()),
+        Err(TopicAccessError::Unknown) => Err(unknown),
     };
     found.map_err(|code| (code, "there is no such partition: refresh the metadata".into()))
 }

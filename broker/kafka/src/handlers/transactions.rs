@@ -4,26 +4,28 @@
 use super::{Call, offset_commit::ParsedOffsets};
 use crate::{
     error_code::ToErrorCode,
-    names::{TopicKey, partition},
+    names::{RequestedTopic, TopicKey, partition},
 };
 use cairn_access::Operation;
 use cairn_base::ids::{ProducerId, TopicPartition};
 use cairn_coordinator::{
-    CoordinatorError,
+    CommittedOffsets, CoordinatorError,
     groups::MemberRef,
     transaction::{Identity, Request, TransactionError},
 };
-use cairn_proto::kafka::{
-    ErrorCode,
-    offset_commit::{
-        OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponsePartition,
-        OffsetCommitResponseTopic,
+use cairn_proto::{
+    kafka::{
+        ErrorCode, by_topic_id,
+        offset_commit::{
+            OffsetCommitRequestPartition, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+        },
+        transactions::{
+            AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+            AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, TransactionTopic,
+            TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse,
+        },
     },
-    transactions::{
-        AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
-        AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, TransactionTopic, TxnOffsetCommitRequest,
-        TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse,
-    },
+    kafka_message,
 };
 use cairn_replication::TransactionRejection;
 use cairn_service::{Access, AdmissionError, GroupCallError, TransactionCallError, TransactionRef};
@@ -120,10 +122,10 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
         committed_leader_epoch: sent.committed_leader_epoch,
         committed_metadata: sent.committed_metadata,
     };
-    let topics = request.topics.into_iter().map(|topic| OffsetCommitRequestTopic {
-        name: topic.name,
-        partitions: topic.partitions.into_iter().map(plain).collect(),
-    });
+    let topics = request
+        .topics
+        .into_iter()
+        .map(|topic| (RequestedTopic::Name(topic.name), topic.partitions.into_iter().map(plain).collect()));
     let (offsets, parsed) = ParsedOffsets::parse(call, topics);
     let member = MemberRef {
         member_id: request.member_id,
@@ -136,11 +138,38 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
         producer,
         registers: call.version >= PROTOCOL_2_SINCE,
     };
+    let code = commit(call, &request.group_id, &member, transaction, offsets).await;
+    TxnOffsetCommitResponse { topics: parsed.results_by_name(code), ..Default::default() }
+}
+
+/// Handles version 6, which identifies topics by id.
+pub(super) async fn commit_offsets_by_id(
+    call: &Call,
+    request: by_topic_id::TxnOffsetCommitRequest,
+) -> by_topic_id::TxnOffsetCommitResponse {
+    let topics =
+        request.topics.into_iter().map(|topic| (RequestedTopic::Id(topic.topic_id), topic.partitions));
+    let (offsets, parsed) = ParsedOffsets::parse(call, topics);
+    let member = MemberRef {
+        member_id: request.member_id,
+        instance_id: request.group_instance_id,
+        generation: request.generation_id,
+    };
+    let producer = identity(request.producer_id, request.producer_epoch);
+    let transaction = TransactionRef { id: &request.transactional_id, producer, registers: true };
+    let code = commit(call, &request.group_id, &member, transaction, offsets).await;
+    kafka_message!(by_topic_id::TxnOffsetCommitResponse { topics: parsed.results_by_id(code) })
+}
+
+async fn commit(
+    call: &Call,
+    group: &str,
+    member: &MemberRef,
+    transaction: TransactionRef<'_>,
+    offsets: CommittedOffsets,
+) -> ErrorCode {
     let broker = &call.shared.broker;
-    let code = match broker
-        .commit_offsets_in_transaction(&call.context, &request.group_id, &member, transaction, offsets)
-        .await
-    {
+    match broker.commit_offsets_in_transaction(&call.context, group, member, transaction, offsets).await {
         Ok(()) => ErrorCode::NONE,
         Err(GroupCallError::Coordinator(CoordinatorError::Transaction(rejection))) => match rejection {
             TransactionRejection::NotRegistered if call.version >= ABORTABLE_SINCE => {
@@ -150,8 +179,7 @@ pub(super) async fn commit_offsets(call: &Call, request: TxnOffsetCommitRequest)
             _ => rejection.code(),
         },
         Err(error) => error.code(),
-    };
-    TxnOffsetCommitResponse { topics: parsed.results(code), ..Default::default() }
+    }
 }
 
 pub(super) async fn end(call: &Call, request: EndTxnRequest) -> EndTxnResponse {

@@ -265,7 +265,10 @@ impl Broker {
         self.directory_sizes(context, filter).await?.into_iter().next().ok_or(AdmissionError::ShuttingDown)
     }
 
-    fn directory_sizes_blocking(&self, filter: impl Fn(&str, PartitionIndex) -> bool) -> Vec<DirectorySize> {
+    pub(super) fn directory_sizes_blocking(
+        &self,
+        filter: impl Fn(&str, PartitionIndex) -> bool,
+    ) -> Vec<DirectorySize> {
         let (replicas, image): (_, &ClusterState) = (self.replicas(), &self.image());
         let size = |DirectoryUsage { directory, failure, .. }| DirectorySize {
             // This only looks up the working directory's path.

@@ -25,6 +25,8 @@ const ATTEMPTS: usize = 5;
 pub enum Placement {
     /// On these brokers, the preferred leader first.
     Explicit(BrokerSet),
+    /// Like `Explicit`, but rejected if it would change the replication factor.
+    SameFactor(BrokerSet),
     /// Replicas that the broker chooses, keeping the current ones where possible.
     Automatic {
         /// The candidate brokers; empty means all brokers.
@@ -51,7 +53,7 @@ impl Reassignment {
     /// Describes the request for the audit event.
     fn summary(&self) -> String {
         let target = match &self.to {
-            Placement::Explicit(brokers) => {
+            Placement::Explicit(brokers) | Placement::SameFactor(brokers) => {
                 format!("to {:?}", brokers.iter().map(BrokerId::get).collect::<Vec<_>>())
             }
             Placement::Automatic { .. } => "automatic".into(),
@@ -101,14 +103,21 @@ impl Broker {
     async fn reassign_one(&self, request: &Reassignment) -> Result<BrokerSet, TopicError> {
         let topic = self.await_topic(&request.topic).await?.id;
         let partition = TopicPartition { topic, partition: request.partition };
-        let mut target = BrokerSet::default();
+        let mut target = Ok(BrokerSet::default());
         self.change_partition(partition, |image, record| {
+            let current = if record.target.is_empty() { record.replicas.len() } else { record.target.len() };
+            if let Placement::SameFactor(brokers) = &request.to
+                && brokers.len() != current
+            {
+                target = Err(TopicError::FactorChange { current, wanted: brokers.len() });
+                return Ok(None);
+            }
             let (chosen, command) = plan_reassignment(image, partition, record, &request.to)?;
-            target = chosen;
+            target = Ok(chosen);
             Ok(command)
         })
         .await?;
-        Ok(target)
+        target
     }
 
     /// Proposes the command that `command` builds from the partition's current state, and retries if that state was
@@ -217,7 +226,7 @@ fn plan_reassignment(
     to: &Placement,
 ) -> Result<(BrokerSet, Option<Command>), Rejection> {
     let target = match to {
-        Placement::Explicit(brokers) => brokers.clone(),
+        Placement::Explicit(brokers) | Placement::SameFactor(brokers) => brokers.clone(),
         Placement::Automatic { candidates, replication_factor } => {
             image.choose_replicas(partition, candidates, *replication_factor)?
         }

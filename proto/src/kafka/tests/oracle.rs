@@ -225,13 +225,20 @@ macro_rules! extended_oracle {
                     header_and_body::<messages::RequestHeader, messages::$request>(&frames[0], version)?,
                     header_and_body::<messages::ResponseHeader, messages::$response>(&frames[1], version)?,
                 ]),)*
-                crate::kafka::ExtendedApi::ApiVersions => anyhow::bail!("the oracle lacks version 5"),
+                _ => anyhow::bail!("the oracle lacks {api} {version}"),
             }
         }
     };
 }
 
 extended_oracle! {
+    Produce ProduceRequest ProduceResponse;
+    Metadata MetadataRequest MetadataResponse;
+    AlterReplicaLogDirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse;
+    AlterPartitionReassignments AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;
+    UpdateFeatures UpdateFeaturesRequest UpdateFeaturesResponse;
+    DescribeCluster DescribeClusterRequest DescribeClusterResponse;
+    ListConfigResources ListConfigResourcesRequest ListConfigResourcesResponse;
     OffsetFetch OffsetFetchRequest OffsetFetchResponse;
     DescribeGroups DescribeGroupsRequest DescribeGroupsResponse;
     AddPartitionsToTxn AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
@@ -256,8 +263,17 @@ extended_oracle! {
 #[test]
 fn extended_apis_encode_like_the_oracle() -> anyhow::Result<()> {
     use crate::kafka::{ExtendedApi, ExtendedRequest, ExtendedResponse, fuzz};
-    // The oracle lacks ApiVersions 5, whose bytes `headers` checks.
-    let apis = ExtendedApi::ALL.iter().filter(|api| **api != ExtendedApi::ApiVersions);
+    // The crate lacks these versions. The `kafka_oracle` test sends them to Apache Kafka.
+    let missing = [
+        ExtendedApi::ApiVersions,
+        ExtendedApi::DeleteGroups,
+        ExtendedApi::DescribeLogDirs,
+        ExtendedApi::ListOffsets,
+        ExtendedApi::OffsetCommit,
+        ExtendedApi::OffsetFetchById,
+        ExtendedApi::TxnOffsetCommitById,
+    ];
+    let apis = ExtendedApi::ALL.iter().filter(|api| !missing.contains(api));
     for (api, version) in apis.flat_map(|api| api.served().map(|version| (*api, version))) {
         for seed in 1..=40_u8 {
             let entropy: Vec<u8> =

@@ -1,0 +1,57 @@
+//! AlterReplicaLogDirs: assigns a broker's replicas to its data directories.
+
+use super::{error_code::ErrorCode, table::message};
+
+message! {
+    /// The wanted directories.
+    #[non_exhaustive]
+    pub struct AlterReplicaLogDirsRequest {
+        /// The directories.
+        dirs: Vec<LogDir>,
+    }
+
+    /// One directory and the replicas that it should hold.
+    #[non_exhaustive]
+    pub struct LogDir {
+        /// The absolute path.
+        path: String,
+        /// The replicas.
+        topics: Vec<LogDirTopic>,
+    }
+
+    /// Replicas of one topic.
+    #[non_exhaustive]
+    pub struct LogDirTopic {
+        /// The topic name.
+        name: String,
+        /// The partition indexes.
+        partitions: Vec<i32>,
+    }
+
+    /// The result for each replica.
+    #[non_exhaustive]
+    pub struct AlterReplicaLogDirsResponse {
+        /// How long the client should back off, in milliseconds, or 0 if it is not throttled.
+        throttle_time_ms: i32,
+        /// The topics.
+        results: Vec<TopicResult>,
+    }
+
+    /// The results of one topic.
+    #[non_exhaustive]
+    pub struct TopicResult {
+        /// The topic name.
+        topic_name: String,
+        /// The partitions.
+        partitions: Vec<PartitionResult>,
+    }
+
+    /// The result for one replica.
+    #[non_exhaustive]
+    pub struct PartitionResult {
+        /// The partition index.
+        partition_index: i32,
+        /// The error code, or `NONE` on success.
+        error_code: ErrorCode,
+    }
+}
