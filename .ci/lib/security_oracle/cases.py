@@ -161,6 +161,12 @@ def record_cases(user: str, ids: Mapping[str, uuid.UUID]) -> Iterator[Case]:
     yield Case("Produce", "plain", produce(topics), first=3, last=12)
     yield Case("Produce", "transactional", produce(topics, f"{user}.transaction"), first=3, last=11, once=True)
     yield Case("Produce", "transactional", produce(topics, f"{user}.transaction"), first=12, last=12)
+    data = [{"topic_id": id_, "partition_data": [{"index": 0, "records": batch()}]} for id_ in topic_ids]
+    yield Case("Produce", "by id", {**produce([]), "topic_data": data}, first=13)
+    offsets = [{"topic_id": id_, "partitions": [{"partition_index": 0, "committed_offset": 1}]} for id_ in topic_ids]
+    yield Case("OffsetCommit", "by id", {"group_id": f"{user}.group", "topics": offsets}, first=10)
+    for name, wanted in ("by id", [{"topic_id": id_, "partition_indexes": [0]} for id_ in topic_ids]), ("all ids", None):
+        yield Case("OffsetFetch", name, {"groups": [{"group_id": f"{user}.group", "topics": wanted}]}, first=10)
     yield Case("InitProducerId", "idempotent", {"transactional_id": None})
     yield Case("InitProducerId", "transactional", {"transactional_id": f"{user}.transaction", "transaction_timeout_ms": 9000})
 
@@ -235,7 +241,7 @@ def transaction_cases(user: str, producer: Message) -> Iterator[Case]:
     yield Case("AddPartitionsToTxn", "several topics", add_partitions(producer, topics))
     yield Case("AddOffsetsToTxn", "own group", {**producer, "group_id": group})
     yield Case("AddOffsetsToTxn", "private group", {**producer, "group_id": PRIVATE})
-    yield Case("TxnOffsetCommit", "no member", {**producer, **commit(group, topics)})
+    yield Case("TxnOffsetCommit", "no member", {**producer, **commit(group, topics)}, last=5)
     # The wrong producer id passes authorization without ending the transaction.
     yield Case("EndTxn", "another producer id", {**producer, "producer_id": 7, "committed": True})
     yield Case("EndTxn", "abort", {**producer, "committed": False}, last=4, once=True)
@@ -249,6 +255,10 @@ def cluster_cases(user: str) -> Iterator[Case]:
     quorum = [{"topic_name": "__cluster_metadata", "partitions": [{"partition_index": 0}]}]
     yield Case("DescribeQuorum", "any", {"topics": quorum})
     yield Case("DescribeLogDirs", "by name", {"topics": [partitions[0], partitions[2]]})
+    directory = {"path": "/missing", "topics": [{"name": topic, "partitions": [0]} for topic in topics]}
+    yield Case("AlterReplicaLogDirs", "missing directory", {"dirs": [directory]})
+    yield Case("ListConfigResources", "topics and brokers", {"resource_types": [TOPIC_CONFIG, BROKER_CONFIG]})
+    yield Case("UpdateFeatures", "same version", {"feature_updates": [{"feature": "group.version", "max_version_level": 1}]})
     yield Case("ElectLeaders", "preferred", {"topic_partitions": partitions, **timeout})
     yield Case("ListPartitionReassignments", "all", {"topics": None, **timeout})
     unchanged = [{"name": topic, "partitions": [{"partition_index": 0, "replicas": [1]}]} for topic in topics]

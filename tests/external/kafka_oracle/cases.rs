@@ -13,6 +13,7 @@ mod epochs;
 mod group_requests;
 mod groups;
 mod isolation;
+mod later_versions;
 mod members;
 mod offsets;
 mod placement;
@@ -20,6 +21,7 @@ mod producers;
 mod producing;
 mod sessions;
 mod settings;
+mod topic_ids;
 mod topics;
 mod transaction_requests;
 mod transactions;
@@ -108,7 +110,13 @@ pub(crate) async fn run_all(side: &mut Side) -> Result<()> {
         consumer_groups::consumer_group_offsets,
         consumer_groups::consumer_group_administration,
         consumer_groups::consumer_group_migration,
+        later_versions::config_resources,
         settings::consumer_group_settings,
+        topic_ids::topic_ids,
+        later_versions::added_fields,
+        later_versions::expected_broker,
+        later_versions::updating_features,
+        later_versions::replica_directories,
     }
     Ok(())
 }

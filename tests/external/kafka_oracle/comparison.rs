@@ -72,12 +72,11 @@ fn repeated(transcript: &[Entry]) -> Vec<&str> {
     transcript.iter().map(|entry| entry.label.as_str()).filter(|label| !seen.insert(*label)).collect()
 }
 
-/// Returns the extended APIs, except those that `.ci/extended security-oracle` compares, and `ApiVersions` 5, which Apache
-/// Kafka 4.3 lacks.
+/// Returns the extended APIs, except those that `.ci/extended security-oracle` compares.
 pub(crate) fn compared_extended_apis() -> impl Iterator<Item = ExtendedApi> {
     let is_security =
         |api: &ExtendedApi| ["Sasl", "Acls", "Quotas", "Scram"].iter().any(|part| api.name().contains(part));
-    ExtendedApi::ALL.iter().copied().filter(move |api| !is_security(api) && *api != ExtendedApi::ApiVersions)
+    ExtendedApi::ALL.iter().copied().filter(move |api| !is_security(api))
 }
 
 /// Returns the supported API versions that no request used, as `API version`.

@@ -3,7 +3,7 @@
 use crate::kafka_oracle::{comparison::compared_extended_apis, normalize::Placeholders, side::Side};
 use anyhow::Result;
 use cairn_proto::kafka::{
-    ApiKey, Message as _, Reader, ResponseHeader,
+    ApiKey, ExtendedApi, Message as _, Reader, ResponseHeader,
     api_versions::{ApiVersionsRequest, ApiVersionsResponse},
 };
 
@@ -50,7 +50,8 @@ pub(crate) async fn connections(side: &mut Side) -> Result<()> {
     for api in compared_extended_apis() {
         let last = *api.served().end();
         side.send_body("half a body", api.number(), last, b"\0\xff\xff").await?;
-        if ApiKey::from_number(api.number()).is_none() {
+        if ApiKey::from_number(api.number()).is_none() && ExtendedApi::from_number(api.number()) == Some(api)
+        {
             side.send_body("beyond all versions", api.number(), 99, b"").await?;
         }
     }

@@ -1,0 +1,95 @@
+//! The versions that identify topics by id.
+
+use super::{
+    batches::batch,
+    consumer_requests::Consumer,
+    transaction_requests::{Producer, Protocol},
+};
+use crate::kafka_oracle::side::Side;
+use anyhow::Result;
+use cairn_proto::{
+    kafka::{
+        by_topic_id as wire, offset_commit::OffsetCommitRequestPartition, produce::PartitionProduceData,
+    },
+    kafka_message as message,
+};
+use uuid::Uuid;
+
+const GROUP: &str = "by-id";
+
+fn offsets(ids: &[Uuid], partition_index: i32, committed_offset: i64) -> Vec<wire::OffsetCommitRequestTopic> {
+    let partitions =
+        || vec![OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }];
+    ids.iter()
+        .map(|id| message!(wire::OffsetCommitRequestTopic { topic_id: *id, partitions: partitions() }))
+        .collect()
+}
+
+fn fetch(ids: Option<&[Uuid]>, index: i32) -> wire::OffsetFetchRequest {
+    let topic = |id: &Uuid| {
+        message!(wire::OffsetFetchRequestTopics { topic_id: *id, partition_indexes: vec![index] })
+    };
+    let topics = ids.map(|ids| ids.iter().map(topic).collect());
+    let group = message!(wire::OffsetFetchRequestGroup { group_id: GROUP.into(), topics });
+    message!(wire::OffsetFetchRequest { groups: vec![group], require_stable: true })
+}
+
+fn commit_in(
+    producer: &Producer,
+    topics: Vec<wire::OffsetCommitRequestTopic>,
+) -> wire::TxnOffsetCommitRequest {
+    message!(wire::TxnOffsetCommitRequest {
+        transactional_id: producer.name.clone(),
+        group_id: GROUP.into(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        topics
+    })
+}
+
+pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
+    let (id, unknown) = (side.create_topic("by-id", 2, &[]).await?, Uuid::from_u128(77));
+    let cases: [(_, &[Uuid], _); 5] = [
+        ("a known id", &[id], 0),
+        ("an unknown partition", &[id], 9),
+        ("an unknown id", &[unknown], 0),
+        ("the nil id", &[Uuid::nil()], 0),
+        ("known and unknown ids", &[unknown, id], 1),
+    ];
+    for (case, ids, index) in cases {
+        let data = vec![PartitionProduceData { index, records: Some(batch(&[b"x"])?) }];
+        let topics = ids
+            .iter()
+            .map(|id| message!(wire::TopicProduceData { topic_id: *id, partition_data: data.clone() }));
+        let produce =
+            message!(wire::ProduceRequest { acks: -1, timeout_ms: 10_000, topic_data: topics.collect() });
+        side.call_extended(case, 13, produce).await?;
+        let commit =
+            message!(wire::OffsetCommitRequest { group_id: GROUP.into(), topics: offsets(ids, index, 1) });
+        side.call_extended(case, 10, commit).await?;
+        side.call_extended(case, 10, fetch(Some(ids), index)).await?;
+    }
+    let mut producer = Producer::init(side, "by-id", Protocol::V2).await?;
+    for (case, ids, index) in cases {
+        side.call_extended(case, 6, commit_in(&producer, offsets(ids, index, 2))).await?;
+    }
+    side.call_extended("all topics during a transaction", 10, fetch(None, 0)).await?;
+    producer.finish(side, true).await?;
+    side.call_extended("all topics", 10, fetch(None, 0)).await?;
+
+    let mut member = Consumer::new(1, GROUP, "member");
+    member.send_unrecorded(side, member.join(&["by-id"])).await?;
+    for (case, epoch) in [("a member", member.epoch), ("a wrong member epoch", member.epoch + 5)] {
+        let commit = message!(wire::OffsetCommitRequest {
+            group_id: GROUP.into(),
+            member_id: "member".into(),
+            generation_id_or_member_epoch: epoch,
+            topics: offsets(&[id], 0, 3)
+        });
+        side.call_extended(case, 10, commit).await?;
+        let mut commit = commit_in(&producer, offsets(&[id], 0, 4));
+        (commit.member_id, commit.generation_id) = ("member".into(), epoch);
+        side.call_extended(case, 6, commit).await?;
+    }
+    producer.finish(side, false).await
+}
