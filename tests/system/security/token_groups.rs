@@ -100,3 +100,18 @@ async fn acl_for_a_group_needs_feature_level_three() -> Result<()> {
     assert!(format!("{created:?}").contains("feature level 3"), "{created:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_administrator_cannot_give_the_subject_of_its_token_to_a_user() -> Result<()> {
+    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
+    let arguments = ["--oauth-issuer=issuer", "--oauth-groups-claim=realm.roles"];
+    let secured = Issuer::new(&key).await?.start(&arguments, &mut tasks).await?;
+    secured.admin.create_acls(&[Acl::allow("Group:staff", Operation::All, Pattern::cluster())]).await?;
+    let token = token(&key, json!(["staff"]));
+    let security = Security::default().tls(secured.files.tls()?).token(move || Ok(token.clone()));
+    let last = secured.connect(security).await?.admin();
+    last.delete_user("admin").await?;
+    last.create_user("other", "a long password").await?;
+    assert_eq!(code(last.create_user("staff", "a long password").await), "INVALID_REQUEST");
+    Ok(())
+}

@@ -262,10 +262,11 @@ impl Broker {
     }
 }
 
-/// Even an allowing ACL can revoke, because it ends the effect of `allow-everyone-if-no-acl-found`.
+/// Even an allowing ACL can revoke, because it ends the effect of `allow-everyone-if-no-acl-found`. So can a new user,
+/// because the broker then rejects tokens with that name.
 fn may_revoke_administration(change: &SecurityChange) -> bool {
     match change {
-        SecurityChange::AlterUser { set, .. } => set.is_empty(),
+        SecurityChange::AlterUser { .. } => true,
         SecurityChange::CreateAcls(acls) | SecurityChange::DeleteAcls(acls) => {
             acls.iter().any(|acl| acl.pattern.resource_type == ResourceType::Cluster)
         }

@@ -40,7 +40,9 @@ impl Security {
         };
         let takes_passwords =
             self.listeners().iter().any(|listener| listener.auth.plain || listener.auth.scram);
-        (!session.is_user_deleted(state) && may_alter(caller))
+        let name = session.principal.strip_prefix("User:").unwrap_or_default();
+        let is_token_rejected = !session.groups.is_empty() && state.users.contains_key(name);
+        (!session.is_user_deleted(state) && !is_token_rejected && may_alter(caller))
             || (takes_passwords && state.users.keys().any(|name| may_alter(&user(name))))
     }
 }
