@@ -2,6 +2,10 @@
 
 use crate::support::{exit::Exit, failure::Failure};
 use cairn_client::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SecurityError};
+use cairn_values::text::{operand, operand_with};
+
+/// A running broker names one of these keys when it rejects a connection. A restart would not help it.
+const REJECTING_KEYS: [&str; 2] = ["login-quorum-timeout-ms", "connection-memory-bytes-max"];
 
 /// Advice for when no broker responds. It insists on the original options because a cluster's broker that is started
 /// without them creates a new, empty cluster.
@@ -30,7 +34,15 @@ fn unknown_partition(topic: &str, partition: u32, partitions: u32) -> Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {
-            ConnectError::Unreachable { .. } => unreachable(error.to_string()).advise(START_BROKER_ADVICE),
+            ConnectError::Unreachable { .. } => {
+                let message = error.to_string();
+                let is_running = REJECTING_KEYS.iter().any(|key| message.contains(key));
+                if is_running {
+                    unreachable(message)
+                } else {
+                    unreachable(message).advise(START_BROKER_ADVICE)
+                }
+            }
             _ => Failure::usage(error.to_string()),
         }
     }
@@ -56,7 +68,7 @@ impl From<AdminError> for Failure {
                 unknown_partition(topic, *partition, *partitions)
             }
             AdminError::TopicExists { topic } => Failure::failed(error.to_string())
-                .advise(format!("inspect it with: cairn topic describe {topic}"))
+                .advise(format!("inspect it with: cairn topic describe {}", operand(topic)))
                 .detail("topic", topic.as_str()),
             AdminError::Unreachable(_) => unreachable(error.to_string()),
             AdminError::OutcomeUnknown { .. } => Failure::new(Exit::OutcomeUnknown, error.to_string()),
@@ -100,7 +112,8 @@ impl From<ConsumeError> for Failure {
             ConsumeError::Damaged { topic, partition, damaged_from, damaged_to, reason } => {
                 let range =
                     format!("offsets {damaged_from} to {damaged_to} (exclusive) of partition {partition}");
-                let next = format!("cairn consume {topic} --partition {partition} --from {damaged_to}");
+                let options = format!("--partition {partition} --from {damaged_to}");
+                let next = format!("cairn consume {}", operand_with(topic, &options));
                 Failure::failed(format!("{range} of '{topic}' are corrupt on the broker's disk: {reason}"))
                     .advise(format!(
                         "if another replica's broker is down, start it to restore the records; otherwise skip them with: {next}"
@@ -125,7 +138,7 @@ impl From<GroupError> for Failure {
                     .detail("group", group)
             }
             GroupError::NotEmpty { group } => Failure::failed(format!("group '{group}' has active members"))
-                .advise(format!("stop them first; list them with: cairn group describe {group}"))
+                .advise(format!("stop them first; list them with: cairn group describe {}", operand(&group)))
                 .detail("group", group),
             GroupError::OtherKind { group } => {
                 Failure::failed(format!("group '{group}' has members that use the Kafka protocol"))

@@ -1,12 +1,13 @@
 //! Rules for how the cluster is set up: versions, broker settings, retention and replica placement.
 
 use crate::{
-    finding::{Finding, FindingId, Severity, broker_list, operand},
+    finding::{Finding, FindingId, Severity, broker_list},
     series::{float, whole},
     snapshot::Snapshot,
 };
 use cairn_proto::v1::{BrokerReport, TopicReport};
 use cairn_values::format::{self, counted};
+use cairn_values::text::operand;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +19,7 @@ const INDIVIDUAL_KEYS: &[&str] = &[
     "audit-log",
     "broker-id",
     "data-dir",
+    "extra-data-dirs",
     "feature-level-max",
     "insecure",
     "internal-tls-",

@@ -1,11 +1,12 @@
 //! The effect of a cause on partitions and the quorum, and findings for the effects that no cause explains.
 
 use crate::{
-    finding::{Finding, FindingId, Severity, broker_list, operand},
+    finding::{Finding, FindingId, Severity, broker_list},
     snapshot::Snapshot,
 };
 use cairn_proto::v1::{ReplicaShortage, StatusResponse};
 use cairn_values::format::counted;
+use cairn_values::text::operand;
 
 /// Whether this cause can keep the replicas on its brokers out of sync.
 pub(super) fn disrupts_replication(cause: &Finding) -> bool {
@@ -166,7 +167,7 @@ fn degraded_finding(degraded: &[&ReplicaShortage]) -> Option<Finding> {
             .evidence(degraded.iter().map(describe))
             .impact(impact)
             .remedy(
-                "Replicas catch up by themselves after a restart. If they do not, check the load on their brokers and --catch-up-bytes-per-second.",
+                "Replicas catch up by themselves after a restart. If they do not, check the load on their brokers, --catch-up-bytes-per-second and any replication throttle.",
                 describe_command(first),
             ),
     )
