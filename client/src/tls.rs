@@ -1,12 +1,11 @@
 //! The client's TLS settings and handshake.
 
 use crate::{SecurityError, security::TLS_FAILED, socket::Socket};
+use cairn_tls::{Authorities, certificate_problem, pem};
 use parking_lot::Mutex;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, InvalidMessage, RootCertStore,
-    client::WantsClientCert,
-    crypto::aws_lc_rs,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
+    CertificateError, ClientConfig, ConfigBuilder, InvalidMessage, client::WantsClientCert,
+    pki_types::ServerName,
 };
 use std::{fmt, io, sync::Arc};
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -27,23 +26,27 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Trusts only the authorities in a PEM file, such as `ca.pem` from `cairn security init`.
+    /// Trusts only the authorities in a PEM file, such as `ca.pem` from `cairn security init`, or a broker's self-signed certificate.
     ///
     /// # Errors
-    /// `pem` has no certificate.
+    /// `pem` has no certificate, or a block that cannot be read.
     pub fn trusting(pem: &[u8]) -> Result<Self, SecurityError> {
-        Self::with_roots(certificates(pem), "the CA file has no valid PEM certificate")
+        Self::with_authorities(
+            &Authorities::parse(pem).map_err(|error| invalid(format!("the CA file {error}")))?,
+        )
     }
 
     /// Trusts the operating system's authorities. Reads files.
     ///
     /// # Errors
-    /// The system has none.
+    /// The system has none, or `SSL_CERT_FILE` has a block that cannot be read.
     pub fn trusting_system() -> Result<Self, SecurityError> {
-        Self::with_roots(
-            rustls_native_certs::load_native_certs().certs,
-            "this system has no certificate authorities: name a CA file",
-        )
+        let authorities =
+            Authorities::system().map_err(|error| invalid(format!("the file in SSL_CERT_FILE {error}")))?;
+        if authorities.certificates().is_empty() {
+            return Err(invalid("this system has no certificate authorities: name a CA file"));
+        }
+        Self::with_authorities(&authorities)
     }
 
     /// Presents a certificate chain to brokers that ask for one. Both arguments are PEM.
@@ -51,10 +54,11 @@ impl Tls {
     /// # Errors
     /// The chain or the key is invalid, or they do not belong together.
     pub fn identity(self, chain: &[u8], key: &[u8]) -> Result<Self, SecurityError> {
-        let key = PrivateKeyDer::from_pem_slice(without_bom(key))
-            .or(Err(invalid("the key file has no unencrypted PEM private key")))?;
-        let config = self.builder.clone().with_client_auth_cert(certificates(chain), key);
-        let config = config.map_err(|error| {
+        let chain =
+            pem::certificates(chain).map_err(|error| invalid(format!("the certificate file {error}")))?;
+        let key = pem::private_key(key).map_err(|error| invalid(format!("the key file {error}")))?;
+        let config = self.builder.clone().with_client_auth_cert(chain, key).map_err(|error| {
+            let error = certificate_problem(&error).map_or_else(|| error.to_string(), str::to_owned);
             invalid(format!("the certificate and the key cannot be used together: {error}"))
         })?;
         Ok(Self { connector: connector(config), reload: None, ..self })
@@ -82,14 +86,8 @@ impl Tls {
         Self { reload: Some(Arc::new(reload)), ..self }
     }
 
-    fn with_roots(certificates: Vec<CertificateDer<'static>>, if_empty: &str) -> Result<Self, SecurityError> {
-        let mut roots = RootCertStore::empty();
-        if roots.add_parsable_certificates(certificates).0 == 0 {
-            return Err(invalid(if_empty));
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-        let builder =
-            builder.with_safe_default_protocol_versions().map_err(invalid)?.with_root_certificates(roots);
+    fn with_authorities(authorities: &Authorities) -> Result<Self, SecurityError> {
+        let builder = authorities.client_builder().map_err(invalid)?;
         Ok(Self { connector: connector(builder.clone().with_no_client_auth()), builder, reload: None })
     }
 
@@ -112,7 +110,9 @@ impl Tls {
                 Some(rustls::Error::InvalidCertificate(
                     CertificateError::UnknownIssuer | CertificateError::BadSignature,
                 )) => "; the client needs the certificate of the CA that issued the broker's",
-                Some(_) => "",
+                Some(cause) => {
+                    &certificate_problem(cause).map(|problem| format!("; {problem}")).unwrap_or_default()
+                }
             };
             io::Error::other(format!("{TLS_FAILED}{error}{advice}"))
         })
@@ -126,12 +126,4 @@ fn connector(mut config: ClientConfig) -> TlsConnector {
 
 fn invalid(problem: impl fmt::Display) -> SecurityError {
     SecurityError::Tls(problem.to_string())
-}
-
-fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
-}
-
-fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<_, _>>().unwrap_or_default()
 }

@@ -1,8 +1,8 @@
-//! Formats a certificate's subject in the form of RFC 2253, exactly as Kafka does, so that its ACLs carry over.
+//! Formats a certificate's subject in the form of RFC 2253, as Kafka does, so that its ACLs carry over.
 
 use std::fmt::Write as _;
 use x509_parser::{
-    asn1_rs::ToDer as _,
+    asn1_rs::{Tag, ToDer as _},
     x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name},
 };
 
@@ -31,14 +31,31 @@ pub(crate) fn format(name: &X509Name<'_>) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
-    if let (Some(keyword), Ok(value)) = (keyword, attribute.as_str()) {
-        return Some(format!("{keyword}={}", escape(value)));
+    if let (Some(keyword), Some(value)) = (keyword, decode(attribute)) {
+        return Some(format!("{keyword}={}", escape(&value)));
     }
     let mut text = format!("{}=#", keyword.unwrap_or(&id));
     for byte in attribute.attr_value().to_der_vec().ok()? {
         write!(text, "{byte:02x}").ok()?;
     }
     Some(text)
+}
+
+/// Decodes the string types that Kafka shows as text. Java 17 reads all of them as UTF-8, which garbles Latin-1 and UTF-16 and can
+/// give two subjects one name, so those are decoded properly here.
+fn decode(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.attr_value().data;
+    match attribute.attr_value().tag() {
+        Tag::TeletexString | Tag::GeneralString => {
+            let latin1 = |_| bytes.iter().copied().map(char::from).collect();
+            Some(String::from_utf8(bytes.to_vec()).unwrap_or_else(latin1))
+        }
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks::<2>() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
 }
 
 fn escape(value: &str) -> String {

@@ -1,14 +1,19 @@
 //! Builds rustls configurations from the contents of PEM files, and explains handshake failures. Sessions are never resumed, so
 //! every connection is checked against the current authorities.
 
+use crate::validity;
+use cairn_tls::{
+    Authorities, certificate_problem,
+    pem::{self, PemError},
+};
 use rustls::{
-    CertificateError, ClientConfig, InvalidMessage, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, InvalidMessage, ServerConfig,
     client::Resumption,
     crypto::{CryptoProvider, aws_lc_rs},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier},
 };
-use std::{fmt, io, sync::Arc};
+use std::{fmt, io, sync::Arc, time::Duration};
 use x509_parser::parse_x509_certificate;
 
 /// The name in every certificate that brokers use between themselves. Their addresses change, so they check this instead.
@@ -18,17 +23,21 @@ pub const BROKER_NAME: &str = "cairn-broker";
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum TlsError {
-    #[error("the certificate file has no valid PEM certificate")]
-    Certificate,
-    #[error("the key file has no unencrypted PEM private key")]
-    Key,
-    #[error("the CA file has no valid PEM certificate")]
-    Authority,
+    #[error("the certificate file {0}")]
+    Certificate(PemError),
+    #[error("the key file {0}")]
+    Key(PemError),
+    #[error("the CA file {0}")]
+    Authority(PemError),
+    #[error("the file in SSL_CERT_FILE {0}")]
+    SystemAuthority(PemError),
+    #[error("other brokers would reject the chain: {0}")]
+    ExpiredChain(String),
     #[error("the certificate expired on {0}")]
     Expired(String),
     #[error("the certificate needs the DNS name {BROKER_NAME} as a subject alternative name")]
     NotABroker,
-    #[error("the certificate and the key cannot be used together: {0}")]
+    #[error("the certificate and the key cannot be used together: {}", describe(.0))]
     Rustls(#[from] rustls::Error),
 }
 
@@ -47,9 +56,13 @@ pub enum ClientCertificates {
 pub struct Identity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    authorities: Arc<RootCertStore>,
-    /// When the first certificate of the chain expires, in seconds since the Unix epoch.
+    authorities: Authorities,
+    /// When the files were parsed.
+    parsed_at: UnixTime,
+    /// When the chain expires, in seconds since the Unix epoch.
     pub expiry: i64,
+    /// Describes each expired CA certificate in the chain.
+    pub expired: Vec<String>,
     /// When the last of the authorities expires. During a rotation the file also holds one that expires sooner.
     pub authority_expiry: Option<i64>,
 }
@@ -64,21 +77,22 @@ impl Identity {
     /// Parses the three files at the time `now`, in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// A file has no usable content, or the chain has expired.
+    /// A file is invalid, or the leaf certificate has expired.
     pub fn parse(chain: &[u8], key: &[u8], authorities: Option<&[u8]>, now: i64) -> Result<Self, TlsError> {
-        let (chain, ends) = certificates(chain).ok_or(TlsError::Certificate)?;
-        let (expiry, date) = ends.into_iter().min().ok_or(TlsError::Certificate)?;
-        if expiry < now {
-            return Err(TlsError::Expired(date));
+        let chain = pem::certificates(chain).map_err(TlsError::Certificate)?;
+        let validities = validity::parse(&chain).map_err(TlsError::Certificate)?;
+        let (leaf, rest) = validities.split_first().ok_or(TlsError::Certificate(PemError::NoCertificate))?;
+        if leaf.end < now {
+            return Err(TlsError::Expired(leaf.date.clone()));
         }
-        let (mut roots, mut authority_expiry) = (RootCertStore::empty(), None);
-        if let Some(pem) = authorities {
-            let (found, ends) = certificates(pem).ok_or(TlsError::Authority)?;
-            found.into_iter().try_for_each(|root| roots.add(root)).or(Err(TlsError::Authority))?;
-            authority_expiry = Some(ends.into_iter().max().ok_or(TlsError::Authority)?.0);
-        }
-        let key = PrivateKeyDer::from_pem_slice(without_bom(key)).or(Err(TlsError::Key))?;
-        Ok(Self { chain, key, authorities: Arc::new(roots), expiry, authority_expiry })
+        let (expiry, expired) = validity::of_chain(leaf, rest, now);
+        let authorities =
+            authorities.map(Authorities::parse).transpose().map_err(TlsError::Authority)?.unwrap_or_default();
+        let roots = validity::parse(authorities.certificates()).map_err(TlsError::Authority)?;
+        let authority_expiry = roots.iter().map(|root| root.end).max();
+        let key = pem::private_key(key).map_err(TlsError::Key)?;
+        let parsed_at = UnixTime::since_unix_epoch(Duration::from_secs(now.try_into().unwrap_or(0)));
+        Ok(Self { chain, key, authorities, parsed_at, expiry, expired, authority_expiry })
     }
 
     /// Returns the configuration of a listener.
@@ -90,16 +104,13 @@ impl Identity {
         clients: ClientCertificates,
         is_grpc: bool,
     ) -> Result<ServerConfig, TlsError> {
-        let verifier =
-            || WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.authorities), provider());
         let verifier = match clients {
-            ClientCertificates::Ignored => Ok(WebPkiClientVerifier::no_client_auth()),
-            ClientCertificates::Optional => verifier().allow_unauthenticated().build(),
-            ClientCertificates::Required => verifier().build(),
+            ClientCertificates::Ignored => Some(WebPkiClientVerifier::no_client_auth()),
+            _ => self.authorities.client_verifier(clients == ClientCertificates::Required),
         };
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier.or(Err(TlsError::Authority))?)
+            .with_client_cert_verifier(verifier.ok_or(TlsError::Authority(PemError::NoCertificate))?)
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = if is_grpc { vec![b"h2".to_vec()] } else { Vec::new() };
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
@@ -109,12 +120,20 @@ impl Identity {
     /// Returns the configuration with which a broker connects to another.
     ///
     /// # Errors
-    /// The certificate is not a broker's, or the key does not belong to it.
+    /// The certificate is not a broker's, it depends on an expired one, or the key does not belong to it.
     pub fn broker_client_config(&self) -> Result<ClientConfig, TlsError> {
-        self.chain.first().filter(|leaf| is_broker(leaf)).ok_or(TlsError::NotABroker)?;
-        let mut config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(Arc::clone(&self.authorities))
+        let (leaf, rest) =
+            self.chain.split_first().filter(|(leaf, _)| is_broker(leaf)).ok_or(TlsError::NotABroker)?;
+        // Brokers trust the same authorities, so this one can tell whether the others need an expired certificate.
+        if !self.expired.is_empty()
+            && let Some(verifier) = self.authorities.client_verifier(true)
+            && verifier.verify_client_cert(leaf, rest, self.parsed_at).is_err()
+        {
+            return Err(TlsError::ExpiredChain(self.expired.join("; ")));
+        }
+        let mut config = self
+            .authorities
+            .client_builder()?
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
         Ok(config)
@@ -124,24 +143,17 @@ impl Identity {
 /// Returns a client configuration that trusts the system's authorities, or those in `SSL_CERT_FILE`. Blocks.
 ///
 /// # Errors
-/// Never in practice.
+/// `SSL_CERT_FILE` has a block that cannot be read.
 pub fn system_client_config() -> Result<ClientConfig, TlsError> {
-    trusting(rustls_native_certs::load_native_certs().certs)
+    Ok(Authorities::system().map_err(TlsError::SystemAuthority)?.client_builder()?.with_no_client_auth())
 }
 
 /// Returns a client configuration that trusts only the authorities in a PEM file.
 ///
 /// # Errors
-/// The file has no usable certificate.
+/// The file has no certificate, or one that cannot be read.
 pub fn client_config(authorities: &[u8]) -> Result<ClientConfig, TlsError> {
-    trusting(certificates(authorities).ok_or(TlsError::Authority)?.0)
-}
-
-fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<ClientConfig, TlsError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities);
-    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    Ok(Authorities::parse(authorities).map_err(TlsError::Authority)?.client_builder()?.with_no_client_auth())
 }
 
 /// Whether a verified certificate has [`BROKER_NAME`].
@@ -173,13 +185,10 @@ pub fn explain(error: &io::Error) -> String {
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "the configured CA did not issue it",
-        rustls::Error::InvalidCertificate(CertificateError::Other(_) | CertificateError::BadEncoding) => {
-            "it must be an X.509 version 3 certificate, and not a CA's own"
-        }
         rustls::Error::AlertReceived(_) => {
             "the other side rejected this broker's certificate or TLS settings"
         }
-        _ => return cause.to_string(),
+        _ => return describe(cause),
     };
     format!("{cause}: {advice}")
 }
@@ -188,22 +197,12 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-fn without_bom(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+fn describe(error: &rustls::Error) -> String {
+    certificate_problem(error).map_or_else(|| error.to_string(), str::to_owned)
 }
 
-/// When a certificate expires, in seconds since the Unix epoch and as text.
-type End = (i64, String);
-
-fn certificates(pem: &[u8]) -> Option<(Vec<CertificateDer<'static>>, Vec<End>)> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<_, _>>().ok()?;
-    let end = |certificate: &CertificateDer<'_>| {
-        let end = parse_x509_certificate(certificate).ok()?.1.validity().not_after;
-        Some((end.timestamp(), end.to_string()))
-    };
-    let ends = found.iter().map(end).collect::<Option<_>>()?;
-    Some((found, ends))
-}
+#[cfg(test)]
+mod handshake_tests;
 
 #[cfg(test)]
 mod tests {
@@ -229,7 +228,7 @@ mod tests {
         assert!(matches!(identity.broker_client_config(), Err(TlsError::NotABroker)));
         assert!(matches!(load(&own.certificate, &own.key, 501), Err(TlsError::Expired(_))));
         assert!(matches!(load(&own.certificate, &other.key, 10), Err(TlsError::Rustls(_))));
-        assert!(matches!(load(&own.key, &own.key, 10), Err(TlsError::Certificate)));
-        assert!(matches!(load(&own.certificate, &own.certificate, 10), Err(TlsError::Key)));
+        assert!(matches!(load(&own.key, &own.key, 10), Err(TlsError::Certificate(_))));
+        assert!(matches!(load(&own.certificate, &own.certificate, 10), Err(TlsError::Key(_))));
     }
 }

@@ -65,6 +65,8 @@ struct Loaded {
     client: Option<Arc<ClientConfig>>,
     /// Each file with its expiry in seconds since the Unix epoch.
     expiries: Vec<(PathBuf, i64)>,
+    /// Describes each expired CA certificate in the chain.
+    expired: Vec<String>,
 }
 
 struct Source {
@@ -94,12 +96,13 @@ impl Source {
                     .then(|| identity.broker_client_config().map(Arc::new))
                     .transpose()?,
                 expiries: [(certificate.clone(), identity.expiry)].into_iter().chain(authority).collect(),
+                expired: identity.expired,
             })
         };
         build().map_err(|error| {
             let path = match error {
-                TlsError::Key => key,
-                TlsError::Authority => authorities.as_ref().unwrap_or(certificate),
+                TlsError::Key(_) => key,
+                TlsError::Authority(_) => authorities.as_ref().unwrap_or(certificate),
                 _ => certificate,
             };
             format!("{}: {error}", path.display())
@@ -125,7 +128,16 @@ struct Set {
 impl Set {
     fn load(source: Source, clock: &SharedClock) -> Result<Arc<Self>, String> {
         let current = Mutex::new(Arc::new(source.load(clock)?));
-        Ok(Arc::new(Self { source, current, problem: Mutex::default() }))
+        let set = Self { source, current, problem: Mutex::default() };
+        set.log_expired();
+        Ok(Arc::new(set))
+    }
+
+    fn log_expired(&self) {
+        for expired in &self.current().expired {
+            let path = self.source.files.certificate.display();
+            tracing::warn!(%path, "the chain's certificate {expired}: clients that need it cannot connect");
+        }
     }
 
     fn current(&self) -> Arc<Loaded> {
@@ -143,6 +155,11 @@ impl Set {
                     path,
                     "new connections use the changed certificates"
                 );
+                self.log_expired();
+            }
+            Ok(loaded) if loaded.expired != self.current().expired => {
+                *self.current.lock() = Arc::new(loaded);
+                self.log_expired();
             }
             Err(problem) if earlier_problem.as_ref() != Some(&problem) => {
                 tracing::warn!(

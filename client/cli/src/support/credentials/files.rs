@@ -55,7 +55,10 @@ fn parse([authorities, chain, key]: &[Option<PemFile>; 3]) -> Result<Tls, Failur
         None => Tls::trusting_system()?,
     };
     let Some(chain) = chain else { return Ok(tls) };
-    tls.identity(&chain.bytes, &key.as_ref().unwrap_or(chain).bytes).map_err(|error| unusable(chain, error))
+    tls.identity(&chain.bytes, &key.as_ref().unwrap_or(chain).bytes).map_err(|error| match key {
+        Some(key) => Failure::usage(format!("{} and {}: {error}", chain.path.display(), key.path.display())),
+        None => unusable(chain, error),
+    })
 }
 
 /// A file with its last readable contents.

@@ -1,0 +1,197 @@
+//! Reads certificates and keys from PEM files. Layout is ignored: line ends, indentation, UTF-16, `#` comments and text between
+//! blocks. A block that cannot be read fails the whole file, because skipping it would silently change what is trusted.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+const BEGIN: &str = "-----BEGIN ";
+const DASHES: &str = "-----";
+const DAMAGED_BOUNDARY: &str = "has a missing or damaged BEGIN or END line";
+/// The tag that starts a certificate, a key or a PKCS #12 keystore in DER.
+const SEQUENCE: u8 = 0x30;
+
+/// Why a file cannot be used. The message is a predicate, to follow a subject such as "the key file".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum PemError {
+    #[error("has no valid PEM certificate")]
+    NoCertificate,
+    #[error("has no unencrypted PEM private key")]
+    NoKey,
+    #[error("has no unencrypted PEM private key: decrypt it with `openssl pkey`")]
+    EncryptedKey,
+    #[error("is binary, not PEM: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`")]
+    Binary,
+    #[error("is invalid: the PEM block at line {line} {problem}")]
+    Block { line: usize, problem: &'static str },
+    #[error("is invalid: its certificate number {0} is not an X.509 certificate")]
+    Certificate(usize),
+}
+
+enum Block {
+    Certificate(CertificateDer<'static>),
+    Key(PrivateKeyDer<'static>),
+    EncryptedKey,
+    /// Something that tools write next to certificates and keys, such as curve parameters.
+    Unused,
+}
+
+/// Returns the certificates of a file, in order.
+///
+/// # Errors
+/// The file has no certificate, or a block that cannot be read.
+pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
+    let certificate = |block| if let Block::Certificate(der) = block { Some(der) } else { None };
+    let found: Vec<_> = blocks(file)?.into_iter().filter_map(certificate).collect();
+    if found.is_empty() { Err(PemError::NoCertificate) } else { Ok(found) }
+}
+
+/// Returns the first unencrypted private key of a file.
+///
+/// # Errors
+/// The file has no such key, or a block that cannot be read.
+pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
+    let mut error = PemError::NoKey;
+    for block in blocks(file)? {
+        match block {
+            Block::Key(key) => return Ok(key),
+            Block::EncryptedKey => error = PemError::EncryptedKey,
+            Block::Certificate(_) | Block::Unused => {}
+        }
+    }
+    Err(error)
+}
+
+fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
+    if matches!(file, [SEQUENCE, 0x80..=0x84, ..]) || is_one_sequence(file) {
+        return Err(PemError::Binary);
+    }
+    let text = normalize(file);
+    let mut pieces = text.split(BEGIN);
+    let preamble = pieces.next().unwrap_or_default();
+    check_between_blocks(preamble, 1)?;
+    let (mut blocks, mut line) = (Vec::new(), 1 + line_ends(preamble));
+    for piece in pieces {
+        let invalid = move |problem| PemError::Block { line, problem };
+        let (label, rest) = piece.split_once(DASHES).ok_or(invalid(DAMAGED_BOUNDARY))?;
+        let (body, after) =
+            rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(invalid(DAMAGED_BOUNDARY))?;
+        blocks.push(decode(label, body).map_err(invalid)?);
+        check_between_blocks(after, line + line_ends(body))?;
+        line += line_ends(piece);
+    }
+    Ok(blocks)
+}
+
+/// Returns the text with `\n` as its line end, and with empty lines in place of comments. PEM is ASCII, so dropping zero bytes
+/// decodes UTF-16, also where PowerShell has appended it to a UTF-8 file.
+fn normalize(file: &[u8]) -> String {
+    let text = String::from_utf8_lossy(file).replace(['\0', '\u{feff}'], "").replace("\r\n", "\n");
+    let is_comment =
+        |line: &str| line.trim_start_matches([' ', '\t', char::REPLACEMENT_CHARACTER]).starts_with('#');
+    text.split(['\n', '\r']).flat_map(|line| [if is_comment(line) { "" } else { line }, "\n"]).collect()
+}
+
+fn line_ends(text: &str) -> usize {
+    text.matches('\n').count()
+}
+
+/// Rejects the remains of a block in text that starts at `first_line`.
+fn check_between_blocks(text: &str, first_line: usize) -> Result<(), PemError> {
+    let is_boundary = |line: &str| {
+        let line = line.to_ascii_uppercase();
+        let words = line.trim_matches(|character: char| !character.is_ascii_alphabetic());
+        line.contains("--BEGIN")
+            || line.contains("--END")
+            || ["BEGIN CERTIFICATE", "END CERTIFICATE"].contains(&words)
+    };
+    match text.lines().position(is_boundary) {
+        Some(index) => Err(PemError::Block { line: first_line + index, problem: DAMAGED_BOUNDARY }),
+        None => Ok(()),
+    }
+}
+
+fn decode(label: &str, body: &str) -> Result<Block, &'static str> {
+    if body.contains("\\n") {
+        return Err("has the characters \\n in place of line breaks");
+    }
+    let bytes =
+        || STANDARD.decode(body.split_whitespace().collect::<String>()).or(Err("is not valid base64"));
+    let sequence = |problem| Some(bytes()?).filter(|der| is_one_sequence(der)).ok_or(problem);
+    let der = || sequence("is truncated or damaged");
+    Ok(match label {
+        "CERTIFICATE" | "X509 CERTIFICATE" => Block::Certificate(der()?.into()),
+        // Trust settings follow the certificate. They may forbid its use, so they cannot be ignored.
+        "TRUSTED CERTIFICATE" => Block::Certificate(
+            sequence("has OpenSSL's trust settings: remove them with `openssl x509`")?.into(),
+        ),
+        "ENCRYPTED PRIVATE KEY" => Block::EncryptedKey,
+        "RSA PRIVATE KEY" | "EC PRIVATE KEY" if body.contains("Proc-Type:") => Block::EncryptedKey,
+        "PRIVATE KEY" => Block::Key(PrivateKeyDer::Pkcs8(der()?.into())),
+        "RSA PRIVATE KEY" => Block::Key(PrivateKeyDer::Pkcs1(der()?.into())),
+        "EC PRIVATE KEY" => Block::Key(PrivateKeyDer::Sec1(der()?.into())),
+        "PKCS7" => return Err("is a PKCS #7 bundle: convert it with `openssl pkcs7 -print_certs`"),
+        _ if ["PARAMETERS", "PUBLIC KEY", "REQUEST", "CRL"].iter().any(|kind| label.ends_with(kind)) => {
+            bytes().map(|_| Block::Unused)?
+        }
+        _ => return Err("is neither a certificate nor a supported private key"),
+    })
+}
+
+/// Whether `der` is exactly as long as its header says. A block that has lost a line is still valid base64.
+fn is_one_sequence(der: &[u8]) -> bool {
+    let (length, contents) = match der {
+        [SEQUENCE, short @ 0..=0x7f, contents @ ..] => ([0, *short], contents),
+        [SEQUENCE, 0x81, low, contents @ ..] => ([0, *low], contents),
+        [SEQUENCE, 0x82, high, low, contents @ ..] => ([*high, *low], contents),
+        _ => return false,
+    };
+    contents.len() == usize::from(u16::from_be_bytes(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: &str = "-----BEGIN CERTIFICATE-----\nMAQB\nAgME\n-----END CERTIFICATE-----\n";
+
+    #[test]
+    fn layout_does_not_change_the_certificates() {
+        let two = ONE.repeat(2);
+        let utf16 = format!("\u{feff}{ONE}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let texts = ["", " ", "\r", "\r\n", " \n\n\t"].map(|end| two.replace('\n', end)).into_iter().chain([
+            format!("\u{feff}{ONE}\u{feff}{ONE}"),
+            format!("subject=CN = a\n{two}{}", ONE.replace("CERTIFICATE", "DH PARAMETERS")),
+            format!("{two}# {}", ONE.replace('\n', "\n# ")),
+        ]);
+        for file in texts.map(String::into_bytes).chain([[ONE.as_bytes().to_vec(), utf16].concat()]) {
+            assert_eq!(certificates(&file), Ok(vec![vec![SEQUENCE, 4, 1, 2, 3, 4].into(); 2]), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn unreadable_block_fails_the_file_and_names_its_line() {
+        for (old, new) in [
+            ("AgME\n", ""),
+            ("AgME", "Ag!E"),
+            ("-----BEGIN", "----BEGIN"),
+            ("-----END CERTIFICATE-----", ""),
+            ("-----", "\u{2014}"),
+            ("CERTIFICATE", "PKCS7"),
+            ("CERTIFICATE", "CERTIFICAT"),
+            ("\n", "\\n"),
+        ] {
+            let result = certificates(format!("{ONE}{}{ONE}", ONE.replace(old, new)).as_bytes());
+            assert!(matches!(result, Err(PemError::Block { line: 5, .. })), "{old}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn unusable_keys_are_explained() {
+        let encrypted = ONE.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY");
+        assert_eq!(private_key(encrypted.as_bytes()), Err(PemError::EncryptedKey));
+        assert_eq!(private_key(&[SEQUENCE, 0x82, 1, 0]), Err(PemError::Binary));
+        assert_eq!(private_key(ONE.as_bytes()), Err(PemError::NoKey));
+    }
+}
