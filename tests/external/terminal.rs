@@ -1,4 +1,4 @@
-//! Tests the confirmation of `cairn topic delete` in a real pseudo-terminal, which util-linux's `script` provides.
+//! Tests the confirmation of `cairn topic delete` and the output of `cairn consume` in a real pseudo-terminal, which util-linux's `script` provides.
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
@@ -12,9 +12,9 @@ use tokio::task::{JoinSet, block_in_place};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PROMPT: &str = "[y/N] ";
 
-/// Runs `cairn topic delete ARGS` in a terminal, and types `answer` if it prompts. Returns what the terminal showed.
-fn delete(address: &str, args: &str, answer: &str, code: i32) -> Result<String> {
-    let shell_command = format!("exec \"$PROGRAM\" topic delete {args}");
+/// Runs `cairn ARGS` in a terminal, and types `answer` if it prompts. Returns what the terminal showed.
+fn in_terminal(address: &str, args: &str, answer: &str, code: i32) -> Result<String> {
+    let shell_command = format!("exec \"$PROGRAM\" {args}");
     let mut command = CommandLine::new("script", address).command(["-qefc", &shell_command, "/dev/null"]);
     command.env("PROGRAM", env!("CARGO_BIN_EXE_test-cairn")).env("SHELL", "/bin/sh");
     let mut child = command.spawn().context("starting script")?;
@@ -40,6 +40,24 @@ fn delete(address: &str, args: &str, answer: &str, code: i32) -> Result<String> 
             Ok(shown)
         })
     })
+}
+
+fn delete(address: &str, args: &str, answer: &str, code: i32) -> Result<String> {
+    in_terminal(address, &format!("topic delete {args}"), answer, code)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_cannot_control_the_terminal() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let broker = block_in_place(|| fixture.small_broker().start())?;
+    let client = Client::connect(broker.grpc_address()).await?;
+    client.admin().create_topic(NewTopic::named("t")).await?;
+    let producer = client.producer().build().await?;
+    producer.send(Record::to("t").value("a\x1b[2J")).await?.await?;
+    let shown =
+        in_terminal(broker.grpc_address(), r"consume t --from beginning -e -f '\x1b[1m%v %S'", "", 0)?;
+    ensure!(shown.contains("\x1b[1ma\u{fffd}[2J 5"), "{shown:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use crate::{
     service::ListenerPolicy,
     telemetry::tracing::{Format, Line, Printer},
 };
+use cairn_values::text::{printable_lines, shell_word};
 use std::{fmt::Write as _, io::Write as _, net::SocketAddr};
 use tracing::Level;
 
@@ -14,13 +15,13 @@ const READY: &str = "cairn-broker is ready";
 /// Prints to stdout, ignoring a closed pipe.
 pub(super) fn print(text: &str) {
     let mut stdout = std::io::stdout().lock();
-    let _ = stdout.write_all(text.as_bytes());
+    let _ = stdout.write_all(printable_lines(text).as_bytes());
     let _ = stdout.flush();
 }
 
 /// Prints one line to stderr. Used before tracing is initialized.
 pub(super) fn print_error(text: &str) {
-    let _ = writeln!(std::io::stderr(), "cairn-broker: {text}");
+    let _ = writeln!(std::io::stderr(), "cairn-broker: {}", printable_lines(text));
 }
 
 /// Prints the error that ends the process as a log line, whatever the log level.
@@ -88,9 +89,11 @@ fn next_command(grpc: Option<SocketAddr>, kafka: Option<SocketAddr>) -> Option<S
         (Some(address), _) if address.to_string() == "127.0.0.1:9095" => {
             Some(format!("{} topic create hello", command_line_tool()))
         }
-        (Some(address), _) => Some(format!("{} --broker {address} topic create hello", command_line_tool())),
+        (Some(address), _) => {
+            Some(format!("{} --broker {} topic create hello", command_line_tool(), shell_word(address)))
+        }
         (None, Some(address)) => {
-            Some(format!("kafka-topics.sh --bootstrap-server {address} --create --topic hello"))
+            Some(format!("kafka-topics.sh --bootstrap-server {} --create --topic hello", shell_word(address)))
         }
         (None, None) => None,
     }
@@ -101,7 +104,7 @@ fn command_line_tool() -> String {
     let beside =
         std::env::current_exe().ok().map(|path| path.with_file_name("cairn")).filter(|path| path.exists());
     match beside {
-        Some(path) => path.display().to_string(),
+        Some(path) => shell_word(path.display()),
         None => "cargo run --release -p cairn-cli --".into(),
     }
 }

@@ -23,6 +23,7 @@ use crate::{
     },
 };
 use cairn_disk::{OsDisk, SharedDisk};
+use cairn_values::text::is_control;
 use service_manager::ServiceManager;
 use signals::Signals;
 use std::{ffi::OsString, process::ExitCode, time::Duration};
@@ -35,6 +36,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && early_printer().format == Format::Json => {
             banner::print_fatal(early_printer(), error.to_string().trim_end());
+            return Exit::Usage.into();
+        }
+        // clap repeats a rejected argument as it is.
+        Err(error)
+            if error.use_stderr()
+                && arguments.iter().any(|word| word.to_string_lossy().contains(is_control)) =>
+        {
+            banner::print_error(error.to_string().trim_end());
             return Exit::Usage.into();
         }
         Err(error) => {

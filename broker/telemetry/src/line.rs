@@ -1,5 +1,6 @@
 //! One log line and its two formats. Whatever a message or a value contains, the result is a single line.
 
+use cairn_values::text::{is_control, printable_json};
 use serde_json::Value;
 use std::fmt::{self, Write as _};
 use tracing::{
@@ -69,7 +70,7 @@ impl Line {
         for (name, value) in &self.fields {
             let _ = write!(text, ",{}:{value}", Value::from(*name));
         }
-        text + "}}\n"
+        printable_json(&text) + "}}\n"
     }
 
     pub(super) fn text(&self, timestamp: &str, broker_id: Option<u32>, has_colours: bool) -> String {
@@ -80,7 +81,7 @@ impl Line {
             _ => format!("{timestamp} {level:>5} "),
         };
         for character in self.message.chars() {
-            match character.is_control() {
+            match is_control(character) {
                 true => text.extend(character.escape_default()),
                 false => text.push(character),
             }

@@ -8,6 +8,7 @@ mod support;
 
 pub use cairn_checker::{history, relay, transaction_workload, workload};
 
+use cairn_values::text::is_control;
 use clap::CommandFactory;
 use command_line::{Command, CommandLine};
 use commands::{
@@ -58,6 +59,13 @@ fn print_clap_output(error: &clap::Error) -> ExitCode {
         (Exit::Usage, OutputFormat::Nagios) => doctor::nagios_exit(Err(failure())),
         (Exit::Usage, OutputFormat::Json) => {
             Output::new(OutputFormat::Json).print_failure(&failure());
+            exit.into()
+        }
+        // clap repeats a rejected argument as it is.
+        (Exit::Usage, format)
+            if std::env::args_os().any(|word| word.to_string_lossy().contains(is_control)) =>
+        {
+            Output::new(format).print_note(error.to_string().trim_end());
             exit.into()
         }
         _ => error.print().map_or_else(|error| Failure::output(&error).exit, |()| exit).into(),

@@ -207,30 +207,9 @@ pub fn broker_list(ids: &[u32]) -> String {
     format!("broker{} {}", if ids.len() == 1 { "" } else { "s" }, listed.join(", "))
 }
 
-/// Quotes a name for a POSIX shell, unless it has only harmless characters. Clients choose the names of groups.
-pub(super) fn shell_word(word: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "._-/:".contains(character);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
-/// Formats a name as the last argument of a command, where a leading dash must not make it an option.
-pub fn operand(name: &str) -> String {
-    format!("{}{}", if name.starts_with('-') { "-- " } else { "" }, shell_word(name))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_stay_text_in_commands() {
-        assert_eq!(operand("orders.v1"), "orders.v1");
-        assert_eq!(operand("a b; $(c) 'd'"), r"'a b; $(c) '\''d'\'''");
-        assert_eq!(operand("--help"), "-- --help");
-    }
 
     #[test]
     fn ids_parse_and_misspellings_get_a_suggestion() {

@@ -8,6 +8,6 @@ mod rules;
 mod series;
 mod snapshot;
 
-pub use finding::{Finding, FindingId, Severity, broker_list, operand, worst};
+pub use finding::{Finding, FindingId, Severity, broker_list, worst};
 pub use rules::{diagnose, repeats_needed};
 pub use snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot};

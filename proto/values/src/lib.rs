@@ -2,12 +2,14 @@
 //!
 //! Every parser ignores surrounding spaces and does no I/O. A parser rejects an ambiguous form and says why.
 //! [`reset`] turns a parsed position into a group's new offsets, for both the command line and the HTTP API.
+//! [`text`] makes values safe to print.
 
 mod address;
 pub mod format;
 mod position;
 pub mod reset;
 mod size;
+pub mod text;
 mod time;
 mod words;
 

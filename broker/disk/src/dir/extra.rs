@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{Disk, DiskErrorKind, DiskResult};
 use cairn_base::ids::{BrokerEpoch, ClusterId};
+use cairn_values::text::{operand_with, shell_word};
 use std::path::{Path, PathBuf};
 
 /// Where a data directory has the partitions' store.
@@ -140,9 +141,8 @@ impl DataDirectory {
 /// Returns the sentence that explains to an operator how to give up a directory.
 pub fn advice_if_lost(first: &Path, lost: &Path) -> String {
     format!(
-        "If the directory is lost, run `cairn cluster declare-lost {} --data-dir {}` while the broker is stopped",
-        lost.display(),
-        first.display()
+        "If the directory is lost, run `cairn cluster declare-lost {}` while the broker is stopped",
+        operand_with(&lost.to_string_lossy(), &format!("--data-dir {}", shell_word(first.display())))
     )
 }
 

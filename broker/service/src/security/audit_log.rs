@@ -4,6 +4,7 @@
 use super::Client;
 use crate::Principal;
 use cairn_telemetry::tracing::timestamp;
+use cairn_values::text::printable_json;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
@@ -214,7 +215,7 @@ impl AuditLog {
 fn append(path: &Path, lines: &[Line]) -> io::Result<()> {
     let mut text = Vec::new();
     for line in lines {
-        serde_json::to_writer(&mut text, line)?;
+        text.extend(printable_json(&serde_json::to_string(line)?).bytes());
         text.push(b'\n');
     }
     std::fs::File::options().create(true).append(true).mode(0o640).open(path)?.write_all(&text)

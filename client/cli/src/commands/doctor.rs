@@ -5,7 +5,7 @@ mod bundle;
 mod collect;
 mod render;
 
-pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose, operand};
+pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose};
 pub(crate) use collect::collect;
 pub(crate) use render::headline;
 

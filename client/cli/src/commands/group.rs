@@ -11,6 +11,7 @@ use crate::support::{
     table::{Align, Table},
 };
 use cairn_client::{GroupError, GroupLag, GroupSummary};
+use cairn_values::text::printable;
 use clap::Subcommand;
 use reset::ResetArgs;
 use serde_json::json;
@@ -50,9 +51,9 @@ pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(),
         GroupCommand::Describe { name } => describe::run(name, session).await,
         GroupCommand::Delete { name } => {
             session.client.admin().delete_group(name).await?;
-            session
-                .output
-                .print(&json!({ "group": name, "deleted": true }), || format!("deleted group '{name}'\n"))
+            session.output.print(&json!({ "group": name, "deleted": true }), || {
+                format!("deleted group '{}'\n", printable(name))
+            })
         }
         GroupCommand::ResetOffsets(args) => reset::run(args, session).await,
         GroupCommand::DeleteOffsets(args) => delete_offsets::run(args, session).await,

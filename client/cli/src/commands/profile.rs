@@ -11,6 +11,7 @@ use crate::support::{
     output::Output,
     table::{Align, Table},
 };
+use cairn_values::text::shell_word;
 use clap::{Subcommand, parser::ValueSource};
 use file::ProfileFile;
 pub(crate) use model::name;
@@ -172,10 +173,11 @@ fn from_flags(global: &GlobalArgs, broker_source: Option<ValueSource>) -> Profil
 }
 
 fn set(file: &ProfileFile, name: &str, unset: &[Key], options: &CommonOptions) -> Result<(), Failure> {
+    let word = shell_word(name);
     let changes = from_flags(&options.global, options.broker_source);
     if changes == Profile::default() && unset.is_empty() {
         return Err(Failure::usage("no option to save")
-            .advise(format!("give at least one, for example: cairn profile set {name} --broker HOST:PORT")));
+            .advise(format!("give at least one, for example: cairn profile set {word} --broker HOST:PORT")));
     }
     let profiles = file.update(|profiles| {
         profiles.profiles.entry(name.to_owned()).or_default().change(unset, changes);
@@ -186,7 +188,7 @@ fn set(file: &ProfileFile, name: &str, unset: &[Key], options: &CommonOptions) -
         let saved = format!("saved profile '{name}' in {file}\n");
         match profiles.is_current(name) {
             true => saved,
-            false => format!("{saved}next: cairn profile use {name}, or add --profile {name} to a command\n"),
+            false => format!("{saved}next: cairn profile use {word}, or add --profile {word} to a command\n"),
         }
     })
 }

@@ -4,6 +4,7 @@ mod files;
 
 use crate::support::{failure::Failure, output::Output, values::now_ms};
 use cairn_client::AclMode;
+use cairn_values::text::shell_word;
 use clap::Subcommand;
 pub(crate) use files::{ADMIN, Plan};
 use serde_json::json;
@@ -73,13 +74,14 @@ pub(crate) fn run(command: &SecurityCommand, output: Output) -> Result<(), Failu
     let directory = write(directory, &plan)?;
     let (root, count) = (directory.display(), hosts.len());
     let brokers: Vec<_> = (1..=count).map(|number| format!("{root}/broker-{number}")).collect();
+    let profiles = shell_word(format_args!("{root}/clients/profiles.toml"));
     output.print(&json!({ "brokers": brokers, "clients": format!("{root}/clients"), "user": ADMIN }), || {
         format!(
             "wrote {root}\n  \
              broker-N/     copy to broker N (1 to {count}), and start it with --security-dir FOLDER\n  \
              clients/      ca.pem for every client; the other files have the password of the superuser '{ADMIN}'\n  \
              authorities/  the keys that issue certificates; keep them off the brokers\n\
-             next, once the brokers run:\n  export CAIRN_PROFILES_FILE={root}/clients/profiles.toml\n  cairn cluster status\n"
+             next, once the brokers run:\n  export CAIRN_PROFILES_FILE={profiles}\n  cairn cluster status\n"
         )
     })
 }

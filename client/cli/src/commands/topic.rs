@@ -14,6 +14,7 @@ use crate::support::{
     values::key_value,
 };
 use cairn_client::{AdminError, NewTopic, TopicAlteration, TopicSummary};
+use cairn_values::text::operand;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
 
@@ -169,7 +170,8 @@ async fn create(name: &str, args: &CreateArgs, session: &Session) -> Result<(), 
     session.output.print(&value, || {
         let partitions = table::counted(created.partitions.into(), "partition");
         let replicas = table::counted(created.replication_factor.into(), "replica");
-        format!("created topic '{name}' with {partitions}, {replicas} each\nnext: echo hello | cairn produce {name}\n")
+        let next = format!("echo hello | cairn produce {}", operand(name));
+        format!("created topic '{name}' with {partitions}, {replicas} each\nnext: {next}\n")
     })
 }
 
@@ -272,9 +274,9 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
     }
     session.client.admin().alter_topic(alteration).await?;
     let value = json!({ "topic": name, "altered": true });
-    session
-        .output
-        .print(&value, || format!("altered topic '{name}'; inspect it with: cairn topic describe {name}\n"))
+    session.output.print(&value, || {
+        format!("altered topic '{name}'; inspect it with: cairn topic describe {}\n", operand(name))
+    })
 }
 
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {

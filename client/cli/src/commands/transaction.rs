@@ -1,7 +1,7 @@
 //! `cairn transaction`: lists, describes and aborts transactions, and shows what holds back each last stable offset.
 
 use crate::{
-    commands::{doctor::operand, verify::cluster::outcome::millis},
+    commands::verify::cluster::outcome::millis,
     support::{
         exit::Exit,
         failure::Failure,
@@ -10,6 +10,7 @@ use crate::{
     },
 };
 use cairn_client::{AbortOutcome, OpenTransaction, TransactionDescription};
+use cairn_values::text::operand;
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
@@ -68,8 +69,10 @@ pub(crate) async fn run(command: &TransactionCommand, session: &Session) -> Resu
                 AbortOutcome::UnknownId => return Err(unknown_id(id)),
             };
             session.output.print(&json!({ "transactional_id": id, "aborted": aborted }), || match aborted {
-                true => format!("aborted the transaction of '{id}' and fenced its producer\n"),
-                false => format!("'{id}' has no open transaction\n"),
+                true => {
+                    format!("aborted the transaction of '{}' and fenced its producer\n", table::printable(id))
+                }
+                false => format!("'{}' has no open transaction\n", table::printable(id)),
             })
         }
     }

@@ -2,6 +2,7 @@
 //! JSON object.
 
 use crate::support::exit::Exit;
+use cairn_values::text::{printable, printable_json};
 use serde_json::{Map, Value, json};
 use std::io;
 
@@ -68,10 +69,10 @@ impl Failure {
 
     /// Formats the failure as text, with the advice indented below the message.
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("error: {}\n", self.message);
+        let mut text = format!("error: {}\n", printable(&self.message));
         for line in self.advice.iter().flat_map(|advice| advice.lines()) {
             text.push_str("  ");
-            text.push_str(line);
+            text.push_str(&printable(line));
             text.push('\n');
         }
         text
@@ -84,7 +85,7 @@ impl Failure {
         object.insert("exit_code".into(), self.exit.number().into());
         object.insert("message".into(), self.message.clone().into());
         object.insert("advice".into(), self.advice.clone().map_or(Value::Null, Value::String));
-        let mut line = json!({ "error": object }).to_string();
+        let mut line = printable_json(&json!({ "error": object }).to_string());
         line.push('\n');
         line
     }

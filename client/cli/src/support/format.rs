@@ -5,6 +5,7 @@ use crate::support::{
     values,
 };
 use bytes::Bytes;
+use cairn_values::text::printable_lines;
 use std::io::Write;
 
 /// The fields of a record that a template can print. A null key or value prints as empty, and its size as -1.
@@ -124,25 +125,47 @@ impl Template {
         self.0.contains(&Part::LowercaseValueSize) && !self.0.contains(&Part::Value)
     }
 
-    /// Appends one record.
+    /// Appends one record, with its bytes unchanged.
     pub(crate) fn render<H>(&self, record: &RecordFields<'_, H>, into: &mut Vec<u8>)
     where
         H: Iterator<Item = (Bytes, Option<Bytes>)> + Clone,
     {
+        self.0.iter().for_each(|part| part.render(record, into));
+    }
+
+    /// Appends one record for a terminal. Only the template's own text may contain control characters.
+    pub(crate) fn render_printable<H>(&self, record: &RecordFields<'_, H>, into: &mut Vec<u8>)
+    where
+        H: Iterator<Item = (Bytes, Option<Bytes>)> + Clone,
+    {
         for part in &self.0 {
-            match part {
-                Part::Literal(bytes) => into.extend_from_slice(bytes),
-                Part::Topic => into.extend_from_slice(record.topic.as_bytes()),
-                Part::Partition => number(i64::from(record.partition), into),
-                Part::Offset => number(record.offset, into),
-                Part::Timestamp => number(record.timestamp_ms, into),
-                Part::Date => date(record.timestamp_ms, into),
-                Part::Key => into.extend_from_slice(record.key.unwrap_or_default()),
-                Part::KeySize => number(size(record.key), into),
-                Part::Value => into.extend_from_slice(record.value.unwrap_or_default()),
-                Part::ValueSize | Part::LowercaseValueSize => number(size(record.value), into),
-                Part::Headers => headers(record.headers.clone(), into),
+            let start = into.len();
+            part.render(record, into);
+            if !matches!(part, Part::Literal(_)) {
+                let field = into.split_off(start);
+                into.extend(printable_lines(&String::from_utf8_lossy(&field)).bytes());
             }
+        }
+    }
+}
+
+impl Part {
+    fn render<H>(&self, record: &RecordFields<'_, H>, into: &mut Vec<u8>)
+    where
+        H: Iterator<Item = (Bytes, Option<Bytes>)> + Clone,
+    {
+        match self {
+            Part::Literal(bytes) => into.extend_from_slice(bytes),
+            Part::Topic => into.extend_from_slice(record.topic.as_bytes()),
+            Part::Partition => number(i64::from(record.partition), into),
+            Part::Offset => number(record.offset, into),
+            Part::Timestamp => number(record.timestamp_ms, into),
+            Part::Date => date(record.timestamp_ms, into),
+            Part::Key => into.extend_from_slice(record.key.unwrap_or_default()),
+            Part::KeySize => number(size(record.key), into),
+            Part::Value => into.extend_from_slice(record.value.unwrap_or_default()),
+            Part::ValueSize | Part::LowercaseValueSize => number(size(record.value), into),
+            Part::Headers => headers(record.headers.clone(), into),
         }
     }
 }

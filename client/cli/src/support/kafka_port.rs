@@ -1,5 +1,6 @@
 //! Recognizes that `--broker` names a Kafka listener instead of the gRPC listener, after a failure to connect.
 
+use cairn_values::text::shell_word;
 use std::{io, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -23,7 +24,8 @@ pub(crate) async fn advice(addresses: &[String]) -> Option<String> {
     };
     let (host, port) = tokio::time::timeout(PROBE_TIMEOUT, probe_all).await.ok()??;
     Some(format!(
-        "{port} is the Kafka port; use the broker's gRPC port, which is 9095 by default: --broker {host}:9095"
+        "{port} is the Kafka port; use the broker's gRPC port, which is 9095 by default: --broker {}",
+        shell_word(format_args!("{host}:9095"))
     ))
 }
 

@@ -1,6 +1,6 @@
 //! Progress bars for long operations. They are drawn on standard error, and only if it is a terminal.
 
-use crate::support::output;
+use crate::support::{output, table::printable};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{borrow::Cow, time::Duration};
 
@@ -46,7 +46,7 @@ impl Progress {
     /// Sets the elapsed time and the status text.
     pub(crate) fn elapsed(&self, elapsed: Duration, text: String) {
         self.0.set_position(seconds(elapsed));
-        self.0.set_message(text);
+        self.message(text);
     }
 
     fn visible(bar: impl FnOnce() -> ProgressBar, template: &str) -> Self {
@@ -74,7 +74,7 @@ impl Progress {
 
     /// Sets the status text.
     pub(crate) fn message(&self, text: impl Into<Cow<'static, str>>) {
-        self.0.set_message(text);
+        self.0.set_message(printable(&text.into()));
     }
 }
 

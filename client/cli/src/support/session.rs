@@ -5,6 +5,7 @@ use crate::support::{
     tls_port, values::DurationArg,
 };
 use cairn_client::{Client, TopicDescription};
+use cairn_values::text::operand;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -116,7 +117,7 @@ pub(crate) async fn unreachable_advice(global: &GlobalArgs) -> Option<String> {
 }
 
 fn advice_for<'a>(topic: &str, known: impl Iterator<Item = &'a str> + Clone) -> String {
-    let create = format!("create it with: cairn topic create {topic}");
+    let create = format!("create it with: cairn topic create {}", operand(topic));
     match cairn_values::nearest(topic, known.clone()) {
         Some(near) => format!("did you mean '{near}'? Otherwise {create}"),
         None if known.clone().next().is_none() => format!("no topics yet; {create}"),

@@ -1,6 +1,9 @@
 //! Text tables. Each column is as wide as its widest cell, numbers are right-aligned, and lines have no trailing spaces.
 
-pub(crate) use cairn_values::format::{bytes, counted, duration};
+pub(crate) use cairn_values::{
+    format::{bytes, counted, duration},
+    text::printable,
+};
 use comfy_table::{CellAlignment, presets};
 
 /// The alignment of a column.
@@ -45,11 +48,6 @@ impl Table {
         }
         table.trim_fmt() + "\n"
     }
-}
-
-/// Replaces control characters, so that text from a broker cannot control the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Prints the client library's warnings, such as why it reconnects, on standard error.
 
-use crate::support::output::Output;
+use crate::support::{output::Output, table::printable};
 use std::{
     fmt::{self, Write as _},
     io::{self, Write as _},
@@ -32,9 +32,8 @@ impl<S: Subscriber> Layer<S> for Printer {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         let mut line = Line("warning:".to_owned());
         event.record(&mut line);
-        line.0.push('\n');
         // A lost warning must not fail the command.
-        let _ = io::stderr().write_all(line.0.as_bytes());
+        let _ = io::stderr().write_all((printable(&line.0) + "\n").as_bytes());
     }
 }
 

@@ -2,12 +2,13 @@
 
 use super::partitions::impact_of;
 use crate::{
-    finding::{Finding, FindingId, Severity, shell_word},
+    finding::{Finding, FindingId, Severity},
     series::{self, whole},
     snapshot::{Observation, Snapshot},
 };
 use cairn_proto::v1::{BrokerReport, DiskReport};
 use cairn_values::format;
+use cairn_values::text::shell_word;
 
 /// The threshold of `cluster health`.
 const FREE_BYTES_LOW: u64 = 1 << 30;

@@ -5,12 +5,13 @@ use super::{
     transactions::blocked_partitions,
 };
 use crate::{
-    finding::{Finding, FindingId, operand},
+    finding::{Finding, FindingId},
     series::float,
     snapshot::Snapshot,
 };
 use cairn_proto::v1::{GroupPartitionReport, GroupReport, TopicReport};
 use cairn_values::format::{self, counted};
+use cairn_values::text::operand;
 use std::collections::BTreeMap;
 
 /// A storm has this many 5 s intervals with a rebalance in the last minute.

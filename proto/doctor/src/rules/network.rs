@@ -2,10 +2,11 @@
 
 use super::{brokers::is_down, partitions::impact_of};
 use crate::{
-    finding::{Finding, FindingId, Severity, broker_list, shell_word},
+    finding::{Finding, FindingId, Severity, broker_list},
     snapshot::Snapshot,
 };
 use cairn_proto::v1::{BrokerStatus, PeerProbe};
+use cairn_values::text::shell_word;
 use std::collections::BTreeSet;
 
 /// A link is slow if its round trip is at least this long, and `SLOW_RATIO` times that of the fastest link.

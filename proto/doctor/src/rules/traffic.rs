@@ -1,12 +1,13 @@
 //! Rules for client traffic: hot partitions, a drop in traffic and a rise in latency.
 
 use crate::{
-    finding::{Finding, FindingId, broker_list, operand},
+    finding::{Finding, FindingId, broker_list},
     series::{self, float, record_rate, whole},
     snapshot::Snapshot,
 };
 use cairn_proto::v1::{BrokerReport, PartitionTraffic, TopicReport};
 use cairn_values::format;
+use cairn_values::text::operand;
 use std::collections::BTreeMap;
 
 /// A partition is hot if it receives this many times the mean bytes of its topic's other partitions.

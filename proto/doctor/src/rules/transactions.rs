@@ -1,10 +1,11 @@
 //! The rule for transactions that stay open and block read_committed consumers.
 
 use crate::{
-    finding::{Finding, FindingId, operand},
+    finding::{Finding, FindingId},
     snapshot::{CoordinatedTransaction, PartitionTransaction, Snapshot},
 };
 use cairn_values::format::{self, counted};
+use cairn_values::text::operand;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Shorter than the time after which a consumer counts as stalled, so that the cause is found before its symptom.

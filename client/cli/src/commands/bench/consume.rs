@@ -8,6 +8,7 @@ use super::{
 use crate::support::{failure::Failure, progress::Progress, session::Session};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{ConsumeError, Consumer, RecordRun, StartAt};
+use cairn_values::text::operand_with;
 use clap::Args;
 use std::{
     collections::BTreeMap,
@@ -68,7 +69,10 @@ fn require_records(topic: &str, target: u64, consumers: &[Consumer]) -> Result<(
         return Ok(());
     }
     Err(Failure::failed(format!("'{topic}' has {available} records, fewer than the {target} requested"))
-        .advise(format!("add more with: cairn bench produce {topic} --records {missing}"))
+        .advise(format!(
+            "add more with: cairn bench produce {}",
+            operand_with(topic, &format!("--records {missing}"))
+        ))
         .detail("available", available))
 }
 

@@ -11,6 +11,7 @@ use cairn_client::Isolation;
 use cairn_values::Position;
 use clap::{Args, ValueEnum};
 use regex_lite::Regex;
+use std::io::IsTerminal as _;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The partitions to read, by topic.
@@ -119,7 +120,7 @@ impl ConsumeArgs {
 
     /// Builds the renderer that these options describe.
     pub(super) fn renderer(&self, output: Output) -> Renderer {
-        Renderer::new(output, self.format.clone(), self.encoding)
+        Renderer::new(output, self.format.clone(), self.encoding, std::io::stdout().is_terminal())
     }
 }
 

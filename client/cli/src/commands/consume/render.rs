@@ -4,7 +4,7 @@ use crate::support::{
     encoding::Encoding,
     failure::Failure,
     format::{RecordFields, Template},
-    output::Output,
+    output::{Output, json_line},
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -24,7 +24,14 @@ pub(super) enum EncodingOption {
 
 /// How records are printed.
 #[derive(Debug)]
-pub(super) enum Renderer {
+pub(super) struct Renderer {
+    layout: Layout,
+    /// Whether control characters in records are replaced. A pipe or a file gets the exact bytes.
+    is_terminal: bool,
+}
+
+#[derive(Debug)]
+enum Layout {
     /// With a `--format` template.
     Template(Template),
     /// As JSON. With an explicit encoding, each line has an `encoding` field.
@@ -33,18 +40,24 @@ pub(super) enum Renderer {
 
 impl Renderer {
     /// Uses JSON if the output format is JSON, otherwise the template. The default template is the value and a newline.
-    pub(super) fn new(output: Output, template: Option<Template>, encoding: Option<EncodingOption>) -> Self {
-        if output.is_json() {
-            Self::Json(encoding)
+    pub(super) fn new(
+        output: Output,
+        template: Option<Template>,
+        encoding: Option<EncodingOption>,
+        is_terminal: bool,
+    ) -> Self {
+        let layout = if output.is_json() {
+            Layout::Json(encoding)
         } else {
-            Self::Template(template.unwrap_or_else(Template::value_line))
-        }
+            Layout::Template(template.unwrap_or_else(Template::value_line))
+        };
+        Self { layout, is_terminal }
     }
 
     /// Appends the record.
     pub(super) fn render(&self, record: &ConsumedRecord, into: &mut Vec<u8>) -> Result<(), Failure> {
-        match self {
-            Self::Template(template) => {
+        match &self.layout {
+            Layout::Template(template) => {
                 let headers = record.headers.iter().map(|header| (header.key, header.value));
                 let fields = RecordFields {
                     topic: &record.topic,
@@ -55,10 +68,17 @@ impl Renderer {
                     value: record.value.as_deref(),
                     headers,
                 };
-                template.render(&fields, into);
+                match self.is_terminal {
+                    true => template.render_printable(&fields, into),
+                    false => template.render(&fields, into),
+                }
                 Ok(())
             }
-            Self::Json(encoding) => {
+            Layout::Json(encoding) if self.is_terminal => {
+                into.extend(json_line(&JsonRecord::new(record, *encoding))?);
+                Ok(())
+            }
+            Layout::Json(encoding) => {
                 serde_json::to_writer(&mut *into, &JsonRecord::new(record, *encoding))
                     .map_err(|error| Failure::failed(format!("cannot write the record as JSON: {error}")))?;
                 into.push(b'\n');
@@ -153,7 +173,9 @@ mod tests {
     #[test]
     fn json_is_a_line_with_base64_and_nulls() {
         let mut line = Vec::new();
-        Renderer::new(Output::new(OutputFormat::Json), None, None).render(&record(), &mut line).unwrap();
+        Renderer::new(Output::new(OutputFormat::Json), None, None, false)
+            .render(&record(), &mut line)
+            .unwrap();
         let expected = r#"{"topic":"t","partition":1,"offset":42,"timestamp":null,"key":null,"value":"/wAK","headers":[]}"#;
         assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
     }
@@ -161,7 +183,7 @@ mod tests {
     #[test]
     fn default_output_is_the_raw_value_and_a_newline() {
         let mut line = Vec::new();
-        let renderer = Renderer::new(Output::new(OutputFormat::Table), None, None);
+        let renderer = Renderer::new(Output::new(OutputFormat::Table), None, None, false);
         renderer.render(&record(), &mut line).unwrap();
         assert_eq!(line, b"\xff\0\n\n");
     }

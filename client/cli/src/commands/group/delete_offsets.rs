@@ -7,6 +7,7 @@ use crate::support::{
     table::{Align, Table},
 };
 use cairn_client::{GroupDescription, GroupOffset};
+use cairn_values::text::{operand, printable};
 use clap::Args;
 use serde_json::json;
 
@@ -78,7 +79,7 @@ fn select<'a>(
             Exit::NotFound,
             format!("group '{}' has no committed offset{scope}", args.name),
         )
-        .advise(format!("list its offsets with: cairn group describe {}", args.name))
+        .advise(format!("list its offsets with: cairn group describe {}", operand(&args.name)))
         .detail("group", args.name.as_str()));
     }
     let mut subscriptions = group.members.iter().flat_map(|member| &member.topics);
@@ -90,7 +91,7 @@ fn select<'a>(
 
 fn subscribed(group: &str, topic: &str) -> Failure {
     Failure::failed(format!("members of group '{group}' are subscribed to topic '{topic}'"))
-        .advise(format!("stop them first; list them with: cairn group describe {group}"))
+        .advise(format!("stop them first; list them with: cairn group describe {}", operand(group)))
         .detail("group", group)
         .detail("topic", topic)
 }
@@ -102,5 +103,5 @@ fn text(args: &DeleteOffsetsArgs, offsets: &[&GroupOffset]) -> String {
         table.row([entry.topic.clone(), entry.partition.to_string(), entry.offset.to_string()]);
     }
     let action = if args.dry_run { "would delete" } else { "deleted" };
-    format!("{action} these offsets of group '{}':\n{}", args.name, table.render())
+    format!("{action} these offsets of group '{}':\n{}", printable(&args.name), table.render())
 }

@@ -11,6 +11,7 @@ use crate::support::{
 };
 use cairn_client::{GroupError, OffsetAt};
 use cairn_values::reset::{self, OffsetChange, PartitionOffsets, Rejection, Target};
+use cairn_values::text::printable;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -160,5 +161,5 @@ fn text(args: &ResetArgs, changes: &[OffsetChange<'_>]) -> String {
         table.row([entry.partition.to_string(), from, entry.to.to_string()]);
     }
     let done = if args.dry_run { "would resume" } else { "will resume" };
-    format!("group '{}' {done} in topic '{}' at:\n{}", args.name, topic, table.render())
+    format!("group '{}' {done} in topic '{}' at:\n{}", printable(&args.name), topic, table.render())
 }

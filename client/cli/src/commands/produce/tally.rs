@@ -4,6 +4,7 @@
 use super::{offsets::OffsetPrinter, record::LineError};
 use crate::support::{exit::Exit, failure::Failure, lines::InputError, table};
 use cairn_client::{Delivered, ProduceError};
+use cairn_values::text::operand_with;
 
 /// Why sending stopped.
 #[derive(Debug)]
@@ -128,13 +129,16 @@ impl Tally {
     }
 
     fn advice(&self, topic: &str, stop: &StopReason, first: Option<&str>) -> String {
-        let mut advice: Vec<String> = first.map(|text| text.replace("TOPIC", topic)).into_iter().collect();
+        let option = "--config max.message.bytes=BYTES";
+        let arguments = operand_with(topic, option);
+        let mut advice: Vec<String> =
+            first.map(|text| text.replace(&format!("TOPIC {option}"), &arguments)).into_iter().collect();
         if let StopReason::Input {
             error: InputError::LineTooLong { .. } | InputError::TooLarge { .. }, ..
         } = stop
         {
             advice.push(format!(
-                "the limit is max.message.bytes; raise it with: cairn topic alter {topic} --config max.message.bytes=BYTES"
+                "the limit is max.message.bytes; raise it with: cairn topic alter {arguments}"
             ));
         }
         if let Some((line, _)) = &self.first_unknown {

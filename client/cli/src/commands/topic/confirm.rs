@@ -37,7 +37,8 @@ pub(super) async fn deletion(names: &[String], session: &Session) -> Result<(), 
     }
     let lines: String =
         warnings.iter().map(|line| format!("warning: {}\n", table::printable(line))).collect();
-    let prompt = format!("{lines}Permanently delete '{}' and all records? [y/N] ", names.join("', '"));
+    let names = table::printable(&names.join("', '"));
+    let prompt = format!("{lines}Permanently delete '{names}' and all records? [y/N] ");
     let answer = tokio::task::spawn_blocking(move || {
         io::stderr().write_all(prompt.as_bytes())?;
         let mut answer = String::new();

@@ -1,0 +1,92 @@
+//! Makes a user's text safe to show in a terminal, and to paste into a shell as part of a suggested command.
+
+use std::fmt::{Display, Write as _};
+
+/// Whether a character controls the terminal, or overrides the direction of the text after it.
+#[must_use]
+pub fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Replaces each control character with U+FFFD. The result is one line.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    text.replace(is_control, "\u{fffd}")
+}
+
+/// Like [`printable`], but keeps line breaks and tabs.
+#[must_use]
+pub fn printable_lines(text: &str) -> String {
+    text.replace("\r\n", "\n")
+        .replace(|character| is_control(character) && !matches!(character, '\n' | '\t'), "\u{fffd}")
+}
+
+/// Escapes the control characters that JSON allows in strings. The JSON keeps its value.
+#[must_use]
+pub fn printable_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if character > '~' && is_control(character) {
+            // Writing to a string cannot fail.
+            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+/// Quotes one word for a POSIX shell, unless it has only harmless characters. Every name, path and host in a suggested command
+/// passes through here. Control characters become `$'\ooo'`, so the result is printable.
+pub fn shell_word(word: impl Display) -> String {
+    let word = word.to_string();
+    if !word.is_empty()
+        && word.chars().all(|character| character.is_ascii_alphanumeric() || "._-/:,".contains(character))
+    {
+        return word;
+    }
+    let quote = |character: char| match character {
+        // The fish shell interprets a backslash even inside single quotes.
+        '\'' | '\\' => format!("'\\{character}'"),
+        _ if is_control(character) => {
+            let bytes: Vec<_> = character.to_string().bytes().map(|byte| format!("\\{byte:03o}")).collect();
+            format!("'$'{}''", bytes.concat())
+        }
+        _ => character.to_string(),
+    };
+    format!("'{}'", word.chars().map(quote).collect::<String>())
+}
+
+/// Quotes the last argument of a command, where a leading dash must not make it an option.
+#[must_use]
+pub fn operand(name: &str) -> String {
+    format!("{}{}", if name.starts_with('-') { "-- " } else { "" }, shell_word(name))
+}
+
+/// Like [`operand`], for a command that also has `options`. They come first if the operand needs `--`.
+#[must_use]
+pub fn operand_with(name: &str, options: &str) -> String {
+    let quoted = operand(name);
+    if name.starts_with('-') { format!("{options} {quoted}") } else { format!("{quoted} {options}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_in_commands() {
+        assert_eq!(operand("orders.v1"), "orders.v1");
+        assert_eq!(operand("a b; $(c) 'd'"), r"'a b; $(c) '\''d'\'''");
+        assert_eq!(operand("a\nb"), r"'a'$'\012''b'");
+        assert_eq!([operand(""), operand("--help")], ["''", "-- --help"]);
+        assert_eq!(["a", "-a"].map(|name| operand_with(name, "--yes")), ["a --yes", "--yes -- -a"]);
+    }
+
+    #[test]
+    fn control_characters_are_replaced_or_escaped() {
+        assert_eq!(printable("é\n\u{9b}\u{202e}"), "é\u{fffd}\u{fffd}\u{fffd}");
+        assert_eq!(printable_lines("a\r\n\tb\r\x1b"), "a\n\tb\u{fffd}\u{fffd}");
+        assert_eq!(printable_json("\"é\u{9b}\"\n"), "\"é\\u009b\"\n");
+    }
+}
