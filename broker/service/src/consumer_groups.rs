@@ -56,13 +56,18 @@ impl Broker {
         group: &str,
     ) -> Result<Option<ConsumerGroupDescription>, GroupCallError> {
         self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        let description = self.coordinator().describe_consumers(group)?;
+        let mut description = self.coordinator().describe_consumers(group)?;
         let members = description.iter().flat_map(|description| &description.members);
         let topics: BTreeSet<&String> = members
             .flat_map(|member| member.owned.iter().chain(&member.target))
             .map(|(name, _)| name)
             .collect();
         self.admit_topics(context, Operation::Describe, topics.into_iter())?;
+        // A subscription can also name topics that are not assigned.
+        let permissions = self.security().permissions(&context.principal);
+        for member in description.iter_mut().flat_map(|description| &mut description.members) {
+            member.profile.topics.retain(|topic| permissions.may_describe_topic(topic));
+        }
         Ok(description)
     }
 

@@ -252,7 +252,7 @@ impl Broker {
         Ok(found)
     }
 
-    /// Describes a group. Returns `None` if it does not exist.
+    /// Describes a group, with the topics that the caller may describe. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -262,7 +262,12 @@ impl Broker {
         group: &str,
     ) -> Result<Option<Description>, GroupCallError> {
         self.admission().admit(context, Access::group(Operation::Describe, group))?;
-        Ok(self.coordinator().describe(group)?)
+        let permissions = self.security().permissions(&context.principal);
+        let mut description = self.coordinator().describe(group)?;
+        if let Some(description) = &mut description {
+            description.retain_topics(|topic| permissions.may_describe_topic(topic));
+        }
+        Ok(description)
     }
 
     /// The groups that the caller may describe, by name.

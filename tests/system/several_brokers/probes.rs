@@ -2,6 +2,7 @@
 
 use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
+use cairn_access::AclMode;
 use cairn_client::{NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
@@ -35,14 +36,15 @@ async fn wait_until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> 
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<()> {
-    let fixture = fixture()?;
+/// Starts a cluster whose broker 3 has just begun to copy the topic `orders` into an empty directory.
+async fn catching_up(fixture: &cairn_tests::fixture::Fixture, acl_mode: AclMode) -> Result<Cluster> {
     // Catching up takes several round trips, which leaves time to check the probes meanwhile.
     let round_trip = Some(Duration::from_millis(200));
     let options = ClusterOptions { round_trip, ..ClusterOptions::of(3).expecting_warnings() };
-    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    let options = options.argument("--super-users", "User:ANONYMOUS");
+    let mut cluster = block_in_place(|| Cluster::start(fixture, &options))?;
     let client = cluster.client().await?;
+    client.admin().set_acl_mode(acl_mode).await?;
     create_replicated(&client, "orders", 1).await?;
     let producer = client.producer().build().await?;
     let mut deliveries = Vec::new();
@@ -55,7 +57,21 @@ async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<(
     cluster.stop(3)?;
     cluster.wipe(3)?;
     block_in_place(|| cluster.start_one(3))?;
+    Ok(cluster)
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readiness_names_no_topic_while_acls_are_enforced() -> Result<()> {
+    let fixture = fixture()?;
+    let cluster = catching_up(&fixture, AclMode::Enforce).await?;
+    assert_eq!(get(&cluster, 3, "/readyz").await?.1, "not ready: catching up: 0 of 1 replicas are in sync\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn emptied_broker_is_ready_only_once_it_is_in_sync_and_votes() -> Result<()> {
+    let fixture = fixture()?;
+    let mut cluster = catching_up(&fixture, AclMode::Off).await?;
     let (code, body) = get(&cluster, 3, "/readyz").await?;
     assert!(code == 503 && body.contains("0 of 1 replicas are in sync; waiting for orders/0"), "{body}");
     assert!(get(&cluster, 3, "/metrics").await?.1.contains("cairn_ready 0"));

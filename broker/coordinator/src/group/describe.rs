@@ -1,6 +1,10 @@
 //! Describes a classic group, for admin requests and for storage, and restores it from a stored description.
 
 use super::{Absences, Group, GroupOptions, Member, Phase, Stored};
+use crate::subscription::{
+    CONSUMER_PROTOCOL, assigned_partitions, encode_assignment, encode_subscription, owned_partitions,
+    topics_of,
+};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -40,6 +44,36 @@ pub struct DescribedMember {
     pub id: String,
     /// The member's settings, metadata and assignment.
     pub member: Member,
+}
+
+impl Description {
+    /// Removes the topics that are not visible from the members' subscriptions and assignments. If there is such a topic, all
+    /// members also lose their assignors' user data, which may repeat its name.
+    pub fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
+        let has_hidden_topic = |DescribedMember { member, .. }: &DescribedMember| {
+            let subscriptions = || member.assignors.iter().map(|assignor| &assignor.metadata);
+            let assigned = assigned_partitions(&member.assignment).unwrap_or_default();
+            let owned = subscriptions().flat_map(owned_partitions).chain(assigned).map(|(topic, _)| topic);
+            subscriptions().filter_map(topics_of).flatten().chain(owned).any(|topic| !is_visible(&topic))
+        };
+        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL)
+            || !self.members.iter().any(has_hidden_topic)
+        {
+            return;
+        }
+        for DescribedMember { member, .. } in &mut self.members {
+            for assignor in &mut member.assignors {
+                let topics = topics_of(&assignor.metadata).into_iter().flatten();
+                assignor.metadata = encode_subscription(&topics.filter(|topic| is_visible(topic)).collect());
+            }
+            let assigned = assigned_partitions(&member.assignment).unwrap_or_default();
+            let visible =
+                assigned.iter().filter(|(topic, _)| is_visible(topic)).map(|(topic, partitions)| {
+                    (topic.as_str(), partitions.iter().copied().map(i32::cast_unsigned).collect())
+                });
+            member.assignment = encode_assignment(&visible.collect());
+        }
+    }
 }
 
 impl Group {

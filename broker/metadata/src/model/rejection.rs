@@ -2,6 +2,7 @@
 
 use crate::{BrokerSet, ConfigError, TopicNameError};
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
+use cairn_values::text::operand_with;
 
 /// Why a command was rejected without changing the state. Deterministic: every voter gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +46,8 @@ pub enum Rejection {
     },
     /// The topic has `deletion.protection=true`.
     #[error(
-        "topic {name:?} is protected from deletion: first set its deletion.protection to false, for example with: cairn topic alter {name} --config deletion.protection=false"
+        "topic {name:?} is protected from deletion: first set its deletion.protection to false, for example with: cairn topic alter {}",
+        operand_with(name, "--config deletion.protection=false")
     )]
     TopicProtected {
         /// The topic's name.
@@ -194,6 +196,11 @@ pub enum Rejection {
     /// The request is invalid or not allowed for its sender.
     #[error("invalid request: {0}")]
     Invalid(String),
+}
+
+impl Rejection {
+    /// Replaces the name of a topic that the caller may not describe. It is not a valid topic name.
+    pub const HIDDEN_TOPIC: &str = "<hidden>";
 }
 
 fn except(draining: &BrokerSet) -> String {

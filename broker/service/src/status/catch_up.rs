@@ -48,7 +48,7 @@ impl Broker {
     }
 
     /// Describes what the broker still waits for since its start; `None` once it has caught up. May block on a log's lock.
-    pub(super) fn catch_up_reason(&self) -> Option<String> {
+    pub(super) fn catch_up_reason(&self, names_topics: bool) -> Option<String> {
         let Progress { in_sync, lagging } = self.catch_up_progress()?;
         if lagging.is_empty() {
             if let Some(peer) = self.replicas().unconnected_peers(&self.metadata().image()).iter().next() {
@@ -60,12 +60,14 @@ impl Broker {
                 "catching up: this voter has a new data directory and has not regained its vote".into(),
             );
         }
+        let counts = format!("catching up: {in_sync} of {} replicas are in sync", in_sync + lagging.len());
+        if !names_topics {
+            return Some(counts);
+        }
         let logs = lagging.iter().filter_map(|partition| self.replicas().describe(*partition));
         let bytes: u64 = logs.map(|log| log.size_bytes).sum();
-        let (total, names) = (in_sync + lagging.len(), partition_list(&self.metadata().image(), &lagging));
-        Some(format!(
-            "catching up: {in_sync} of {total} replicas are in sync; waiting for {names} ({bytes} bytes so far)"
-        ))
+        let names = partition_list(&self.metadata().image(), &lagging);
+        Some(format!("{counts}; waiting for {names} ({bytes} bytes so far)"))
     }
 
     /// Returns the progress while the broker catches up, and records the moment when it is done.

@@ -15,7 +15,8 @@ pub(super) mod waiting;
 pub(super) mod watch;
 
 use super::{AdmissionError, Broker, Context};
-use crate::Access;
+use crate::{Access, ListenerPolicy};
+use cairn_access::AclMode;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_quorum::{QuorumLoss, QuorumView, Voter};
@@ -97,8 +98,20 @@ impl Broker {
 
     /// Why this broker is not ready; `None` when it is.
     pub async fn not_ready_reason(&self) -> Option<String> {
+        self.check_readiness(true).await
+    }
+
+    /// Like [`Self::not_ready_reason`], for a probe, which needs no login. It names topics only if every client of the listener may
+    /// describe them.
+    #[doc(hidden)]
+    pub async fn not_ready_reason_on(&self, listener: &ListenerPolicy) -> Option<String> {
+        let is_open = listener.auth.is_none() && self.security().state().acl_mode != AclMode::Enforce;
+        self.check_readiness(is_open).await
+    }
+
+    async fn check_readiness(&self, names_topics: bool) -> Option<String> {
         let broker = self.clone();
-        let check = move || broker.replicas().failure().or_else(|| broker.catch_up_reason());
+        let check = move || broker.replicas().failure().or_else(|| broker.catch_up_reason(names_topics));
         let checked = tokio::task::spawn_blocking(check).await;
         self.readiness()
             .not_ready_reason()

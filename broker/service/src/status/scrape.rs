@@ -152,7 +152,7 @@ impl Broker {
             ready: self.readiness().not_ready_reason().is_none()
                 && self.readiness().pending_stop_reason().is_none()
                 && status.failure.is_none()
-                && self.catch_up_reason().is_none(),
+                && self.catch_up_reason(false).is_none(),
             directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none()),
             has_quorum_contact: self.metadata().has_quorum_contact(),
             uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),

@@ -119,6 +119,7 @@ fn default_that_conflicts_with_a_topic_is_not_adopted() {
     assert!(
         cluster.state.topic_defaults.is_empty() && cluster.state.pending_defaults()[0].contains("topic-1")
     );
+    assert!(!cluster.state.pending_defaults_for(|_| false)[0].contains("topic-1"));
     alter(&mut cluster, 1, &[("flush.messages", "2")]);
     report(&mut cluster, 1, &conflicting);
     assert_eq!(config(&cluster, 1).durability, Durability::Async);
