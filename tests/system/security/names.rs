@@ -42,10 +42,10 @@ async fn group_descriptions_omit_topics_that_the_caller_may_not_describe() -> Re
                 format!("{:?}", kafka.call_extended(0, modern).await?),
             ];
             assert!(responses[..2].iter().all(|response| response.contains(TOPIC)), "{responses:#?}");
-            assert!(
-                responses.iter().all(|response| response.contains(SECRET) == is_allowed),
-                "{responses:#?}"
-            );
+            let [grpc, classic, modern] = responses.each_ref().map(|response| response.contains(SECRET));
+            assert_eq!([grpc, modern], [is_allowed; 2], "{responses:#?}");
+            // DescribeGroups shows no subscriptions to anyone while the group reconciles.
+            assert!(is_allowed || !classic, "{responses:#?}");
         }
     }
     Ok(())
