@@ -1,6 +1,7 @@
 //! Replication throttles, in virtual time.
 
 use super::{reassignment::reassign, *};
+use cairn_base::levels::FeatureLevel;
 use cairn_metadata::throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
 
 fn set_rate(cluster: &mut Cluster, broker: u32, name: &str, rate: Option<usize>) {
@@ -18,6 +19,7 @@ fn copies_share_the_rate_of_a_broker_until_it_is_removed() {
         (FOLLOWER_RATE, FOLLOWER_REPLICAS, [[2, 1], [3, 1]]),
     ] {
         let mut cluster = Cluster::start(3);
+        cluster.state.feature_level = FeatureLevel::LATEST;
         let partitions = [5, 6].map(|number| cluster.create(number, 1, &[(list, "*")]));
         for (partition, [from, _]) in partitions.into_iter().zip(copies) {
             if cluster.leader(partition) != from {
