@@ -2,17 +2,24 @@
 //! would act on, and fails requests instead of holding them.
 
 use super::{TIMEOUT, cairn, create_replicated, eventually, fixture, kafka::connect};
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use cairn_proto::kafka::{
-    ErrorCode, Request,
+    ErrorCode, ExtendedRequest, ExtendedResponse, Request,
+    consumer_group::ConsumerGroupHeartbeatRequest,
+    delete_groups::DeleteGroupsRequest,
     delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
+    describe_transactions::DescribeTransactionsRequest,
     find_coordinator::FindCoordinatorRequest,
     heartbeat::HeartbeatRequest,
     init_producer_id::InitProducerIdRequest,
+    join_group::JoinGroupRequest,
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+    offset_delete::OffsetDeleteRequest,
     offset_fetch::OffsetFetchRequest,
     offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic},
+    sync_group::SyncGroupRequest,
 };
+use cairn_proto::v1::{self, groups_client::GroupsClient};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     fixture::Fixture,
@@ -84,6 +91,13 @@ async fn wait_until_broker_1_serves(cluster: &Cluster) -> Result<()> {
     .await
 }
 
+async fn pause_other_brokers(cluster: &Cluster) -> Result<()> {
+    [2, 3].into_iter().try_for_each(|id| cluster.pause(id, true))?;
+    // A process does not stop at the instant of the signal.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Result<()> {
     let fixture = fixture()?;
@@ -97,9 +111,7 @@ async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Resu
     wait_until_broker_1_serves(&cluster).await?;
 
     let mut old_connection = connect(&cluster, 1).await?;
-    [2, 3].into_iter().try_for_each(|id| cluster.pause(id, true))?;
-    // A process does not stop at the instant of the signal.
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    pause_other_brokers(&cluster).await?;
     let codes = responses_from_memory(&cluster).await?;
     ensure!(codes == ([ErrorCode::NOT_LEADER_OR_FOLLOWER; 4], [ErrorCode::NOT_COORDINATOR; 2]), "{codes:?}");
 
@@ -115,4 +127,88 @@ async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Resu
 
     [2, 3].into_iter().try_for_each(|id| cluster.pause(id, false))?;
     wait_until_broker_1_serves(&cluster).await
+}
+
+async fn call_extended(cluster: &Cluster, request: impl Into<ExtendedRequest>) -> Result<ErrorCode> {
+    match connect(cluster, 1).await?.call_extended(0, request).await? {
+        ExtendedResponse::ConsumerGroupHeartbeat(response) => Ok(response.error_code),
+        ExtendedResponse::DescribeTransactions(response) => Ok(response.transaction_states[0].error_code),
+        other => bail!("unexpected response: {other:?}"),
+    }
+}
+
+/// Sends requests about an unknown group, member and transactional id, all at once. Returns for each whether broker 1
+/// responded that it is not the coordinator.
+async fn redirected_requests(cluster: &Cluster) -> Result<[(&'static str, bool); 9]> {
+    let groups = GroupsClient::connect(format!("http://{}", cluster.broker(1)?.grpc_address())).await?;
+    let join = JoinGroupRequest { group_id: "g".into(), member_id: "m".into(), ..Default::default() };
+    let sync = SyncGroupRequest { group_id: "g".into(), member_id: "m".into(), ..Default::default() };
+    let heartbeat = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        member_epoch: 1,
+        ..Default::default()
+    };
+    let native = v1::GroupHeartbeatRequest {
+        group: "g".into(),
+        member_id: "m".into(),
+        member_epoch: 1,
+        known_epoch: 1,
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 10_000,
+        topics: vec!["t".into()],
+        ..Default::default()
+    };
+    let reset = v1::CommitOffsetsRequest { group: "g".into(), ..Default::default() };
+    let commit = v1::CommitOffsetsRequest {
+        member_id: "m".into(),
+        member_epoch: 1,
+        commit_number: 1,
+        ..reset.clone()
+    };
+    let (join, sync, heartbeat, delete, delete_offsets, describe, native, commit, reset) = tokio::try_join!(
+        call(cluster, 5, join),
+        call(cluster, 3, sync),
+        call_extended(cluster, heartbeat),
+        call(cluster, 1, DeleteGroupsRequest { groups_names: vec!["g".into()] }),
+        call(cluster, 0, OffsetDeleteRequest { group_id: "g".into(), topics: Vec::new() }),
+        call_extended(cluster, DescribeTransactionsRequest { transactional_ids: vec!["x".into()] }),
+        async { anyhow::Ok(groups.clone().heartbeat(native).await?.into_inner().error()) },
+        async { anyhow::Ok(groups.clone().commit_offsets(commit).await?.into_inner().error()) },
+        async { anyhow::Ok(groups.clone().commit_offsets(reset).await?.into_inner().error()) },
+    )?;
+    let (kafka, grpc) = (ErrorCode::NOT_COORDINATOR, v1::ErrorCode::NotCoordinator);
+    Ok([
+        ("join", join.error_code == kafka),
+        ("sync", sync.error_code == kafka),
+        ("consumer heartbeat", heartbeat == kafka),
+        ("group deletion", delete.results[0].error_code == kafka),
+        ("offset deletion", delete_offsets.error_code == kafka),
+        ("transaction description", describe == kafka),
+        ("native heartbeat", native == grpc),
+        ("commit", commit == grpc),
+        ("reset", reset == grpc),
+    ])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cut_off_coordinator_redirects_requests_that_need_no_write() -> Result<()> {
+    let fixture = fixture()?;
+    let cluster = start(&fixture, 3)?;
+    for (key_type, topic) in [(0, "__consumer_offsets"), (1, "__transaction_state")] {
+        call(&cluster, 3, FindCoordinatorRequest { key: "g".into(), key_type, ..Default::default() }).await?;
+        run(&cluster, &format!("topic reassign {topic} --replicas 1,2,3")).await?;
+    }
+    eventually("broker 1 is the coordinator", async || {
+        run(&cluster, "topic elect-leaders").await?;
+        let requests = redirected_requests(&cluster).await?;
+        ensure!(requests.iter().all(|(_, is_redirected)| !is_redirected), "{requests:?}");
+        Ok(Some(()))
+    })
+    .await?;
+
+    pause_other_brokers(&cluster).await?;
+    let requests = redirected_requests(&cluster).await?;
+    ensure!(requests.iter().all(|(_, is_redirected)| *is_redirected), "{requests:?}");
+    [2, 3].into_iter().try_for_each(|id| cluster.pause(id, false))
 }

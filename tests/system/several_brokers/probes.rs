@@ -186,6 +186,22 @@ async fn safe_to_stop_notices_a_frozen_peer_before_the_metadata_does() -> Result
     wait_until_ok(&cluster, 1, "/safe-to-stop?allow-downtime=true").await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_broker_does_not_lead_before_the_configured_delay() -> Result<()> {
+    let fixture = fixture()?;
+    let options = ClusterOptions::of(3).expecting_warnings().argument("--preferred-leader-delay-ms", "1h");
+    let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
+    let client = cluster.client().await?;
+    create_replicated(&client, "orders", 3).await?;
+    block_in_place(|| cluster.stop(3).and_then(|()| cluster.start_one(3)))?;
+    wait_until_ok(&cluster, 3, "/readyz").await?;
+    // With the default delay of 5 s, leadership would return within this time.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    let partitions = client.admin().describe_topic("orders").await?.partitions;
+    assert!(partitions.iter().all(|partition| partition.leader != Some(3)), "{partitions:?}");
+    Ok(())
+}
+
 async fn wait_until_logged(cluster: &Cluster, broker: u8, text: &str) -> Result<()> {
     eventually(text, async || Ok(cluster.broker(broker)?.output().contains(text).then_some(()))).await
 }

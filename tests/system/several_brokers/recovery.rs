@@ -329,6 +329,32 @@ async fn election_waits_for_an_intact_broker_and_chooses_its_unassigned_log() ->
     expect_values(&wait_until_healthy(&cluster).await?, "t", &["early", "late"]).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn election_waits_for_the_missing_directory_of_an_intact_broker() -> Result<()> {
+    let fixture = fixture()?;
+    let mut options = ClusterOptions::of(3).expecting_warnings();
+    options.expected_warnings.extend(["disk_failed".into(), "replica_offline".into()]);
+    let mut cluster = Cluster::stopped(&fixture, &options)?;
+    let (extra, away) = (fixture.path().join("second-disk"), fixture.path().join("away"));
+    cluster.set_command(2, cluster.command_of(2)?.argument("--extra-data-dirs").argument(&extra))?;
+    cluster.start_all()?;
+    move_unseen_and_lose_the_quorum(&mut cluster).await?;
+    recover(&cluster, 3, &["--intact", "2", "--accept-data-loss"])?.expect_code(0)?;
+    fs::rename(&extra, &away)?;
+    cluster.start_all()?;
+    let client = cluster.client().await?;
+    eventually("a log of the first directory is elected", async || {
+        let partitions = client.admin().describe_topic("t").await?.partitions;
+        Ok(partitions.iter().any(|partition| partition.leader.is_some()).then_some(()))
+    })
+    .await?;
+    wait_for_status(&cluster, 3, &["the quorum recovery waits for broker 2"]).await?;
+    cluster.kill(2)?;
+    fs::rename(&away, &extra)?;
+    cluster.start_one(2)?;
+    expect_values(&wait_until_healthy(&cluster).await?, "t", &["early", "late"]).await
+}
+
 /// Recovers without broker 2, which has the only records and returns after the election.
 async fn miss_the_election(cluster: &mut Cluster) -> Result<()> {
     move_unseen_and_lose_the_quorum(cluster).await?;

@@ -2,6 +2,7 @@
 
 use super::{Scenario, written};
 use anyhow::Result;
+use std::time::Duration;
 
 #[tokio::test]
 async fn deletion_directly_after_a_commit_removes_its_records() -> Result<()> {
@@ -26,4 +27,19 @@ async fn deletion_reports_a_transaction_that_stays_open() -> Result<()> {
     assert!(error.to_string().contains("a transaction is open"), "{error}");
     transaction.commit().await?;
     super::expect_committed(&scenario.client, &["a"]).await
+}
+
+#[tokio::test]
+async fn deletion_waits_for_a_transaction_that_ends_soon() -> Result<()> {
+    let scenario = Scenario::start().await?;
+    let (mut producer, admin) = (scenario.producer("id").await?, scenario.client.admin());
+    let transaction = written(&mut producer, &["a"]).await?;
+    let commit = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        transaction.commit().await
+    };
+    let (start, committed) = tokio::join!(admin.delete_records("out", 0, Some(1)), commit);
+    committed?;
+    assert_eq!(start?, 1);
+    Ok(())
 }

@@ -86,9 +86,3 @@ fn the_same_seed_gives_the_same_trace() {
         assert_eq!(run(), run(), "seed {seed}");
     }
 }
-
-/// With this seed, a follower's disk fails after its log was truncated in memory.
-#[test]
-fn high_watermark_follows_a_truncation_that_fails_midway() {
-    simulate(70_420, &Scenario::default()).unwrap_or_else(|failure| panic!("{failure}"));
-}

@@ -2,6 +2,10 @@
 //! deleted them.
 
 use super::*;
+use cairn_disk::{
+    DiskError, DiskErrorKind,
+    testing::{DiskOp, HookedDisk},
+};
 
 /// One of three replicas stops early, and becomes the sole leader once the others are gone. Returns one of those
 /// others, which has records up to offset 6 and has deleted those below `deleted_to`.
@@ -84,4 +88,47 @@ fn replacement_of_a_formerly_complete_log_is_suspect_until_it_is_in_sync() {
     cluster.advance_time(Duration::from_secs(2));
     assert!(cluster.record(partition).isr.contains(BrokerId(follower)));
     assert_eq!(suspects(&cluster), []);
+}
+
+#[test]
+fn high_watermark_follows_a_truncation_that_fails_midway() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create(5, 3, &[("min.insync.replicas", "1")]);
+    let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
+    let (long, short) = (others[0], others[1]);
+    let is_failing = Arc::new(AtomicBool::new(false));
+    let fails = Arc::clone(&is_failing);
+    // A truncation syncs the directory after it has lowered the log end.
+    cluster.disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
+        if step != DiskOp::SyncDir || !fails.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (path, detail) = (path.to_path_buf(), "on purpose".into());
+        Err(DiskError { kind: DiskErrorKind::Failed, operation: "sync", path, detail })
+    });
+    cluster.kill(long);
+    cluster.fence(long);
+    cluster.boot(long);
+    cluster.disk = OsDisk::shared();
+    for stopped in [short, leader] {
+        cluster.produce(partition, Acks::All, batch(&["a"]));
+        cluster.advance_time(Duration::from_secs(2));
+        if stopped == leader {
+            assert_eq!(cluster.ends(long, partition), [2, 2, 2]);
+            cluster.fence(long);
+        }
+        cluster.kill(stopped);
+        cluster.fence(stopped);
+    }
+    cluster.boot(short);
+    let (partition_epoch, replica) = (cluster.record(partition).partition_epoch, BrokerId(short));
+    cluster
+        .propose(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
+        .expect("the loss is accepted");
+    cluster.unfence(long);
+    cluster.connect(short, long);
+    is_failing.store(true, Ordering::Relaxed);
+    cluster.run_until_idle();
+    let status = cluster.status(long, partition);
+    assert_eq!((status.log_end, status.high_watermark), (Offset(1), Offset(1)));
 }
