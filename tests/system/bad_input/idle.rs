@@ -56,8 +56,14 @@ async fn ten_thousand_idle_connections() -> Result<()> {
     let connections = connections();
     println!("{connections} connections");
     let connections_max = connections.to_string();
-    // These connections do not answer keepalive pings, so the broker must not send any.
-    let arguments = ["--connections-max", &connections_max, "--keepalive-interval-ms", "3600000"];
+    // These connections do not answer keepalive pings, so the broker must not send any. On a slow machine, a handshake
+    // timeout would free a slot too early.
+    let arguments = [
+        "--connections-max",
+        &connections_max,
+        "--keepalive-interval-ms=3600000",
+        "--handshake-timeout-ms=10m",
+    ];
     let server = TestServer::start_with(&arguments).await?;
     let before = anonymous_bytes(server.broker.id())?;
     let mut opening = JoinSet::new();
