@@ -55,6 +55,7 @@ fn code(result: Result<(), LogDirError>) -> ErrorCode {
         Ok(()) => ErrorCode::NONE,
         Err(LogDirError::UnknownDirectory) => ErrorCode::LOG_DIR_NOT_FOUND,
         Err(LogDirError::FailedDirectory) => ErrorCode::KAFKA_STORAGE_ERROR,
+        Err(LogDirError::UnknownPartition) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         // Kafka's tool retries this code until a reassignment has created the replica.
         Err(LogDirError::NoReplica) => ErrorCode::REPLICA_NOT_AVAILABLE,
         Err(LogDirError::NeedsMove) => ErrorCode::POLICY_VIOLATION,

@@ -37,7 +37,7 @@ fn check(update: &FeatureUpdate, level: FeatureLevel) -> Result<(), ApiError> {
         _ if !(1..=3).contains(&update.upgrade_type) => {
             format!("unknown upgrade type {}", update.upgrade_type)
         }
-        _ if wanted == current => return Ok(()),
+        Some(_) if wanted == current => return Ok(()),
         None => format!("Cairn has no feature {name:?}"),
         Some(_) if wanted < current => {
             format!("{name} is at version {current}, and Cairn cannot downgrade a feature")

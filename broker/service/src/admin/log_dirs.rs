@@ -13,6 +13,8 @@ pub enum LogDirError {
     UnknownDirectory,
     /// The directory has failed or is offline.
     FailedDirectory,
+    /// The cluster has no such partition.
+    UnknownPartition,
     /// This broker has no replica of the partition, at least not yet.
     NoReplica,
     /// The replica is in another directory, and stays there.
@@ -46,7 +48,8 @@ impl Broker {
             let named = image.topic_by_name(name).zip(u32::try_from(index).ok());
             let id = named
                 .map(|(topic, index)| TopicPartition { topic: topic.id, partition: PartitionIndex(index) });
-            match id.and_then(|id| self.replicas().directory_of(id)) {
+            let id = id.filter(|id| image.partition(*id).is_some()).ok_or(LogDirError::UnknownPartition)?;
+            match self.replicas().directory_of(id) {
                 None => Err(LogDirError::NoReplica),
                 Some(current) if current == position => Ok(()),
                 Some(_) => Err(LogDirError::NeedsMove),

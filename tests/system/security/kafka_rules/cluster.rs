@@ -50,6 +50,7 @@ pub(super) fn rules(name: &str) -> Vec<Rule> {
 #[tokio::test]
 async fn config_resources_include_only_topics_that_the_user_may_describe() -> Result<()> {
     let secured = Secured::start(&[]).await?;
+    secured.admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let mut connection = secured.user_kafka().await?;
     let needs: Needs = [(DescribeConfigs, Pattern::cluster()), (Describe, Pattern::topic(TOPIC))].into();
     let is_hidden = async || {
