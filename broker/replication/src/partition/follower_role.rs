@@ -98,6 +98,11 @@ impl Partition {
         effects.run();
     }
 
+    /// Records whether the log is suspect and the partition can do without its records.
+    pub(crate) fn set_dispensable(&self, is_dispensable: bool) {
+        self.state.lock().suspect.is_dispensable = is_dispensable;
+    }
+
     /// Whether this broker already follows in this leader epoch or a later one.
     pub(crate) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&self.state.lock().role, Role::Follower(followed) if followed.state.leader_epoch >= epoch)
@@ -184,7 +189,10 @@ impl Partition {
         match push {
             Push::Records(pushed) => {
                 let (start, end) = (log.start(), log.end());
-                if !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below) {
+                let must_discard = self.state.lock().suspect.must_discard(&pushed, start == end);
+                if !must_discard
+                    && !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below)
+                {
                     log.set_cleaning(pushed.cleaning);
                     return self.apply_records(log, &follower, pushed, effects);
                 }

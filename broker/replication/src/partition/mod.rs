@@ -22,6 +22,7 @@ pub(crate) use streams::SendOutcome;
 
 use crate::{
     DeleteRecordsError, FetchError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
+    protocol::floor::SuspectLog,
     stream::{handles::PartitionHandle, receiver, registry, sender},
     traffic::PartitionTraffic,
 };
@@ -63,6 +64,7 @@ struct State {
     /// The high watermark when this broker last stopped leading or following, or the stored one. Clients that saw it
     /// must not see it fall.
     last_high_watermark: Offset,
+    suspect: SuspectLog,
     settings: Arc<Settings>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
@@ -171,7 +173,8 @@ impl Partition {
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
-        let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
+        let suspect = SuspectLog::default();
+        let state = State { role, last_high_watermark, suspect, settings, acks, outbox, fetches };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);

@@ -6,6 +6,7 @@
 use super::{leader::LeaderState, messages::PushedRecords};
 use crate::setup::is_planted;
 use cairn_base::ids::Offset;
+use cairn_record::Batch;
 
 impl LeaderState {
     /// Returns the least checkpointed `compacted_to` of all assigned replicas, in sync or not. `own` is the leader's. A follower
@@ -34,6 +35,30 @@ pub(crate) fn may_have_missed_tombstones(
     !records.is_empty()
         && dropped_below > own_dropped_below
         && records.end < dropped_below.min(pushed.high_watermark)
+}
+
+/// Protects a suspect log, which may come from a backup, without relying on the leader's bound. That bound is too low on a
+/// leader that copied its log and restarted before compacting it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SuspectLog {
+    /// The log is suspect, and the partition can do without its records.
+    pub(crate) is_dispensable: bool,
+    /// This process has replicated all of the log's records.
+    was_empty: bool,
+}
+
+impl SuspectLog {
+    /// Returns whether the follower must discard its records, because compaction has removed some of those that follow them.
+    pub(crate) fn must_discard(&mut self, pushed: &PushedRecords, is_empty: bool) -> bool {
+        self.was_empty |= is_empty;
+        if !self.is_dispensable || self.was_empty {
+            return false;
+        }
+        let mut rest = pushed.batches.clone();
+        let batches = std::iter::from_fn(|| Batch::split_first(&mut rest).ok().flatten());
+        let records: i64 = batches.map(|batch| i64::from(batch.header().record_count)).sum();
+        records < pushed.next_offset.get() - pushed.from.get()
+    }
 }
 
 /// Checks that the pieces of one repair fit together. A piece from a log that is compacted further than the source of an earlier

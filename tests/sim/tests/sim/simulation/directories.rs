@@ -41,3 +41,9 @@ fn finds_a_missing_directory_that_is_forgotten() {
 fn finds_a_returned_directory_that_is_distrusted() {
     assert_found(|options| options.store.planted_bug = Some(StoreBug::ReturnedDirectoryDistrusted));
 }
+
+/// With this seed, a log returns from a backup to a leader that has forgotten which tombstones were dropped.
+#[test]
+fn restored_log_does_not_revive_a_deleted_key() {
+    simulate(80_420, &scenario()).unwrap_or_else(|failure| panic!("{failure}"));
+}
