@@ -201,11 +201,6 @@ impl Reconciler {
             return;
         };
         replica.configure(settings);
-        replica.set_dispensable(
-            self.suspect.contains(&partition.log)
-                && self.may_start_empty(partition)
-                && partition.leader.is_some_and(|leader| !partition.unfit.contains(leader)),
-        );
         if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {

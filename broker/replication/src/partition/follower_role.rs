@@ -4,7 +4,6 @@
 use super::{Effects, Partition, ReadView, ReceiverQueue, Role, State, leave_role};
 use crate::{
     protocol::{
-        floor::may_have_missed_tombstones,
         follower::{FollowerState, Truncation},
         messages::{Position, PositionRejection, Push, PushedRecords, StreamId},
     },
@@ -98,11 +97,6 @@ impl Partition {
         effects.run();
     }
 
-    /// Records whether the log is suspect and the partition can do without its records.
-    pub(crate) fn set_dispensable(&self, is_dispensable: bool) {
-        self.state.lock().suspect.is_dispensable = is_dispensable;
-    }
-
     /// Whether this broker already follows in this leader epoch or a later one.
     pub(crate) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
         matches!(&self.state.lock().role, Role::Follower(followed) if followed.state.leader_epoch >= epoch)
@@ -182,17 +176,17 @@ impl Partition {
     pub(crate) fn apply_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
         let Some(log) = &self.log else { return false };
         let _appending = self.appending.lock();
-        let follower = match &self.state.lock().role {
-            Role::Follower(followed) if followed.state.expects(push.stream_id()) => followed.state.clone(),
+        let (start, end) = (log.start(), log.end());
+        let follower = match &mut self.state.lock().role {
+            Role::Follower(followed) if followed.state.expects(push.stream_id()) => {
+                followed.state.was_empty |= start == end;
+                followed.state.clone()
+            }
             _ => return false,
         };
         match push {
             Push::Records(pushed) => {
-                let (start, end) = (log.start(), log.end());
-                let must_discard = self.state.lock().suspect.must_discard(&pushed, start == end);
-                if !must_discard
-                    && !may_have_missed_tombstones(&pushed, start..end, log.cleaning().dropped_below)
-                {
+                if !follower.may_miss_tombstones(self.shared.broker, &pushed) {
                     log.set_cleaning(pushed.cleaning);
                     return self.apply_records(log, &follower, pushed, effects);
                 }

@@ -22,12 +22,11 @@ pub(crate) use streams::SendOutcome;
 
 use crate::{
     DeleteRecordsError, FetchError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
-    protocol::floor::SuspectLog,
     stream::{handles::PartitionHandle, receiver, registry, sender},
     traffic::PartitionTraffic,
 };
 use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
-use cairn_storage::{Log, LogOptions, StoreFailure};
+use cairn_storage::{Cleaning, Log, LogOptions, StoreFailure};
 use follower_role::FollowerRole;
 use leader_role::LeaderRole;
 use parking_lot::{Mutex, MutexGuard};
@@ -64,7 +63,6 @@ struct State {
     /// The high watermark when this broker last stopped leading or following, or the stored one. Clients that saw it
     /// must not see it fall.
     last_high_watermark: Offset,
-    suspect: SuspectLog,
     settings: Arc<Settings>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
@@ -141,6 +139,10 @@ impl Partition {
         shared: Arc<SharedState>,
     ) -> Self {
         log.set_options(settings.log.clone());
+        if settings.log.compaction.is_some() {
+            // Any part of the log may be a copy from a replica that had dropped tombstones.
+            log.set_cleaning(Cleaning { dropped_below: log.end(), ..Cleaning::default() });
+        }
         Self::with_role(id, log.id(), Some(log), settings, shared, Role::Idle)
     }
 
@@ -173,8 +175,7 @@ impl Partition {
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
-        let suspect = SuspectLog::default();
-        let state = State { role, last_high_watermark, suspect, settings, acks, outbox, fetches };
+        let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);

@@ -3,9 +3,9 @@
 //! A replica that has a value and misses its tombstone would serve the value again. So a tombstone stays until every assigned
 //! replica has durably removed what it deletes, and a replica that the floor did not wait for starts again from empty.
 
-use super::{leader::LeaderState, messages::PushedRecords};
+use super::{follower::FollowerState, leader::LeaderState, messages::PushedRecords};
 use crate::setup::is_planted;
-use cairn_base::ids::Offset;
+use cairn_base::ids::{BrokerId, Offset};
 use cairn_record::Batch;
 
 impl LeaderState {
@@ -21,44 +21,25 @@ impl LeaderState {
     }
 }
 
-/// Returns whether a follower's log may hold values whose tombstones its leader no longer has. That happens to a log from a
-/// rolled-back disk, and to one that was left over when its replica was removed and added again.
-///
-/// `records` is the follower's range of offsets, and `own_dropped_below` its own `dropped_below`. A log that was empty when it learned the
-/// leader's bound has received no such values. A log that holds everything committed never qualifies.
-pub(crate) fn may_have_missed_tombstones(
-    pushed: &PushedRecords,
-    records: std::ops::Range<Offset>,
-    own_dropped_below: Offset,
-) -> bool {
-    let dropped_below = pushed.cleaning.dropped_below;
-    !records.is_empty()
-        && dropped_below > own_dropped_below
-        && records.end < dropped_below.min(pushed.high_watermark)
-}
-
-/// Protects a suspect log, which may come from a backup, without relying on the leader's bound. That bound is too low on a
-/// leader that copied its log and restarted before compacting it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SuspectLog {
-    /// The log is suspect, and the partition can do without its records.
-    pub(crate) is_dispensable: bool,
-    /// This process has replicated all of the log's records.
-    was_empty: bool,
-}
-
-impl SuspectLog {
-    /// Returns whether the follower must discard its records, because compaction has removed some of those that follow them.
-    pub(crate) fn must_discard(&mut self, pushed: &PushedRecords, is_empty: bool) -> bool {
-        self.was_empty |= is_empty;
-        if !self.is_dispensable || self.was_empty {
-            return false;
-        }
-        let mut rest = pushed.batches.clone();
-        let batches = std::iter::from_fn(|| Batch::split_first(&mut rest).ok().flatten());
-        let records: i64 = batches.map(|batch| i64::from(batch.header().record_count)).sum();
-        records < pushed.next_offset.get() - pushed.from.get()
+impl FollowerState {
+    /// Returns whether the push may skip the tombstone for a value in the log of `broker`. That happens to a log from a rolled-back
+    /// disk, and to one that was left over when its replica was removed and added again.
+    pub(crate) fn may_miss_tombstones(&self, broker: BrokerId, pushed: &PushedRecords) -> bool {
+        // The high watermark alone does not decide this: it is too low on a leader that has just restarted.
+        let is_relied_on = self.next_offset >= pushed.high_watermark
+            && (self.isr.contains(broker) || self.elr.contains(broker));
+        self.next_offset < pushed.cleaning.dropped_below
+            && !self.was_empty
+            && !is_relied_on
+            && skips_offsets(pushed)
     }
+}
+
+fn skips_offsets(pushed: &PushedRecords) -> bool {
+    let mut rest = pushed.batches.clone();
+    let batches = std::iter::from_fn(|| Batch::split_first(&mut rest).ok().flatten());
+    let records: i64 = batches.map(|batch| i64::from(batch.header().record_count)).sum();
+    records < pushed.next_offset.get() - pushed.from.get()
 }
 
 /// Checks that the pieces of one repair fit together. A piece from a log that is compacted further than the source of an earlier

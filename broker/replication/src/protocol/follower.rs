@@ -13,6 +13,9 @@ pub(crate) struct FollowerState {
     pub(crate) leader_epoch: LeaderEpoch,
     /// The committed ISR.
     pub(crate) isr: BrokerSet,
+    pub(super) elr: BrokerSet,
+    /// The log was empty in this leader epoch. Removing a replica ends the epoch, so the cleaning floor has waited for it since.
+    pub(crate) was_empty: bool,
     pub(crate) durability: Durability,
     is_below_min_isr: bool,
     /// Leader epochs that began with a recorded loss.
@@ -44,6 +47,8 @@ impl FollowerState {
             leader: record.leader?,
             leader_epoch: record.leader_epoch,
             isr: record.isr.clone(),
+            elr: record.elr.clone(),
+            was_empty: false,
             durability: record.durability,
             is_below_min_isr: is_below_min_isr(record),
             losses: record.loss_events.iter().map(|event| event.leader_epoch).collect(),
@@ -57,6 +62,7 @@ impl FollowerState {
     /// Applies a change of the partition record within the same leader epoch.
     pub(crate) fn update_metadata(&mut self, record: &PartitionRecord) {
         self.isr = record.isr.clone();
+        self.elr = record.elr.clone();
         self.durability = record.durability;
         self.is_below_min_isr = is_below_min_isr(record);
     }

@@ -121,10 +121,14 @@ impl CleaningOffsets {
             return false;
         }
         // Before the floor: a reader that misses a tombstone must find the bound raised.
-        self.dropped_below.store(dropped_below.get(), Ordering::Release);
+        self.raise_dropped(dropped_below);
         self.floor.store(cleaning.floor.get(), Ordering::Release);
         self.target.store(cleaning.target.get(), Ordering::Release);
         true
+    }
+
+    pub(crate) fn raise_dropped(&self, to: Offset) {
+        self.dropped_below.fetch_max(to.get(), Ordering::AcqRel);
     }
 
     pub(crate) fn limit_dropped(&self, end: Offset) {

@@ -8,6 +8,8 @@ fn follower(losses: &[i32]) -> FollowerState {
         leader: BrokerId(1),
         leader_epoch: LeaderEpoch(6),
         isr: BrokerSet::one(BrokerId(1)),
+        elr: BrokerSet::default(),
+        was_empty: false,
         durability: Durability::Fsync,
         is_below_min_isr: false,
         losses: losses.iter().copied().map(LeaderEpoch).collect(),

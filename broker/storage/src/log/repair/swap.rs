@@ -78,6 +78,8 @@ impl Repair {
                     detail: "the log's last batch is missing".into(),
                 });
             }
+            // The source may have received a higher floor than this log, but none above this log's own report.
+            log.core.cleaning.raise_dropped(state.compacted_end());
             self.replace(&mut state, indexes);
         }
         // Compaction may have skipped the corrupt part.

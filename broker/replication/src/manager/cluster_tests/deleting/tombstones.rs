@@ -75,6 +75,17 @@ impl Scenario {
         self.cluster.run_until_idle();
     }
 
+    /// Starts a broker that still has the value. It acts on its first image only after it is assigned again.
+    fn add_left_over(&mut self, broker: u32, replicas: &[u32]) {
+        let epoch = self.cluster.start_fenced(broker);
+        let member = self.cluster.members.remove(&broker).expect("it runs");
+        self.cluster.propose(Command::UnfenceBroker { broker: BrokerId(broker), epoch }).expect("unfenced");
+        self.reassign(replicas);
+        self.cluster.members.insert(broker, member);
+        self.cluster.apply_images();
+        self.assert_holds(&[broker], &VALUE);
+    }
+
     #[track_caller]
     fn assert_holds(&self, brokers: &[u32], expected: &[Option<&str>]) {
         for broker in brokers {
@@ -149,14 +160,7 @@ fn replica_that_is_removed_and_added_again_while_absent_starts_from_empty() {
     scenario.reassign(&[leader, other, added]);
     scenario.idle();
     scenario.assert_gone_everywhere();
-    // It registers, and acts on its first image only after it is assigned again.
-    let epoch = scenario.cluster.start_fenced(absent);
-    let member = scenario.cluster.members.remove(&absent).expect("it runs");
-    scenario.cluster.propose(Command::UnfenceBroker { broker: BrokerId(absent), epoch }).expect("unfenced");
-    scenario.reassign(&[leader, other, absent]);
-    scenario.cluster.members.insert(absent, member);
-    scenario.cluster.apply_images();
-    scenario.assert_holds(&[absent], &VALUE);
+    scenario.add_left_over(absent, &[leader, other, absent]);
     scenario.cluster.connect(leader, absent);
     scenario.idle();
     assert!(scenario.replicas().contains(&absent));
@@ -189,6 +193,31 @@ fn rolled_back_replica_starts_from_empty_also_after_all_brokers_restarted() {
     scenario.assert_holds(&[restored], &VALUE);
     scenario.idle();
     scenario.assert_gone_everywhere();
+}
+
+/// No running broker has seen a cleaning floor, and the leader has never compacted its own copy.
+#[test]
+fn left_over_replica_starts_from_empty_under_a_leader_that_copied_its_log_and_restarted() {
+    let mut scenario = Scenario::new(4);
+    let [first, other, absent] = scenario.replicas()[..] else { panic!("three replicas") };
+    let leader = (1..=4).find(|broker| !scenario.replicas().contains(broker)).expect("a fourth broker");
+    scenario.stop(absent);
+    scenario.delete_key();
+    scenario.reassign(&[first, other]);
+    scenario.idle();
+    scenario.assert_gone_everywhere();
+    scenario.reassign(&[leader, first]);
+    scenario.cluster.advance_time(Duration::from_millis(500));
+    scenario.stop(first);
+    scenario.stop(leader);
+    scenario.cluster.boot(leader);
+    scenario.cluster.advance_time(Duration::from_millis(500));
+    assert_eq!(scenario.cluster.record(scenario.partition).leader, Some(BrokerId(leader)));
+    scenario.add_left_over(absent, &[leader, first, absent]);
+    scenario.cluster.connect(leader, absent);
+    scenario.cluster.advance_time(Duration::from_millis(500));
+    assert!(scenario.cluster.record(scenario.partition).isr.contains(BrokerId(absent)));
+    scenario.assert_holds(&[leader, absent], &NOTHING);
 }
 
 #[test]
