@@ -5,10 +5,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Longer than any process runs. Caps application-supplied durations, which could overflow an `Instant`.
 pub(crate) const FOREVER: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// Returns the monotonic time, used for all timeouts and deadlines.
-#[expect(clippy::disallowed_methods, reason = "this is the library's clock")]
+/// Returns the monotonic time, used for all timeouts and deadlines. It comes from Tokio, so that deadlines and timers
+/// agree when a test pauses the runtime's clock.
 pub(crate) fn now() -> Instant {
-    Instant::now()
+    tokio::time::Instant::now().into_std()
 }
 
 /// Returns the deadline that is `wait` from now.

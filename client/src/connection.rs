@@ -344,9 +344,10 @@ mod tests {
 
     #[tokio::test]
     async fn refused_connection_is_classified_as_not_sent() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        // A socket that does not listen refuses connections, and keeps other tests from taking its port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
         let channel =
             Connections::new("test".to_owned(), Timeouts::default(), Security::default(), Handle::current())
                 .channel(&address)

@@ -38,7 +38,8 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{future::pending, time::Instant};
+    use std::future::pending;
+    use tokio::time::Instant;
 
     const SHORT: Duration = Duration::from_millis(20);
 
@@ -50,22 +51,21 @@ mod tests {
         outcome
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn hanging_attempt_does_not_block_later_ones() {
-        #[expect(clippy::disallowed_methods, reason = "a test of real time")]
         let started = Instant::now();
         let attempts = [attempt(u64::MAX, Ok(1)), attempt(0, Err("refused")), attempt(0, Ok(3))];
         assert_eq!(first_success(attempts, SHORT).await, Ok(3));
-        assert!(started.elapsed() < Duration::from_secs(2));
+        assert!(started.elapsed() < 2 * SHORT);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn slow_first_attempt_can_still_win() {
         let attempts = [attempt(40, Ok(1)), attempt(u64::MAX, Ok(2))];
         assert_eq!(first_success(attempts, SHORT).await, Ok(1));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn all_errors_are_returned_when_every_attempt_fails() {
         let attempts = [attempt(30, Err("a")), attempt(0, Err("b")), attempt(0, Err("c"))];
         assert_eq!(first_success(attempts, SHORT).await, Err(vec!["b", "c", "a"]));

@@ -1,13 +1,13 @@
 //! Connecting and admin calls: errors name the problem and the remedy, and a lost response is not treated as a
 //! rejection.
 
-use crate::fake::FakeBroker;
+use crate::fake::{FakeBroker, unique_address};
 use cairn_client::{AdminError, Client, ConnectError, NewTopic, OffsetAt, Record, TopicAlteration};
 use cairn_proto::v1::{BrokerStatus, StatusResponse};
 use std::time::Duration;
 
 fn closed_port() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = std::net::TcpListener::bind(unique_address()).unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
@@ -125,6 +125,7 @@ async fn added_partition_is_usable_immediately() {
 #[tokio::test]
 async fn broker_without_grpc_address_is_named_and_not_reported_silent() {
     let broker = FakeBroker::start(&[]);
+    let _clock = broker.drive_clock();
     let controller = BrokerStatus { broker_id: 7, ..BrokerStatus::default() };
     broker.state.lock().status =
         StatusResponse { controller: 7, brokers: vec![controller], ..StatusResponse::default() };
@@ -141,6 +142,7 @@ async fn broker_without_grpc_address_is_named_and_not_reported_silent() {
 #[tokio::test]
 async fn describe_topic_reports_unresponsive_leader() {
     let mut brokers = FakeBroker::cluster(2, &[("t", 2)]);
+    let _clock = brokers[0].drive_clock();
     brokers[0].move_leader("t", 1, 1);
     let client = Client::connect(brokers[1].address()).await.unwrap();
     let admin = client.admin();
@@ -157,8 +159,9 @@ async fn describe_topic_reports_unresponsive_leader() {
 #[tokio::test]
 async fn change_without_response_has_unknown_outcome() {
     let broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client =
-        Client::builder(broker.address()).request_timeout(Duration::from_millis(100)).build().await.unwrap();
+        Client::builder(broker.address()).request_timeout(Duration::from_millis(300)).build().await.unwrap();
     let lost = client.admin().delete_records("t", 0, None).await.unwrap_err();
     assert!(matches!(lost, AdminError::OutcomeUnknown { .. }) && !lost.retryable(), "{lost}");
     assert!(

@@ -4,20 +4,12 @@
 use crate::fake::{FakeBroker, Fault};
 use cairn_client::{Client, Delivery, Record, StartAt};
 use cairn_proto::v1::ErrorCode;
-use std::{
-    net::TcpListener,
-    time::{Duration, Instant},
-};
-use tokio::time::timeout;
+use std::{net::TcpListener, time::Duration};
+use tokio::time::{Instant, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay that the client may add to the cluster's election time.
 const FAILOVER_DELAY_MAX: Duration = Duration::from_millis(400);
-
-#[expect(clippy::disallowed_methods, reason = "tests of real time")]
-fn now() -> Instant {
-    Instant::now()
-}
 
 fn addresses(brokers: &[FakeBroker]) -> String {
     brokers.iter().map(FakeBroker::address).collect::<Vec<_>>().join(",")
@@ -71,6 +63,7 @@ async fn sends_stay_ordered_and_unique_across_leader_changes() {
 #[tokio::test]
 async fn routing_update_cancels_backoff() {
     let mut brokers = FakeBroker::cluster(3, &[("t", 1)]);
+    let _clock = brokers[0].drive_clock();
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
@@ -78,7 +71,7 @@ async fn routing_update_cancels_backoff() {
     let delivery = producer.send(record(1)).await.unwrap();
     // Long enough for the backoff to grow.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    let moved = now();
+    let moved = Instant::now();
     brokers[1].move_leader("t", 0, 2);
     assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
     assert!(moved.elapsed() < FAILOVER_DELAY_MAX, "{:?}", moved.elapsed());
@@ -88,6 +81,7 @@ async fn routing_update_cancels_backoff() {
 #[tokio::test]
 async fn leader_hint_is_followed_immediately() {
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
+    let _clock = brokers[0].drive_clock();
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
@@ -96,7 +90,7 @@ async fn leader_hint_is_followed_immediately() {
     // The broker pushes no updates, so only the hint names the new leader.
     brokers[0].state.lock().mute_watches = true;
     brokers[0].move_leader("t", 0, 1);
-    let moved = now();
+    let moved = Instant::now();
     let delivery = producer.send(record(1)).await.unwrap();
     assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
     assert_eq!(timeout(TIMEOUT, consumer.next_record()).await.unwrap().unwrap().unwrap().offset, 1);
@@ -107,13 +101,14 @@ async fn leader_hint_is_followed_immediately() {
 #[tokio::test]
 async fn producer_leaves_silent_leader_after_leader_change() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
+    let _clock = brokers[0].drive_clock();
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
     brokers[0].state.lock().silent.insert(0);
     let delivery = producer.send(record(1)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(50)).await;
-    let moved = now();
+    let moved = Instant::now();
     brokers[0].move_leader("t", 0, 1);
     assert_eq!(timeout(TIMEOUT, delivery).await.unwrap().unwrap().offset, 1);
     assert!(moved.elapsed() < FAILOVER_DELAY_MAX, "{:?}", moved.elapsed());
@@ -124,10 +119,11 @@ async fn producer_leaves_silent_leader_after_leader_change() {
 #[tokio::test]
 async fn silent_bootstrap_host_does_not_block_the_client() {
     let brokers = FakeBroker::cluster(2, &[("t", 1)]);
+    let _clock = brokers[0].drive_clock();
     // The kernel accepts connections, but nothing ever responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
-    let started = now();
+    let started = Instant::now();
     let client = client(format!("{silent},{}", addresses(&brokers))).await;
     let producer = client.producer().build().await.unwrap();
     assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;
@@ -180,6 +176,7 @@ async fn consumer_resumes_at_new_leader() {
 #[tokio::test]
 async fn consumer_reads_in_its_rack_and_falls_back_to_leader() {
     let brokers = FakeBroker::cluster(3, &[("t", 1)]);
+    let _clock = brokers[0].drive_clock();
     let client = client(addresses(&brokers)).await;
     let producer = client.producer().build().await.unwrap();
     assert_delivered(vec![producer.send(record(0)).await.unwrap()]).await;

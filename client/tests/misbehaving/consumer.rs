@@ -146,6 +146,7 @@ async fn busy_consumer_yields_to_other_tasks() {
 #[tokio::test]
 async fn credit_bounds_buffered_bytes() {
     let broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client = client_with_records(&broker, 5_000).await;
     let consumer = client.consumer().assign_all("t").from(StartAt::Beginning).buffer_bytes(4_000);
     let mut consumer = consumer.build().await.unwrap();

@@ -89,6 +89,7 @@ async fn leaderless_partition_does_not_block_other_partitions() {
 #[tokio::test]
 async fn lag_is_reported_for_partitions_with_a_leader() {
     let broker = FakeBroker::start(&[("a", 2)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
     send(&client, "a", 0).await;
     send(&client, "a", 1).await;
@@ -119,6 +120,7 @@ async fn lag_is_reported_for_partitions_with_a_leader() {
 #[tokio::test]
 async fn member_dropped_with_its_client_leaves_the_group() {
     let broker = FakeBroker::start(&[("a", 1)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
     send(&client, "a", 0).await;
     broker.assign(&[("a", &[0])]);
@@ -221,7 +223,7 @@ async fn auto_commit_runs_while_buffered_records_are_processed() {
         assert!(handled < RECORDS, "no commit happened before all records were processed");
         next(&mut member).await;
         handled += 1;
-        std::thread::sleep(Duration::from_millis(5));
+        broker.block_for(Duration::from_millis(5));
     }
 }
 

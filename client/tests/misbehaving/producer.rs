@@ -115,6 +115,7 @@ async fn broker_restart_causes_no_errors() {
 #[tokio::test]
 async fn delivery_timeout_reports_sent_as_unknown_and_unsent_as_not_appended() {
     let broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
     let options = client.producer().batch_bytes(1).delivery_timeout(Duration::from_millis(300));
     let producer = options.build().await.unwrap();
@@ -143,11 +144,13 @@ async fn delivery_timeout_reports_sent_as_unknown_and_unsent_as_not_appended() {
     assert_eq!(broker.values("t", 0), ["0", "99"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn unsent_record_times_out_as_not_appended() {
     let mut broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
-    let options = client.producer().delivery_timeout(Duration::from_millis(300));
+    // The timeout exceeds the longest reconnection backoff, which the last record may have to wait for.
+    let options = client.producer().delivery_timeout(Duration::from_secs(2));
     let producer = options.build().await.unwrap();
     producer.send(record(0)).await.unwrap().await.unwrap();
     broker.kill();
@@ -300,6 +303,7 @@ async fn invalid_sends_fail_immediately_with_a_reason() {
 #[tokio::test]
 async fn record_too_large_after_compression_is_not_sent() {
     let broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
     let producer = client.producer().compression(Compression::Lz4).build().await.unwrap();
     let noise: Vec<u8> = std::iter::repeat_with(rand::random::<u8>).take(2 << 20).collect();
@@ -336,6 +340,7 @@ async fn try_send_eventually_reports_unknown_topic() {
 #[tokio::test]
 async fn weaker_acknowledgements_work_without_idempotence() {
     let broker = FakeBroker::start(&[("t", 1)]);
+    let _clock = broker.drive_clock();
     let client = client(&broker).await;
     for (acks, offset) in [(Acks::Leader, 0), (Acks::None, -1)] {
         let producer = client.producer().acks(acks).idempotent(false).build().await.unwrap();

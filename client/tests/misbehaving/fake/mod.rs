@@ -8,6 +8,7 @@
 )]
 
 mod admin;
+mod clock;
 mod groups;
 mod log;
 mod services;
@@ -16,11 +17,17 @@ use cairn_proto::v1::{self, ErrorCode};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    net::SocketAddr,
-    sync::Arc,
-    time::Duration,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
 };
-use tokio::{net::TcpListener, runtime::Runtime, sync::watch};
+use tokio::{
+    net::TcpListener,
+    runtime::{Handle, Runtime},
+    sync::watch,
+};
 use tonic::transport::Server;
 
 pub(crate) use groups::MemberAction;
@@ -87,6 +94,8 @@ pub(crate) struct BrokerState {
     /// The number of watches that have been delayed.
     pub(crate) delayed_watches: usize,
     pub(crate) groups: groups::Groups,
+    /// The runtime of each running broker, by id.
+    runtimes: BTreeMap<u32, Handle>,
 }
 
 /// Delays new watches until `opens` is true, then sends them the stale image from when the delay began.
@@ -102,6 +111,12 @@ impl BrokerState {
     pub(crate) fn leader(&self, topic: &str, partition: u32) -> (u32, i32) {
         self.leaders.get(&(topic.to_owned(), partition)).copied().unwrap_or((0, 1))
     }
+}
+
+/// Returns port 0 of a loopback address that no other test uses, so that no test can take a port that another has closed.
+pub(crate) fn unique_address() -> SocketAddr {
+    static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
+    (Ipv4Addr::from_bits(NEXT.fetch_add(1, Ordering::Relaxed)), 0).into()
 }
 
 /// One broker. It runs in its own runtime, so that it can be killed abruptly.
@@ -123,7 +138,7 @@ impl FakeBroker {
             runtime: None,
             state: Arc::new(Mutex::new(state)),
             changes: watch::Sender::new(0),
-            address: SocketAddr::from(([127, 0, 0, 1], 0)),
+            address: unique_address(),
             id: 0,
         };
         broker.restart();
@@ -136,7 +151,7 @@ impl FakeBroker {
         let (state, changes) = (Arc::clone(&first.state), first.changes.clone());
         let others = (1..brokers).map(|id| {
             let (state, changes) = (Arc::clone(&state), changes.clone());
-            let address = SocketAddr::from(([127, 0, 0, 1], 0));
+            let address = unique_address();
             let mut broker = Self { runtime: None, state, changes, address, id };
             broker.restart();
             broker
@@ -185,7 +200,9 @@ impl FakeBroker {
     /// Crashes the broker: all connections break and responses in flight are lost.
     pub(crate) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            self.state.lock().runtimes.remove(&self.id);
+            // The drop waits until the sockets are closed, which Tokio forbids inside the test's runtime.
+            std::thread::spawn(move || drop(runtime)).join().unwrap();
         }
     }
 
@@ -193,16 +210,7 @@ impl FakeBroker {
         self.kill();
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let address = self.address;
-        let listener = runtime.block_on_nested(async move {
-            loop {
-                match TcpListener::bind(address).await {
-                    Ok(listener) => return listener,
-                    // The last incarnation's sockets are closing.
-                    Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
-                }
-            }
-        });
+        let listener = runtime.block_on_nested(TcpListener::bind(self.address)).unwrap();
         self.address = listener.local_addr().unwrap();
         let services =
             services::Services { state: Arc::clone(&self.state), changes: self.changes.clone(), id: self.id };
@@ -220,6 +228,7 @@ impl FakeBroker {
                 .await;
             drop(served);
         });
+        self.state.lock().runtimes.insert(self.id, runtime.handle().clone());
         self.runtime = Some(runtime);
     }
 
