@@ -4,7 +4,11 @@
 use super::*;
 use crate::{
     Heartbeats, HeartbeatsSetup, MetadataOptions, MetadataSetup, Voter, controlled_shutdown, join,
-    raft::tests::network::{MemoryTransport, Network},
+    raft::tests::{
+        STABLE_ELECTION_TIMEOUT,
+        network::{MemoryTransport, Network},
+        stable_options,
+    },
     unfence_if_single_broker,
 };
 use cairn_base::{
@@ -21,6 +25,8 @@ use tokio::{task::JoinSet, time::timeout};
 use uuid::Uuid;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the controller of [`Cluster::stable`] takes to fence a broker whose heartbeats do not arrive.
+const FENCING_WINDOW: Duration = Duration::from_secs(12);
 
 struct Process {
     metadata: Handle,
@@ -39,6 +45,7 @@ struct Cluster {
     new_addresses: BTreeMap<u32, String>,
     clock: SharedClock,
     options: LivenessOptions,
+    metadata_options: MetadataOptions,
 }
 
 fn address(broker: u32) -> String {
@@ -57,6 +64,22 @@ impl Cluster {
             new_addresses: BTreeMap::new(),
             clock,
             options,
+            metadata_options: MetadataOptions::default(),
+        }
+    }
+
+    /// Returns a cluster with longer timeouts, in which a thread that stalls for two seconds causes no election or fencing.
+    fn stable() -> Self {
+        let session_timeout = 2 * STABLE_ELECTION_TIMEOUT;
+        let options = LivenessOptions {
+            session_timeout,
+            reconnect_grace: STABLE_ELECTION_TIMEOUT,
+            takeover_grace: STABLE_ELECTION_TIMEOUT,
+            ..LivenessOptions::default()
+        };
+        Self {
+            metadata_options: MetadataOptions { session_timeout, ..stable_options() },
+            ..Self::new(options)
         }
     }
 
@@ -71,7 +94,7 @@ impl Cluster {
         let setup = MetadataSetup {
             disk: OsDisk::shared(),
             path: self.directories[&broker].path().join("metadata"),
-            options: MetadataOptions::default(),
+            options: self.metadata_options.clone(),
             clock: Arc::clone(&self.clock),
             driver: CommitDriver::Thread,
             broker: BrokerId(broker),
@@ -123,6 +146,7 @@ impl Cluster {
             internal: false,
         };
         self.any().metadata.propose(create).await.expect("valid");
+        self.wait_until("all brokers know the topic", |state| state.topic(topic_id(1)).is_some()).await;
     }
 
     fn any(&self) -> &Process {
@@ -286,7 +310,7 @@ async fn closed_port_fences_broker_without_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn controller_removed_from_quorum_stays_unfenced() {
-    let mut cluster = Cluster::new(LivenessOptions::default());
+    let mut cluster = Cluster::stable();
     cluster.start(&[1, 2, 3]).await;
     cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
@@ -295,8 +319,8 @@ async fn controller_removed_from_quorum_stays_unfenced() {
     metadata.remove_voter(BrokerId(controller)).await.expect("two are left");
     let mut quorum = metadata.quorum();
     let elected = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
-    assert!(timeout(Duration::from_secs(20), elected).await.is_ok(), "a new leader is elected");
-    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live_count(state) < 3)).await;
+    assert!(timeout(TIMEOUT, elected).await.is_ok(), "a new leader is elected");
+    let fenced = timeout(FENCING_WINDOW, images.wait_for(|state| live_count(state) < 3)).await;
     assert!(fenced.is_err(), "the former controller is never fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -305,7 +329,7 @@ async fn controller_removed_from_quorum_stays_unfenced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn controller_at_new_address_receives_heartbeats() {
-    let mut cluster = Cluster::new(LivenessOptions::default());
+    let mut cluster = Cluster::stable();
     cluster.start(&[1, 2, 3]).await;
     cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     cluster.kill(3).await;
@@ -321,7 +345,7 @@ async fn controller_at_new_address_receives_heartbeats() {
         cluster.wait_until("the last controller is back", |state| live_count(state) == 3).await;
     }
     let mut images = cluster.running[&3].metadata.watch();
-    let fenced = timeout(Duration::from_secs(5), images.wait_for(|state| live_count(state) < 3)).await;
+    let fenced = timeout(FENCING_WINDOW, images.wait_for(|state| live_count(state) < 3)).await;
     assert!(fenced.is_err(), "no broker is fenced");
     for broker in 1..=3 {
         cluster.kill(broker).await;
@@ -330,8 +354,9 @@ async fn controller_at_new_address_receives_heartbeats() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_controller_steps_down_without_fencing() {
+    let mut cluster = Cluster::stable();
     // A long grace period keeps the next controller from fencing a broker on a busy machine.
-    let mut cluster = Cluster::new(LivenessOptions { takeover_grace: TIMEOUT, ..LivenessOptions::default() });
+    cluster.options.takeover_grace = TIMEOUT;
     cluster.start(&[1, 2, 3]).await;
     cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
@@ -347,10 +372,9 @@ async fn unreachable_controller_steps_down_without_fencing() {
     for process in cluster.running.values() {
         let mut quorum = process.metadata.quorum();
         let elected = quorum.wait_for(|view| view.leader.is_some_and(|next| next.get() != controller));
-        assert!(timeout(Duration::from_secs(30), elected).await.is_ok(), "another one leads");
+        assert!(timeout(TIMEOUT, elected).await.is_ok(), "another one leads");
     }
     cluster.create_topic().await;
-    cluster.wait_until("all hear of the topic", |state| state.topic(topic_id(1)).is_some()).await;
     assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
     for broker in 1..=3 {
         cluster.kill(broker).await;

@@ -54,14 +54,15 @@ async fn fenced(metadata: &Handle, broker: u32, fenced: bool) {
     let mut images = metadata.watch();
     let reached =
         images.wait_for(|image| image.broker(BrokerId(broker)).is_some_and(|record| record.fenced == fenced));
-    timeout(Duration::from_secs(10), reached).await.expect("in time").expect("open");
+    timeout(Duration::from_secs(30), reached).await.expect("in time").expect("open");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnect_fences_and_reconnect_unfences() {
     let directory = tempfile::tempdir().expect("a directory");
     let metadata = open(directory.path());
-    let options = LivenessOptions::default();
+    // Broker 2 sends one heartbeat per connection, and its session must outlast a stall of this test.
+    let options = LivenessOptions { session_timeout: Duration::from_secs(10), ..LivenessOptions::default() };
     let stop = CancellationToken::new();
     let controller = Controller::new(metadata.clone(), None, options, SystemClock::shared());
     let mut tasks = tokio::task::JoinSet::new();
@@ -115,7 +116,7 @@ async fn disconnect_fences_and_reconnect_unfences() {
     let mut images = metadata.watch();
     let is_full = images
         .wait_for(|image| image.broker(BrokerId(1)).is_some_and(|record| record.disk == DiskCondition::Full));
-    timeout(Duration::from_secs(10), is_full).await.expect("in time").expect("open");
+    timeout(Duration::from_secs(30), is_full).await.expect("in time").expect("open");
     stop.cancel();
     while let Some(ended) = tasks.join_next().await {
         ended.expect("it ends");

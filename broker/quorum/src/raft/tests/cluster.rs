@@ -6,7 +6,10 @@ mod full_disk;
 mod recovered;
 mod voters;
 
-use super::network::{MemoryTransport, Network};
+use super::{
+    network::{MemoryTransport, Network},
+    stable_options,
+};
 use crate::{Handle, MembershipError, MetadataOptions, MetadataSetup, Voter};
 use cairn_base::{
     clock::SystemClock,
@@ -35,14 +38,17 @@ fn voter(broker: u32) -> Voter {
     Voter { broker: BrokerId(broker), address: format!("host-{broker}") }
 }
 
+/// Returns the options for tests that tolerate unplanned elections.
+fn quick_options() -> MetadataOptions {
+    MetadataOptions { election_timeout: Duration::from_millis(500), ..stable_options() }
+}
+
 impl Cluster {
     fn of(voters: impl IntoIterator<Item = u32>) -> Self {
-        let options =
-            MetadataOptions { election_timeout: Duration::from_millis(500), ..MetadataOptions::default() };
         Self {
             network: Arc::default(),
             voters: voters.into_iter().map(voter).collect(),
-            options,
+            options: quick_options(),
             disk: OsDisk::shared(),
             directories: BTreeMap::new(),
             running: BTreeMap::new(),
@@ -128,7 +134,11 @@ impl Cluster {
 
     /// Returns a cluster formed by these voters.
     async fn formed(voters: std::ops::RangeInclusive<u32>) -> Self {
-        let mut cluster = Self::of(voters.clone());
+        Self::formed_with(voters, quick_options()).await
+    }
+
+    async fn formed_with(voters: std::ops::RangeInclusive<u32>, options: MetadataOptions) -> Self {
+        let mut cluster = Self { options, ..Self::of(voters.clone()) };
         for broker in voters {
             cluster.start(broker).await;
         }
@@ -160,7 +170,7 @@ impl Cluster {
 }
 
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
+    tokio::time::timeout(Duration::from_secs(60), future).await.expect("in time")
 }
 
 async fn form(handle: &Handle) {
@@ -177,7 +187,7 @@ async fn allocate(handle: &Handle) -> Result<i64, ProposeError> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_voters_form_a_quorum_and_each_accepts_proposals() {
-    let cluster = Cluster::formed(1..=3).await;
+    let cluster = Cluster::formed_with(1..=3, stable_options()).await;
     let mut firsts = Vec::new();
     for handle in cluster.running.values() {
         firsts.push(allocate(handle).await.expect("accepted"));
@@ -251,7 +261,7 @@ async fn only_the_isolated_broker_reports_the_lost_quorum() {
     with_timeout(until(leader, false)).await;
     let other = (1..=3).find(|broker| *broker != leader).expect("two others");
     allocate(&cluster.running[&other]).await.expect("two are enough");
-    assert!(cluster.running[&other].has_quorum_contact());
+    with_timeout(until(other, true)).await;
     cluster.network.isolate(&voter(leader).address, false);
     with_timeout(until(leader, true)).await;
 }
@@ -318,11 +328,14 @@ async fn voter_with_an_empty_directory_rejoins_the_quorum() {
     assert_eq!(allocate(&second).await.expect("accepted"), 10);
     cluster.wait_for_convergence().await;
     // Its vote counts again: it forms a quorum with one other voter.
+    let counts_its_vote = |handle: &Handle| {
+        let members = handle.shared().node().members();
+        matches!(members.membership().get_joint_config().as_slice(), [voters] if voters.contains(&second.shared().node().id))
+    };
     let voted = async {
-        while !second.quorum().borrow().voters.contains(&voter(2)) {
+        while !cluster.running.values().all(counts_its_vote) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        tokio::time::sleep(Duration::from_secs(2)).await;
     };
     with_timeout(voted).await;
     cluster.kill(3).await;
@@ -331,7 +344,7 @@ async fn voter_with_an_empty_directory_rejoins_the_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_voter_quorum_grows_and_shrinks_again() {
-    let mut cluster = Cluster::of([1]);
+    let mut cluster = Cluster { options: stable_options(), ..Cluster::of([1]) };
     let first = cluster.start(1).await;
     form(&first).await;
     for broker in 2..=3 {

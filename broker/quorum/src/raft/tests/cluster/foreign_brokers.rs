@@ -7,7 +7,9 @@ use cairn_metadata::{Endpoints, Registration};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn second_process_with_a_voters_id_does_not_take_its_vote() {
-    let cluster = Cluster::formed(1..=3).await;
+    // A voter that stalls for two election timeouts loses its vote, and each duplicate takes ten of them to give up.
+    let options = MetadataOptions { election_timeout: Duration::from_millis(1250), ..stable_options() };
+    let cluster = Cluster::formed_with(1..=3, options).await;
     cluster.assert_all_can_commit().await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|broker| *broker != leader).expect("two others");
@@ -16,8 +18,16 @@ async fn second_process_with_a_voters_id_does_not_take_its_vote() {
         let me = Voter { broker: BrokerId(duplicated), address: format!("second-{duplicated}") };
         let second = cluster.open(&me, directory.path()).await;
         let node = second.shared().node().id;
-        let replaced =
-            with_timeout(membership::replace(cluster.running[&leader].shared(), node, me, true)).await;
+        let replaced = with_timeout(async {
+            loop {
+                let shared = cluster.running[&cluster.leader().await].shared();
+                match membership::replace(shared, node, me.clone(), true).await {
+                    Err(MembershipError::NotLeader) => tokio::time::sleep(Duration::from_millis(50)).await,
+                    decided => return decided,
+                }
+            }
+        })
+        .await;
         assert!(matches!(replaced, Err(MembershipError::Rejected(_))), "{replaced:?}");
         let mut fatal = second.fatal();
         let failure = with_timeout(fatal.wait_for(Option::is_some)).await.expect("it runs").clone();

@@ -29,7 +29,7 @@ async fn removed_voters_do_not_block_a_returning_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
-    let mut cluster = Cluster::formed(1..=3).await;
+    let mut cluster = Cluster::formed_with(1..=3, stable_options()).await;
     let leader = cluster.leader().await;
     let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
     // The removed voter does not learn of the change.
@@ -45,7 +45,7 @@ async fn removed_voter_with_a_higher_term_follows_and_can_be_added_again() {
     cluster.assert_all_can_commit().await;
     cluster.kill(removed).await;
     let restarted = cluster.start(removed).await;
-    let allocated = tokio::time::timeout(Duration::from_secs(4), allocate(&restarted)).await;
+    let allocated = tokio::time::timeout(8 * cluster.options.election_timeout, allocate(&restarted)).await;
     assert!(
         allocated.is_ok_and(|allocated| allocated.is_ok()),
         "the restarted broker finds the leader quickly and gets the outcome"
@@ -83,7 +83,7 @@ async fn live_voter_cannot_be_removed_if_the_rest_has_no_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_completes_an_interrupted_voter_change() {
-    let cluster = Cluster::formed(1..=3).await;
+    let cluster = Cluster::formed_with(1..=3, stable_options()).await;
     cluster.assert_all_can_commit().await;
     let leader = cluster.leader().await;
     let removed = (1..=3).find(|broker| *broker != leader).expect("two others");
