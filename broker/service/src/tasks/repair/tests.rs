@@ -54,7 +54,7 @@ fn open_damaged(path: &Path, state: &ClusterState) -> Replicas {
     open(path, state)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn replica_that_rejoins_the_isr_is_tried_immediately() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut state = three_brokers();
