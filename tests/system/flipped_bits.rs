@@ -71,6 +71,23 @@ fn files_with_content(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Omits the journal files that a later one has superseded. After a clean shutdown the checkpoint covers them, so neither
+/// recovery nor `verify` reads their frames. Whether the first file fills up depends on how the commits were grouped.
+fn verified_files(directory: &Path) -> Result<Vec<PathBuf>> {
+    let (mut journals, mut files): (Vec<_>, Vec<_>) = files_with_content(directory)?
+        .into_iter()
+        .partition(|file| file.extension().is_some_and(|extension| extension == "journal"));
+    journals.sort();
+    let mut newest_by_store = BTreeMap::new();
+    for file in journals {
+        if tree::live_bytes(&directory.join(&file))? > 0 {
+            newest_by_store.insert(file_kind(&file), file);
+        }
+    }
+    files.extend(newest_by_store.into_values());
+    Ok(files)
+}
+
 /// The kind of a file: its name without numbers.
 fn file_kind(file: &Path) -> String {
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -97,7 +114,7 @@ async fn verify_names_the_file_and_position_of_a_flipped_bit() -> Result<()> {
     ensure!(before.damage.is_empty(), "{before:?}");
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
     let mut undetected: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for file in files_with_content(&directory)? {
+    for file in verified_files(&directory)? {
         let path = directory.join(&file);
         let live = tree::live_bytes(&path)?;
         for sample in 0..VERIFIED_PER_FILE.min(usize::try_from(live)?) {
@@ -144,7 +161,7 @@ async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
     populate(&fixture, stop_cleanly).await?;
     let directory = fixture.data();
     let mut tried = 0;
-    for file in files_with_content(&directory)? {
+    for file in verified_files(&directory)? {
         let path = directory.join(&file);
         let (live, mut length) = (tree::live_bytes(&path)?, path.metadata()?.len());
         if path.extension().is_some_and(|extension| extension == "journal") {
@@ -242,7 +259,7 @@ async fn read_around_damage(client: &Client, content: &Content) -> Result<i64> {
         let mut consumer = consumer.build().await?;
         let mut next = 0;
         while next < end {
-            let record = tokio::time::timeout(Duration::from_secs(6), consumer.next_record()).await;
+            let record = tokio::time::timeout(Duration::from_secs(30), consumer.next_record()).await;
             match record.context("the consumer stands still")?.context("closed")? {
                 Ok(record) => {
                     ensure!(record.offset == next, "{next} was skipped to {} without a word", record.offset);
@@ -279,7 +296,7 @@ async fn a_broker_starts_on_wrong_bits_after_a_clean_end() -> Result<()> {
 async fn a_broker_starts_on_wrong_bits_after_a_kill() -> Result<()> {
     check_startup_with_flips(|broker| {
         // Until the journal's sync marker follows the last commit group, a flipped bit there counts as a torn tail.
-        std::thread::sleep(Duration::from_millis(300));
+        std::thread::sleep(Duration::from_secs(3));
         broker.kill()
     })
     .await

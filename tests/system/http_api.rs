@@ -44,6 +44,19 @@ async fn create(http: &Http, name: &str, partitions: u32) -> Result<Value> {
     http.ok("POST topics", &json!({"name": name, "partitions": partitions}).to_string()).await
 }
 
+/// Waits until every broker knows a new topic and can read the offsets of all its partitions.
+async fn wait_for_topic(brokers: impl IntoIterator<Item = &Http>, name: &str) -> Result<()> {
+    for http in brokers {
+        eventually("the topic is served", async || {
+            let topic = http.ok(&format!("GET topics/{name}"), "").await?;
+            let partitions = topic["partitions"].as_array().unwrap();
+            Ok(partitions.iter().all(|partition| partition["high_watermark"] == 0).then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 async fn produce(http: &Http, topic: &str, partition: u32, values: &[&str]) -> Result<Value> {
     let records: Vec<_> =
         values.iter().map(|value| json!({"partition": partition, "value": {"text": value}})).collect();

@@ -1,6 +1,6 @@
 //! Administration through any broker.
 
-use super::{column, create, produce, start};
+use super::{column, create, produce, start, wait_for_topic};
 use crate::fixture;
 use anyhow::Result;
 use cairn_tests::waiting::eventually;
@@ -11,6 +11,7 @@ async fn every_broker_reports_and_resets_every_group() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, brokers) = start::<3>(&fixture, &[]).await?;
     create(&brokers[0], "t", 3).await?;
+    wait_for_topic(&brokers, "t").await?;
     for partition in 0..3 {
         produce(&brokers[1], "t", partition, &["a", "b", "c", "d"]).await?;
     }
@@ -67,6 +68,7 @@ async fn topics_brokers_and_reassignments_change() -> Result<()> {
             r#"{"name": "t", "replication_factor": 1, "settings": {"retention.ms": "5000000"}}"#,
         )
         .await?;
+    wait_for_topic([&second, &third], "t").await?;
     assert_eq!(second.error("POST topics", r#"{"name": "t"}"#).await?, "409 TOPIC_EXISTS");
     assert_eq!(
         second.error("PATCH topics/t", r#"{"set": {"retention.ms": "soon"}}"#).await?,

@@ -1,6 +1,6 @@
 //! Producing, long polls and streams.
 
-use super::{column, create, produce, read, start};
+use super::{column, create, produce, read, start, wait_for_topic};
 use crate::fixture;
 use anyhow::Result;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -100,6 +100,7 @@ async fn cursor_moves_between_brokers_and_through_a_kill_without_gap_or_repeat()
     let fixture = fixture()?;
     let (mut cluster, brokers) = start::<3>(&fixture, &[]).await?;
     create(&brokers[0], "t", 6).await?;
+    wait_for_topic(&brokers, "t").await?;
     let values: Vec<String> = (0..30).map(|n| n.to_string()).collect();
     for (partition, http) in (0..6).zip(brokers.iter().cycle()) {
         produce(http, "t", partition, &values.iter().map(String::as_str).collect::<Vec<_>>()).await?;

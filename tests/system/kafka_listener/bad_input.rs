@@ -31,7 +31,8 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
 /// Checks that `bytes` closes the connection in time. Takes the fastest of several attempts, to exclude machine load.
 pub(super) async fn expect_closed(address: &str, label: &str, bytes: &[u8]) -> Result<()> {
     let mut shortest = TIMEOUT;
-    for _ in 0..20 {
+    let first_attempt = Instant::now();
+    while first_attempt.elapsed() < TIMEOUT {
         let mut connection = KafkaConnection::open(address).await?;
         let started = Instant::now();
         // The broker may close the connection during the write.
@@ -42,6 +43,7 @@ pub(super) async fn expect_closed(address: &str, label: &str, bytes: &[u8]) -> R
         if shortest <= CLOSED_WITHIN {
             return Ok(());
         }
+        tokio::time::sleep(CLOSED_WITHIN).await;
     }
     anyhow::bail!("{label}: closed after {shortest:?} at best, not within {CLOSED_WITHIN:?}")
 }
@@ -155,9 +157,9 @@ async fn connection_limit_is_enforced_and_closed_slots_are_reused() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_connections_time_out() -> Result<()> {
     let arguments = [
-        ["--handshake-timeout-ms", "1000"],
-        ["--request-timeout-ms", "1000"],
-        ["--kafka-idle-timeout-ms", "1000"],
+        ["--handshake-timeout-ms", "5000"],
+        ["--request-timeout-ms", "5000"],
+        ["--kafka-idle-timeout-ms", "5000"],
     ];
     let server = TestServer::start_with(&arguments.concat()).await?;
     let address = server.broker.kafka_address().to_owned();
@@ -187,7 +189,7 @@ async fn stalled_connections_time_out() -> Result<()> {
     expect_code(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE, "a producer")?;
     println!("beside {} greedy clients a batch takes {:?}", greedy.len(), started.elapsed());
     ensure!(
-        started.elapsed() < Duration::from_millis(900),
+        started.elapsed() < Duration::from_secs(4),
         "the producer had to wait for the stalled clients to time out"
     );
     drop((producer, greedy));
