@@ -3,6 +3,7 @@
 //! Large requests have a separate limit, so that large and small requests do not block each other.
 
 use super::security::{Access, Context, Denial, Security};
+use crate::response_memory::ResponseMemory;
 use bytes::Bytes;
 use cairn_base::clock::SharedClock;
 use std::{fmt, sync::Arc, time::Duration};
@@ -68,7 +69,7 @@ impl AdmissionError {
 /// A reservation of request memory, released on drop.
 #[derive(Debug)]
 pub struct MemoryPermit {
-    _global: OwnedSemaphorePermit,
+    global: OwnedSemaphorePermit,
 }
 
 impl MemoryPermit {
@@ -108,6 +109,7 @@ pub struct Admission {
     request_memory: Arc<Semaphore>,
     large_request_memory: Arc<Semaphore>,
     call_memory: Arc<Semaphore>,
+    response_memory: Arc<ResponseMemory>,
     /// Each caller that waits for memory holds a weak reference.
     memory_waiters: Arc<()>,
     cold_reads: Arc<Semaphore>,
@@ -129,6 +131,7 @@ impl Admission {
             request_memory: Arc::new(Semaphore::new(limits.request_memory_bytes_max)),
             large_request_memory: Arc::new(Semaphore::new(large_request_memory_max(&limits))),
             call_memory: Arc::new(Semaphore::new(limits.request_memory_bytes_max)),
+            response_memory: ResponseMemory::new(limits.connection_memory_bytes_max / 8),
             memory_waiters: Arc::new(()),
             cold_reads: Arc::new(Semaphore::new(limits.cold_reads_max)),
             limits: Arc::new(limits),
@@ -199,9 +202,20 @@ impl Admission {
         // Poll the permit first: when memory is available, the call does not register as a waiter.
         tokio::select! {
             biased;
-            permit = global => Ok(MemoryPermit { _global: permit? }),
+            permit = global => Ok(MemoryPermit { global: permit? }),
             () = waiting => Err(AdmissionError::ShuttingDown),
         }
+    }
+
+    /// Whether callers wait for the pool that `permit` is from. A pool's first waiter takes all of its free bytes.
+    #[doc(hidden)]
+    pub fn is_contended(&self, permit: &MemoryPermit) -> bool {
+        Arc::weak_count(&self.memory_waiters) > 0 && permit.global.semaphore().available_permits() == 0
+    }
+
+    #[doc(hidden)]
+    pub fn response_memory(&self) -> &Arc<ResponseMemory> {
+        &self.response_memory
     }
 
     /// Returns a new size for a socket's receive buffer, if it needs one. `current` is the previous result. The kernel fills the

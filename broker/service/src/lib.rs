@@ -21,6 +21,8 @@ mod produce;
 #[doc(hidden)]
 pub mod re2;
 #[doc(hidden)]
+pub mod response_memory;
+#[doc(hidden)]
 pub mod security;
 pub mod socket;
 mod status;

@@ -4,9 +4,13 @@
 
 use super::{HttpState, connection::Origin};
 use axum::{
+    body::{Body, HttpBody as _},
     extract::{ConnectInfo, Request},
-    http::{HeaderMap, StatusCode, header::AUTHORIZATION},
-    response::IntoResponse as _,
+    http::{
+        HeaderMap, StatusCode,
+        header::{AUTHORIZATION, CONTENT_LENGTH},
+    },
+    response::{IntoResponse as _, Response},
     routing::{MethodRouter, any},
 };
 use bytes::Bytes;
@@ -18,7 +22,12 @@ use cairn_grpc::{
 };
 use cairn_proto::{access::NOT_AUTHENTICATED, internal_v1::DelegatedCall, v1};
 use cairn_quorum::PeerAddress;
-use cairn_service::{Context, ListenerKind, Principal, Readiness, security::Client};
+use cairn_service::{
+    Context, ListenerKind, Principal, Readiness,
+    response_memory::{ResponseMemory, SendProgress},
+    security::Client,
+};
+use futures_util::TryStreamExt as _;
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -52,9 +61,32 @@ pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
             return (StatusCode::NOT_FOUND, if is_ours { NOT_SERVED } else { "" }).into_response();
         };
         let (services, readiness) = (state.api.get().cloned(), state.readiness);
+        // Only these paths return records. Others, such as the assets, may need no login and must not delay reads.
+        let broker = state.broker.get().filter(|_| request.uri().path().contains("/topics/"));
+        let memory = broker.map(|broker| Arc::clone(broker.admission().response_memory()));
+        let progress = Arc::clone(&origin.progress);
         let connection = Arc::new(ClientConnection { client: origin.client, services, readiness });
-        console.get_or_init(|| Console::new(site.clone())).handle(connection, request).await
+        let response = console.get_or_init(|| Console::new(site.clone())).handle(connection, request).await;
+        match memory {
+            Some(memory) => track_memory(response, memory, progress),
+            None => response,
+        }
     })
+}
+
+/// Counts each chunk of the body against `memory` until it is sent.
+fn track_memory(
+    mut response: Response,
+    memory: Arc<ResponseMemory>,
+    progress: Arc<SendProgress>,
+) -> Response {
+    match response.body().size_hint().exact() {
+        Some(0) => return response,
+        Some(length) => drop(response.headers_mut().insert(CONTENT_LENGTH, length.into())),
+        None => {}
+    }
+    let track = move |chunk| memory.track(chunk, Some(&progress));
+    response.map(|body| Body::from_stream(body.into_data_stream().map_ok(track)))
 }
 
 struct ClientConnection {

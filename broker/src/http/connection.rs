@@ -11,6 +11,7 @@ use axum::{
 use cairn_base::clock::{Monotonic, SharedClock};
 use cairn_service::{
     Certificates, ListenerPolicy,
+    response_memory::SendProgress,
     security::Client,
     socket::{LazySocket, accept_tls},
 };
@@ -94,7 +95,7 @@ impl LimitedListener {
         self.open.retain(|usage| usage.strong_count() > 0);
         self.open.push(Arc::downgrade(&activity.usage));
         let idle_check = Box::pin(sleep(activity.idle_max()));
-        LimitedConnection { stream, activity, idle_check, _slot: slot }
+        LimitedConnection { stream, activity, idle_check, progress: Arc::default(), _slot: slot }
     }
 
     fn evict_longest_idle(&self) {
@@ -116,6 +117,7 @@ impl LimitedListener {
         let connections = TaskTracker::new();
         while let Some((socket, origin)) = stop.run_until_cancelled(self.accept()).await {
             let (router, stop) = (router.clone(), stop.clone());
+            let Origin { client, progress, .. } = origin.clone();
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(ConnectInfo(origin.clone()));
                 router.clone().call(request)
@@ -125,10 +127,20 @@ impl LimitedListener {
                 .serve_connection(TokioIo::new(socket), service);
             connections.spawn(async move {
                 let mut connection = pin!(connection);
-                if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
-                    connection.as_mut().graceful_shutdown();
-                    // A failure concerns only this client.
-                    let _ = connection.await;
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {
+                        connection.as_mut().graceful_shutdown();
+                        // A failure concerns only this client.
+                        let _ = connection.await;
+                    }
+                    _ = connection.as_mut() => {}
+                    () = progress.stalled() => {
+                        tracing::warn!(
+                            client_address = %client.address,
+                            "closing an HTTP connection: it has stopped reading a response, and other clients wait for its memory"
+                        );
+                    }
                 }
             });
         }
@@ -144,8 +156,11 @@ impl LimitedListener {
                     let client = Client::new(Arc::clone(&self.policy), peer);
                     let connection = self.admit(stream, Arc::clone(&client)).await;
                     let certificates = self.certificates.clone();
-                    let origin =
-                        Origin { activity: connection.activity.clone(), client: Arc::clone(&client) };
+                    let origin = Origin {
+                        activity: connection.activity.clone(),
+                        client: Arc::clone(&client),
+                        progress: Arc::clone(&connection.progress),
+                    };
                     let opening = async move { accept_tls(connection, &client, &certificates).await };
                     return (LazySocket::new(opening, self.handshake_timeout), origin);
                 }
@@ -192,6 +207,7 @@ impl Activity {
 pub(super) struct Origin {
     activity: Activity,
     pub(super) client: Arc<Client>,
+    pub(super) progress: Arc<SendProgress>,
 }
 
 /// Middleware that protects a connection from eviction while its request is handled. After the handshake timeout, a
@@ -215,6 +231,7 @@ pub(super) struct LimitedConnection {
     stream: TcpStream,
     activity: Activity,
     idle_check: Pin<Box<Sleep>>,
+    progress: Arc<SendProgress>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -265,6 +282,9 @@ impl AsyncWrite for LimitedConnection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = self.poll_io(context, |stream, context| stream.poll_write(context, bytes));
+        if let Poll::Ready(Ok(count)) = written {
+            self.progress.record(count);
+        }
         if written.is_ready()
             && let Some(since) = &mut self.activity.usage.lock().idle_since
         {

@@ -16,6 +16,10 @@ use tokio::net::{TcpListener, TcpSocket, lookup_host};
 const LOCALHOST: &str = "localhost";
 /// How many connections to a dual-stack socket may wait to be accepted. The kernel may allow fewer.
 const BACKLOG: u32 = 4096;
+/// The kernel holds at most this fraction of `connection-memory-bytes-max` in unsent bytes for one client, within the range below.
+/// It would otherwise buffer megabytes for each client that does not read, and a container's limit counts them.
+const UNSENT_DIVISOR: usize = 4096;
+const UNSENT_BYTES: std::ops::RangeInclusive<u32> = 16 << 10..=4 << 20;
 
 /// One listener that is on: its configuration key, its addresses as configured, and what its own resolves to.
 #[derive(Debug)]
@@ -31,6 +35,8 @@ struct ListenAddress {
 pub(super) struct Sockets {
     clients: Vec<(Arc<ListenerPolicy>, ListenAddress)>,
     internal: Option<ListenAddress>,
+    /// `TCP_NOTSENT_LOWAT` of the client listeners, which their connections inherit.
+    unsent_bytes_max: u32,
     /// The listeners beyond loopback that lack TLS or authentication.
     pub(super) open_listeners: Vec<String>,
 }
@@ -69,7 +75,9 @@ impl Sockets {
     /// # Errors
     /// Fails if an address does not resolve, is open beyond loopback without `--insecure`, or cannot be advertised.
     pub(super) async fn from_config(config: &Config) -> Result<Self, StartError> {
-        let mut sockets = Self::default();
+        let share = u32::try_from(config.connection_memory_bytes_max / UNSENT_DIVISOR).unwrap_or(u32::MAX);
+        let unsent_bytes_max = share.clamp(*UNSENT_BYTES.start(), *UNSENT_BYTES.end());
+        let mut sockets = Self { unsent_bytes_max, ..Self::default() };
         for ClientListener { policy, advertised, key } in
             config.client_listeners().map_err(StartError::Address)?
         {
@@ -131,6 +139,13 @@ impl Sockets {
             } else {
                 vec![bind(&target).await?]
             };
+            for socket in &sockets {
+                if let Err(error) =
+                    socket2::SockRef::from(socket).set_tcp_notsent_lowat(self.unsent_bytes_max)
+                {
+                    tracing::warn!("cannot limit the send buffers of {policy}: {error}");
+                }
+            }
             let local = local_address(&target, sockets.first())?;
             bound.addresses.clients.push((ListenerPolicy::clone(&policy), local));
             bound.add(BoundListener { policy, sockets }, &target, local);

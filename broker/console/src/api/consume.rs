@@ -119,7 +119,8 @@ impl ReadQuery {
 async fn encode(records: Vec<Found>, reader: &Reader) -> Result<String> {
     let cursor = reader.cursor.to_text();
     let encode = move || {
-        serde_json::to_string(&Records { records: records.into_iter().map(Into::into).collect(), cursor })
+        // The records count against the response memory until they are dropped, so keep them while their copies exist.
+        serde_json::to_string(&Records { records: records.iter().cloned().map(Into::into).collect(), cursor })
     };
     off_thread(encode).await?.map_err(Problem::internal)
 }

@@ -2,7 +2,9 @@
 //! timeout.
 
 use super::silence::SilenceTimer;
-use cairn_service::{accept::ConnectionSlot, security::Client, socket::LazySocket};
+use cairn_service::{
+    accept::ConnectionSlot, response_memory::SendProgress, security::Client, socket::LazySocket,
+};
 use std::{
     io,
     pin::Pin,
@@ -153,11 +155,21 @@ impl ReadGate {
 pub(super) struct ServerSocket {
     socket: LazySocket<Connection>,
     pub(super) gate: Arc<ReadGate>,
+    pub(super) progress: Arc<SendProgress>,
 }
 
 impl ServerSocket {
     pub(super) fn new(socket: LazySocket<Connection>) -> Self {
-        Self { socket, gate: Arc::new(ReadGate { allowance: usize::MAX.into(), bytes_read: 0.into() }) }
+        Self {
+            socket,
+            progress: Arc::default(),
+            gate: Arc::new(ReadGate { allowance: usize::MAX.into(), bytes_read: 0.into() }),
+        }
+    }
+
+    fn record_write(&self, bytes: usize) -> usize {
+        self.progress.record(bytes);
+        bytes
     }
 }
 
@@ -195,7 +207,7 @@ impl AsyncWrite for ServerSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        Pin::new(&mut self.socket).poll_write(context, bytes).map_ok(|count| self.record_write(count))
     }
 
     fn poll_write_vectored(
@@ -203,7 +215,9 @@ impl AsyncWrite for ServerSocket {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, parts)
+        Pin::new(&mut self.socket)
+            .poll_write_vectored(context, parts)
+            .map_ok(|count| self.record_write(count))
     }
 
     fn is_write_vectored(&self) -> bool {

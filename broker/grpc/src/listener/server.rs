@@ -17,6 +17,7 @@ use cairn_service::{
     Security,
     accept::accept_clients,
     connection_memory::CallKind,
+    response_memory::SendProgress,
     security::Client,
     socket::{BoundListener, LazySocket},
 };
@@ -107,6 +108,7 @@ struct Driver {
     client: Arc<Client>,
     http2: Http2,
     gate: Arc<ReadGate>,
+    progress: Arc<SendProgress>,
     calls: JoinSet<()>,
     inbound: Arc<Mutex<Inbound>>,
     windows: Windows,
@@ -122,7 +124,7 @@ impl Driver {
         client: Arc<Client>,
     ) -> Result<Box<Self>, h2::Error> {
         let (options, socket) = (&server.options, ServerSocket::new(socket));
-        let gate = Arc::clone(&socket.gate);
+        let (gate, progress) = (Arc::clone(&socket.gate), Arc::clone(&socket.progress));
         gate.allow(LOGIN_READ_BYTES);
         let http2 = h2::server::Builder::new()
             .initial_window_size(options.memory.base_window_bytes)
@@ -141,16 +143,25 @@ impl Driver {
             client,
             http2,
             gate,
+            progress,
         }))
     }
 
     async fn run(&mut self, closing: &CancellationToken) -> Result<(), h2::Error> {
+        let progress = Arc::clone(&self.progress);
         let pings = send_pings(self.http2.ping_pong(), self.server.options.keepalive_interval);
         tokio::select! {
             biased;
             closed = poll_fn(|context| self.poll(context)) => return closed,
             () = closing.cancelled() => {}
             _ = pings => {}
+            () = progress.stalled() => {
+                tracing::warn!(
+                    client_address = %self.client.address,
+                    "closing a gRPC connection: it has stopped reading a response, and other clients wait for its memory"
+                );
+                return Ok(());
+            }
         }
         self.http2.graceful_shutdown();
         poll_fn(|context| self.poll(context)).await
@@ -238,6 +249,7 @@ impl Driver {
         };
         let timeout = super::call::timeout_of(headers);
         request.extensions_mut().insert(Origin(Some(Arc::clone(&self.client))));
+        request.extensions_mut().insert(Arc::clone(&self.progress));
         let mut request = request.map(|stream| RequestBody::new(stream, kind, window, &self.inbound));
         let memory = request.body().memory();
         request.extensions_mut().insert(memory);

@@ -298,6 +298,10 @@ impl Call<'_> {
         })
     }
 
+    pub(super) fn is_leader(&self, partition: TopicPartition) -> bool {
+        matches!(self.route(partition), Ok(Some(Route::Local)))
+    }
+
     fn client_for(&self, leader: &Leader) -> &LeaderClient {
         if leader.is_internal { &self.handler.leaders } else { &self.handler.level_1_leaders }
     }

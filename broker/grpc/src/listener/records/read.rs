@@ -10,8 +10,11 @@ use crate::listener::convert;
 use cairn_access::{Operation, QuotaKey};
 use cairn_base::ids::{PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, ErrorCode, read_records_request::Start};
-use cairn_service::{Access, AdmissionError};
+use cairn_service::{Access, AdmissionError, response_memory::ResponsePermit};
 use std::time::Duration;
+
+/// A read that waits for memory keeps batches from another broker up to this size. It fetches larger ones again.
+const KEPT_BYTES_MAX: usize = 16 << 10;
 
 impl Call<'_> {
     pub(super) async fn read(
@@ -34,6 +37,7 @@ impl Call<'_> {
         let position = self.start_position(partition, request).await?;
         let bounds = self.bounds(request);
         let fetched = self.fetch(partition, position, bounds.bytes_max, &wait_left).await?;
+        let (fetched, _memory) = self.reserve_response(fetched, partition, position, bounds).await?;
         if permissions.refresh() {
             permissions.check(Access::topic(Operation::Read, &topic.name)).map_err(AdmissionError::Denied)?;
         }
@@ -71,6 +75,38 @@ impl Call<'_> {
                 ),
             },
         )
+    }
+
+    /// Waits for the memory to convert `fetched`. This follows the fetch, so that a read holds none while it waits for records.
+    async fn reserve_response(
+        &self,
+        fetched: v1::FetchResponse,
+        partition: TopicPartition,
+        position: Position,
+        bounds: Bounds,
+    ) -> Result<(v1::FetchResponse, Option<ResponsePermit>), Failure> {
+        if fetched.batches.is_empty() {
+            return Ok((fetched, None));
+        }
+        let admission = self.broker().admission();
+        let (memory, bytes) = (admission.response_memory(), bounds.bytes_max.max(fetched.batches.len()));
+        if let Some(permit) = memory.try_reserve(bytes) {
+            return Ok((fetched, Some(permit)));
+        }
+        // Local batches are in the page cache.
+        let kept = (fetched.batches.len() <= KEPT_BYTES_MAX || self.is_leader(partition)).then_some(fetched);
+        let reserve = admission.draining().run_until_cancelled(memory.reserve(bytes));
+        let permit = tokio::time::timeout(self.time_left(), reserve).await.map_err(|_elapsed| {
+            let message =
+                "this broker has no memory for another response (connection-memory-bytes-max): retry later";
+            Failure::new(ErrorCode::Throttled, message)
+        })?;
+        let permit = permit.ok_or(AdmissionError::ShuttingDown)?;
+        let fetched = match kept {
+            Some(fetched) => fetched,
+            None => self.fetch(partition, position, bounds.bytes_max, &|| Duration::ZERO).await?,
+        };
+        Ok((fetched, Some(permit)))
     }
 
     async fn start_position(

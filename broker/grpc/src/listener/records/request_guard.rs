@@ -9,7 +9,9 @@ use cairn_proto::{
     framing::PREFIX_BYTES,
     v1::{self, ErrorCode, records_server::RecordsServer},
 };
+use cairn_service::response_memory::SendProgress;
 use futures_util::StreamExt as _;
+use http_body_util::BodyExt as _;
 use prost::Message as _;
 use std::{
     convert::Infallible,
@@ -79,7 +81,7 @@ async fn read_until(
     Ok(())
 }
 
-/// The `Records` service with admission control for `Send`.
+/// The `Records` service with admission control for `Send`, and memory accounting for the responses of `Read`.
 #[derive(Clone, Debug)]
 pub(in crate::listener) struct RecordsService {
     handler: Arc<Handler>,
@@ -124,6 +126,16 @@ impl RecordsService {
         self.server(self.bytes_max).call(request).await
     }
 
+    async fn read(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+        let connection = request.extensions().get::<Arc<SendProgress>>().cloned();
+        let memory = Arc::clone(self.handler.services.broker.admission().response_memory());
+        let track = move |frame: http_body::Frame<Bytes>| {
+            frame.map_data(|data| memory.track(data, connection.as_deref()))
+        };
+        let response = self.server(SMALL_REQUEST_BYTES_MAX).call(request).await?;
+        Ok(response.map(|body| Body::new(body.map_frame(track))))
+    }
+
     async fn reserve(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         let permits = u32::try_from(bytes.min(self.memory_bytes_max)).unwrap_or(u32::MAX);
         self.memory.acquire_many(permits).await.ok()
@@ -165,7 +177,7 @@ impl Service<http::Request<Body>> for RecordsService {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         match request.uri().path() {
             SEND_PATH => Box::pin(self.clone().send(request)),
-            _ => self.server(SMALL_REQUEST_BYTES_MAX).call(request),
+            _ => Box::pin(self.clone().read(request)),
         }
     }
 }
