@@ -11,6 +11,7 @@ mod limits;
 mod open_files;
 mod overload;
 mod requests;
+mod stalled_clients;
 
 use anyhow::Result;
 use bytes::Bytes;

@@ -85,7 +85,7 @@ impl CloseReason {
         }
     }
 
-    /// Whether a request was unsupported or undecodable, lacked a login, or exceeded a configurable size or count limit.
+    /// Whether a request was unsupported or undecodable, stalled, lacked a login, or exceeded a configurable size or count limit.
     fn needs_warning(&self) -> bool {
         matches!(
             self,
@@ -93,6 +93,7 @@ impl CloseReason {
                 FrameError::TooLarge { .. }
                     | FrameError::Length { .. }
                     | FrameError::BeforeLogin(_)
+                    | FrameError::Stalled
                     | FrameError::Rejected(AdmissionError::LimitExceeded { .. })
             ) | Self::Dispatch(DispatchError::Rejected(AdmissionError::LimitExceeded { .. }))
                 | Self::Unsupported { .. }
@@ -345,17 +346,17 @@ impl Connection {
     }
 
     /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
-    /// idle timeout.
+    /// idle timeout, or for the request timeout if its next request holds memory.
     pub(super) async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), CloseReason> {
+        let options = &self.shared.options;
+        let limit = if self.frames.holds_memory() { options.request_timeout } else { options.idle_timeout };
         while bytes.has_remaining() {
-            let written = timeout(self.shared.options.idle_timeout, self.stream.write_buf(&mut bytes)).await;
+            let written = timeout(limit, self.stream.write_buf(&mut bytes)).await;
             let count = written.map_err(|_elapsed| CloseReason::WriteTimeout)??;
             if count == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
         }
-        Ok(timeout(self.shared.options.idle_timeout, self.stream.flush())
-            .await
-            .map_err(|_elapsed| CloseReason::WriteTimeout)??)
+        Ok(timeout(limit, self.stream.flush()).await.map_err(|_elapsed| CloseReason::WriteTimeout)??)
     }
 }

@@ -31,8 +31,12 @@ const READ_AHEAD_BYTES: usize = 16 << 10;
 /// A larger length means that the peer does not speak the Kafka protocol. No configuration allows such a request.
 const LENGTH_MAX: usize = 1 << 30;
 /// The frame timeout restarts each time this many bytes arrive. With the default of 30 s a client needs 35 kbit/s, and
-/// one that stops sending holds its memory for one timeout.
+/// one that stops sending holds its memory for at most one timeout.
 const PROGRESS_BYTES: usize = 128 << 10;
+/// While other clients wait for a frame's memory, its client may send nothing for this many checks. A pause of this process counts
+/// as one check, however long it lasts.
+const SILENT_CHECKS_MAX: u32 = 8;
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The first bytes of a TLS connection.
 const TLS_HELLO: &[u8] = &[0x16, 3];
 /// The largest request that carries no batches.
@@ -66,6 +70,8 @@ pub(super) enum FrameError {
     Truncated,
     #[error("timed out waiting for a complete request")]
     TimedOut,
+    #[error("its request has stopped arriving, and other clients wait for its memory")]
+    Stalled,
     #[error("the connection was idle for {0:?}")]
     Idle(Duration),
     #[error(transparent)]
@@ -99,6 +105,10 @@ pub(super) struct FrameReader {
     memory: Option<MemoryPermit>,
     /// The deadline for the frame at the front, or for the connection's first frame.
     deadline: Option<Pin<Box<Sleep>>>,
+    /// The next stall check of an admitted frame.
+    next_check: Option<Pin<Box<Sleep>>>,
+    /// The checks since the socket was last readable.
+    silent_checks: u32,
     /// The size of the socket's receive buffer, once the broker has set it.
     socket_buffer_bytes: Option<u32>,
 }
@@ -107,7 +117,15 @@ impl FrameReader {
     /// Creates a reader. The first frame must arrive within `handshake_timeout`.
     pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration) -> Self {
         let deadline = Some(Box::pin(sleep(handshake_timeout)));
-        Self { limits, buffer: BytesMut::new(), memory: None, deadline, socket_buffer_bytes: None }
+        Self {
+            limits,
+            buffer: BytesMut::new(),
+            memory: None,
+            deadline,
+            next_check: None,
+            silent_checks: 0,
+            socket_buffer_bytes: None,
+        }
     }
 
     /// Reads the next frame, or `None` if the client closed the connection between frames. The idle timeout applies
@@ -134,7 +152,7 @@ impl FrameReader {
                     return Ok(Some(frame));
                 }
             }
-            if !self.receive(stream, head.as_ref(), may_idle).await? {
+            if !self.receive(stream, head.as_ref(), Some(admission), may_idle).await? {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Truncated) };
             }
         }
@@ -166,7 +184,7 @@ impl FrameReader {
                 }
                 self.grow_to(LENGTH_BYTES + bytes);
             }
-            if !self.receive(stream, None, false).await? {
+            if !self.receive(stream, None, None, false).await? {
                 return Ok(None);
             }
         }
@@ -180,6 +198,11 @@ impl FrameReader {
             }
         }
         std::future::pending().await
+    }
+
+    /// Whether a partly received frame holds request memory.
+    pub(super) fn holds_memory(&self) -> bool {
+        self.memory.is_some()
     }
 
     /// Parses the frame at the front, once its length and API key have arrived.
@@ -224,7 +247,7 @@ impl FrameReader {
             return None;
         }
         let memory = self.memory.take()?;
-        self.deadline = None;
+        (self.deadline, self.next_check) = (None, None);
         self.buffer.advance(LENGTH_BYTES);
         let bytes = if total_bytes <= READ_AHEAD_BYTES {
             // Copy, because a slice would keep the whole buffer alive while the batch is in flight.
@@ -265,6 +288,7 @@ impl FrameReader {
         &mut self,
         stream: &mut Socket<TcpStream>,
         head: Option<&FrameHead>,
+        admission: Option<&Admission>,
         may_idle: bool,
     ) -> Result<bool, FrameError> {
         if self.deadline.is_none() && !self.buffer.is_empty() {
@@ -273,6 +297,9 @@ impl FrameReader {
         let idle_timeout = (self.deadline.is_none() && !may_idle).then_some(self.limits.idle_timeout);
         let read = poll_fn(|context| match self.poll_read(stream, head, context) {
             Poll::Ready(count) => Poll::Ready(count.map_err(FrameError::Io)),
+            Poll::Pending if admission.is_some_and(|admission| self.check_for_stall(admission, context)) => {
+                Poll::Ready(Err(FrameError::Stalled))
+            }
             Poll::Pending => self
                 .deadline
                 .as_mut()
@@ -291,6 +318,17 @@ impl FrameReader {
         Ok(count > 0)
     }
 
+    /// Whether an admitted frame has stopped arriving and keeps other clients waiting.
+    fn check_for_stall(&mut self, admission: &Admission, context: &mut Context<'_>) -> bool {
+        let Some(memory) = &self.memory else { return false };
+        let timer = self.next_check.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+        while timer.as_mut().poll(context).is_ready() {
+            timer.set(sleep(CHECK_INTERVAL));
+            self.silent_checks += 1;
+        }
+        self.silent_checks > SILENT_CHECKS_MAX && admission.is_contended(memory)
+    }
+
     fn poll_read(
         &mut self,
         stream: &mut Socket<TcpStream>,
@@ -298,6 +336,8 @@ impl FrameReader {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         ready!(poll_readable(stream, context))?;
+        // Part of a TLS record also counts, although the read returns nothing yet.
+        self.silent_checks = 0;
         // Allocate only now, so that a silent client holds no buffer.
         self.reserve(head);
         let polled = pin!(stream.read_buf(&mut self.buffer)).poll(context);
