@@ -19,16 +19,27 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
+/// Returns an attribute's value as text, or `None` to show it in hexadecimal.
+type Decoder = fn(&AttributeTypeAndValue<'_>) -> Option<String>;
+
 pub(crate) fn format(name: &X509Name<'_>) -> Option<String> {
+    format_with(name, decode)
+}
+
+pub(crate) fn format_legacy(name: &X509Name<'_>) -> Option<String> {
+    format_with(name, |attribute| attribute.as_str().ok().map(str::to_owned))
+}
+
+fn format_with(name: &X509Name<'_>, decode: Decoder) -> Option<String> {
     let component = |part: &RelativeDistinguishedName<'_>| {
-        Some(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
+        Some(part.iter().map(|value| attribute(value, decode)).collect::<Option<Vec<_>>>()?.join("+"))
     };
     let mut components = name.iter().map(component).collect::<Option<Vec<_>>>()?;
     components.reverse();
     Some(components.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn attribute(attribute: &AttributeTypeAndValue<'_>, decode: Decoder) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
     if let (Some(keyword), Some(value)) = (keyword, decode(attribute)) {

@@ -170,6 +170,13 @@ pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     cairn_access::check_name("subject", &subject).ok().map(|()| subject)
 }
 
+/// Like [`subject`], but in the form of version 0.1.0, which shows Teletex, General and BMP strings in hexadecimal.
+#[must_use]
+pub fn legacy_subject(certificate: &CertificateDer<'_>) -> Option<String> {
+    let subject = crate::subject::format_legacy(parse_x509_certificate(certificate).ok()?.1.subject())?;
+    cairn_access::check_name("subject", &subject).ok().map(|()| subject)
+}
+
 /// Describes a failed handshake, with advice for the common mistakes.
 #[must_use]
 pub fn explain(error: &io::Error) -> String {

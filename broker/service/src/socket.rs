@@ -72,10 +72,13 @@ pub async fn accept_tls<S: Transport>(
     }
     let config = certificates.server_config(&client.listener);
     let stream = handshake(stream, config, &client.listener.to_string(), client.address).await?;
-    if let Some(subject) =
-        stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(tls::subject)
+    if let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
+        && let Some(subject) = tls::subject(certificate).or_else(|| tls::legacy_subject(certificate))
     {
         client.certificate.get_or_init(|| format!("User:{subject}").into());
+        if let Some(legacy) = tls::legacy_subject(certificate).filter(|legacy| *legacy != subject) {
+            client.legacy_subject.get_or_init(|| legacy);
+        }
     }
     Ok(Either::Right(stream))
 }

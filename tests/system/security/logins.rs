@@ -3,9 +3,10 @@
 use super::{PASSWORD, Secured, TOPIC, USER, basic, code, sasl};
 use anyhow::{Result, ensure};
 use cairn_access::Mechanism;
-use cairn_client::{Acl, Client, Operation, Pattern, SecurityError};
+use cairn_client::{Acl, Client, Operation, Pattern, QuotaEntity, QuotaKey, SecurityError};
 use cairn_proto::kafka::ErrorCode;
 use cairn_tests::kafka::{KafkaConnection, metadata_request};
+use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
 use std::time::Duration;
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -138,5 +139,50 @@ async fn certificate_names_the_principal_only_on_a_listener_that_asks_for_one() 
         .create_acls(&[Acl::allow("User:CN=machine", Operation::Write, Pattern::topic(TOPIC))])
         .await?;
     client.producer().build().await?.send_and_wait(cairn_client::Record::to(TOPIC).value("v")).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn hexadecimal_subject_keeps_its_acls_quotas_and_superuser_entry() -> Result<()> {
+    const APP: &str = "CN=#1403617070";
+    let secured = Secured::start_with(|command, files| {
+        let mut trusted = String::new();
+        for (stem, name) in
+            [("app", DnValue::TeletexString("app".try_into()?)), ("op", DnValue::BmpString("op".try_into()?))]
+        {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+            params.distinguished_name.push(DnType::CommonName, name);
+            let certificate = params.self_signed(&key)?.pem();
+            trusted.push_str(&certificate);
+            std::fs::write(files.0.join(format!("{stem}.pem")), certificate)?;
+            std::fs::write(files.0.join(format!("{stem}.key")), key.serialize_pem())?;
+        }
+        std::fs::write(files.0.join("broker-1/client-ca.pem"), trusted)?;
+        Ok(command
+            .argument("--listeners=grpc://0?name=machines&auth=mtls")
+            .argument("--super-users=User:CN=#1e04006f0070"))
+    })
+    .await?;
+    let describe = async |stem: &str| -> Result<()> {
+        let security = secured.files.certificate(&secured.files, stem)?;
+        let client = Client::builder(secured.listener("grpc/machines")?).security(security).build().await?;
+        Ok(client.admin().describe_topic(TOPIC).await.map(drop)?)
+    };
+    let denial = async || describe("app").await.expect_err("a denial").to_string();
+    describe("op").await?;
+    assert!(denial().await.contains("User:CN=app"));
+    secured.admin.alter_quotas(&QuotaEntity::user(APP), &[(QuotaKey::ProducerByteRate, 1e6)], &[]).await?;
+    assert!(denial().await.contains(APP));
+    secured.admin.alter_quotas(&QuotaEntity::user(APP), &[], QuotaKey::ALL).await?;
+
+    for (allowed, denied) in [(APP, "CN=app"), ("CN=app", APP)] {
+        let allow = Acl::allow(format!("User:{allowed}"), Operation::All, Pattern::topic(TOPIC));
+        let deny = Acl::deny(format!("User:{denied}"), Operation::All, Pattern::topic(TOPIC));
+        secured.grant(&[]).await?;
+        secured.admin.create_acls(&[allow]).await?;
+        describe("app").await?;
+        secured.admin.create_acls(&[deny]).await?;
+        assert!(denial().await.contains("an ACL denies"));
+    }
     Ok(())
 }

@@ -89,13 +89,14 @@ fn navigation(current: &str) -> Markup {
 
 fn account(caller: &Caller) -> Markup {
     let (principal, groups) = (caller.backend.principal(), caller.backend.token_groups());
-    let named = groups.iter().take(GROUPS_SHOWN).filter_map(|group| group.strip_prefix("Group:"));
+    let named: Vec<_> =
+        groups.iter().take(GROUPS_SHOWN).filter_map(|group| group.strip_prefix("Group:")).collect();
     html! {
         div.account {
             p {
                 strong { (if principal == "User:ANONYMOUS" { "Not logged in" } else { principal.trim_start_matches("User:") }) }
-                @if !groups.is_empty() { span {
-                    "member of " (Vec::from_iter(named).join(", "))
+                @if !named.is_empty() { span {
+                    "member of " (named.join(", "))
                     @if groups.len() > GROUPS_SHOWN { " and " (groups.len() - GROUPS_SHOWN) " more" }
                 } }
                 @if let Ok(topology) = caller.backend.topology() { span { "through broker " (topology.local) } }

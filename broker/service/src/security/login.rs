@@ -3,7 +3,7 @@
 use super::{ANONYMOUS, AuditEntry, Client, Security, Session};
 use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use cairn_access::{Credential, Mechanism};
+use cairn_access::{Credential, Mechanism, QuotaEntity};
 use cairn_base::{clock::Monotonic, ids::MetadataIndex};
 use cairn_security::{
     jwt::{Token, TokenError},
@@ -87,12 +87,27 @@ impl Security {
         let anonymous = || client.listener.auth.is_none().then(|| ANONYMOUS.into());
         let Some(principal) = client.certificate.get().cloned().or_else(anonymous) else { return Ok(None) };
         let method = if client.listener.auth.is_none() { "none" } else { "mtls" };
+        let (principal, groups) = match client.legacy_subject.get() {
+            Some(subject) if self.is_configured(subject) => {
+                (format!("User:{subject}").into(), vec![principal.to_string()])
+            }
+            Some(subject) => (principal, vec![format!("User:{subject}")]),
+            None => (principal, Vec::new()),
+        };
         let session = self.begin_session(
             client,
             method,
-            Identity { principal, groups: Vec::new(), lifetime: None, user_created: None },
+            Identity { principal, groups, lifetime: None, user_created: None },
         );
         session.inspect_err(|error| self.record_failure(client, method, error)).map(Some)
+    }
+
+    /// Whether a superuser entry, a quota or an ACL names this user. A certificate keeps its legacy principal while one does.
+    fn is_configured(&self, user: &str) -> bool {
+        let (state, principal, entity) = (self.state(), format!("User:{user}"), QuotaEntity::user(user));
+        self.is_super_user(&state, &principal)
+            || state.quotas.0.keys().any(|stored| stored.user == entity.user)
+            || state.acls.iter().any(|acl| acl.principal == principal)
     }
 
     /// Authenticates one gRPC or HTTP request by its `authorization` header, or else by its connection.

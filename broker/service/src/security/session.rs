@@ -142,7 +142,8 @@ impl fmt::Display for ListenerPolicy {
 pub struct Session {
     #[doc(hidden)]
     pub principal: Arc<str>,
-    /// `Group:NAME` for each group in the client's token, in ascending order.
+    /// The other principals whose ACLs apply, in ascending order: `Group:NAME` for each group in the client's token, or the other
+    /// form of its certificate's subject.
     pub(super) groups: Vec<String>,
     /// `None` for another broker.
     #[doc(hidden)]
@@ -200,6 +201,8 @@ pub struct Client {
     pub address: SocketAddr,
     /// The principal of a verified client certificate.
     pub certificate: OnceLock<Arc<str>>,
+    /// The certificate's subject in the hexadecimal form of version 0.1.0, if that differs.
+    pub(crate) legacy_subject: OnceLock<String>,
     pub(super) state: Mutex<ClientState>,
     pub(super) evicted: CancellationToken,
 }
@@ -217,7 +220,7 @@ impl Client {
         // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
         address.set_ip(address.ip().to_canonical());
         let (certificate, state, evicted) = (OnceLock::new(), Mutex::default(), CancellationToken::new());
-        Arc::new(Self { listener, address, certificate, state, evicted })
+        Arc::new(Self { listener, address, certificate, legacy_subject: OnceLock::new(), state, evicted })
     }
 
     /// The latest session, if the client has logged in.
