@@ -305,6 +305,14 @@ impl ClientBuilder {
         SecureClientBuilder(Self { security, ..self })
     }
 
+    /// Returns a connector for each bootstrap address.
+    #[cfg(feature = "tls")]
+    pub(crate) fn connectors(&self) -> Vec<crate::socket::Connector> {
+        let connector =
+            |address: &String| crate::socket::Connector::new(address, self.timeouts, self.security.clone());
+        self.addresses.0.iter().map(connector).collect()
+    }
+
     /// Connects to the first address that responds.
     ///
     /// # Errors

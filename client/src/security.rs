@@ -102,7 +102,9 @@ impl SecureClientBuilder {
     /// # Errors
     /// See [`SecurityError`].
     pub async fn build(self) -> Result<Client, SecurityError> {
-        self.0.build().await.map_err(|error| match error {
+        #[cfg(feature = "tls")]
+        let connectors = self.0.connectors();
+        let result = self.0.build().await.map_err(|error| match error {
             ConnectError::Unreachable { attempts } if attempts.contains(NOT_AUTHENTICATED) => {
                 SecurityError::Authentication(attempts)
             }
@@ -110,7 +112,16 @@ impl SecureClientBuilder {
                 SecurityError::Tls(attempts)
             }
             error => SecurityError::Connect(error),
-        })
+        });
+        #[cfg(feature = "tls")]
+        if let Err(SecurityError::Connect(ConnectError::Unreachable { attempts })) = &result {
+            for connector in connectors {
+                if let Some(reason) = connector.certificate_rejection(attempts).await {
+                    return Err(SecurityError::Tls(reason));
+                }
+            }
+        }
+        result
     }
 }
 

@@ -31,6 +31,8 @@ const SILENT_ROUND_TRIPS: u32 = 12;
 const EXTENDED_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The interval between DNS lookups while a TCP handshake gets no response.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
+/// Starts the reason of a TCP handshake that timed out.
+const NO_CONNECTION: &str = "no connection within";
 
 /// A connection in plain text or with TLS.
 #[cfg(feature = "tls")]
@@ -56,7 +58,7 @@ impl Connector {
 
     async fn connect(self) -> io::Result<TokioIo<Stream>> {
         let limit = self.timeouts.connect;
-        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}"));
+        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("{NO_CONNECTION} {limit:?}"));
         let resolve = || async { lookup_host(&*self.address).await.map(Vec::from_iter) };
         let connecting = follow_name(resolve().await?, resolve);
         let (stream, elapsed) = timeout(limit, connecting).await.map_err(|_elapsed| timed_out())??;
@@ -74,6 +76,24 @@ impl Connector {
             None => Stream::Left(socket),
         };
         Ok(TokioIo::new(socket))
+    }
+
+    /// Connects again after the failed `attempts`, and returns the reason if the broker rejects the client's certificate.
+    ///
+    /// In TLS 1.3 the broker's alert arrives after the client has finished its handshake, and HTTP/2 reports only a closed
+    /// connection. This connection sends no request, so it reads the alert.
+    #[cfg(feature = "tls")]
+    pub(crate) async fn certificate_rejection(self, attempts: &str) -> Option<String> {
+        use tokio::io::AsyncReadExt as _;
+        let address = Arc::clone(&self.address);
+        if self.security.tls.is_none()
+            || attempts.contains(&format!("{address}: {NO_CONNECTION}"))
+            || attempts.contains(crate::tls::HANDSHAKE_INTERRUPTED)
+        {
+            return None;
+        }
+        let error = self.connect().await.ok()?.into_inner().read_u8().await.err()?;
+        crate::tls::certificate_rejection(&error).map(|reason| format!("{address}: {reason}"))
     }
 }
 

@@ -4,11 +4,14 @@ use crate::{SecurityError, security::TLS_FAILED, socket::Socket};
 use cairn_tls::{Authorities, certificate_problem, pem};
 use parking_lot::Mutex;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, InvalidMessage, client::WantsClientCert,
+    AlertDescription, CertificateError, ClientConfig, ConfigBuilder, InvalidMessage, client::WantsClientCert,
     pki_types::ServerName,
 };
 use std::{fmt, io, sync::Arc};
 use tokio_rustls::{TlsConnector, client::TlsStream};
+
+/// Follows the I/O error that ended a handshake.
+pub(crate) const HANDSHAKE_INTERRUPTED: &str = "during the TLS handshake";
 
 /// The authorities that a client trusts, and its own certificate if it has one. Needs the crate's `tls` feature.
 #[derive(Clone)]
@@ -101,7 +104,7 @@ impl Tls {
                 None => {
                     return io::Error::new(
                         error.kind(),
-                        format!("{error} during the TLS handshake; does this listener use TLS?"),
+                        format!("{error} {HANDSHAKE_INTERRUPTED}; does this listener use TLS?"),
                     );
                 }
                 Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
@@ -117,6 +120,20 @@ impl Tls {
             io::Error::other(format!("{TLS_FAILED}{error}{advice}"))
         })
     }
+}
+
+/// Explains the error of a connection's first read, if it is the broker's alert about the client's certificate.
+pub(crate) fn certificate_rejection(error: &io::Error) -> Option<String> {
+    let rustls::Error::AlertReceived(alert) = error.get_ref()?.downcast_ref()? else { return None };
+    let problem = match alert {
+        AlertDescription::CertificateRequired => "this listener requires a client certificate",
+        AlertDescription::CertificateExpired => "the client certificate has expired or is not valid yet",
+        AlertDescription::UnknownCA | AlertDescription::DecryptError => {
+            "the broker does not trust the issuer of the client certificate"
+        }
+        _ => "the broker rejected the client certificate, and logs the reason",
+    };
+    Some(format!("{TLS_FAILED}{problem} ({alert:?})"))
 }
 
 fn connector(mut config: ClientConfig) -> TlsConnector {

@@ -39,10 +39,14 @@ async fn wrong_certificates_and_plain_text_are_explained() -> Result<()> {
     let expired = Security::default()
         .tls(secured.files.tls()?.identity(expired.certificate.as_bytes(), expired.key.as_bytes())?);
     let as_broker = secured.files.certificate(&secured.files, "broker-1/internal")?;
-    for security in [expired, secured.files.certificate(&foreign, "clients/machine")?, as_broker] {
-        assert!(
-            Client::builder(secured.listener("grpc/machines")?).security(security).build().await.is_err()
-        );
+    for (security, problem) in [
+        (expired, "has expired"),
+        (secured.files.certificate(&foreign, "clients/machine")?, "does not trust"),
+        (as_broker, "does not trust"),
+        (secured.files.login(USER, PASSWORD)?, "requires a client certificate"),
+    ] {
+        let result = Client::builder(secured.listener("grpc/machines")?).security(security).build().await;
+        assert!(matches!(&result, Err(SecurityError::Tls(reason)) if reason.contains(problem)), "{result:?}");
     }
     let plain = cairn(secured.broker.grpc_address()).run(["topic", "list"])?;
     assert!(plain.errors.contains("this listener uses TLS"), "{plain:?}");

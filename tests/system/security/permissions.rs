@@ -119,7 +119,10 @@ async fn revoked_permission_stops_open_streams_with_the_reason() -> Result<()> {
     let denied = producer.send_and_wait(Record::to(TOPIC).value("denied")).await.expect_err("no ACL");
     assert!(denied.to_string().contains("User:app the operation write on topic"), "{denied}");
     secured.client.producer().build().await?.send_and_wait(Record::to(TOPIC).value("secret")).await?;
-    assert_eq!(code(consumer.next_record().await.context("an error")?), "NOT_AUTHORIZED");
+    let denied = consumer.next_record().await.context("an error")?;
+    let expected = format!("read on topic {TOPIC:?}");
+    assert!(denied.as_ref().is_err_and(|error| error.to_string().contains(&expected)), "{denied:?}");
+    assert_eq!(code(denied), "NOT_AUTHORIZED");
 
     secured.grant(&both).await?;
     assert_eq!(producer.send_and_wait(Record::to(TOPIC).value("allowed again")).await?.offset, 2);

@@ -52,6 +52,9 @@ impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Self {
         match error {
             SecurityError::Connect(error) => error.into(),
+            SecurityError::Tls(reason) if reason.contains("client certificate") => {
+                Failure::failed(reason).advise("check --cert-file and --key-file")
+            }
             SecurityError::Tls(reason) => Failure::failed(reason)
                 .advise("check --ca-file, and that the broker's certificate names this host"),
             error => Failure::failed(error.to_string())

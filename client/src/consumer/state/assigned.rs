@@ -131,7 +131,12 @@ impl AssignedPartition {
                 reason,
             },
             ErrorCode::LogTruncated => ConsumeError::LogTruncated { topic, partition, offset, reason },
-            code => ConsumeError::Refused { topic, partition, code: rejection_code(code, &reason), reason },
+            code => {
+                // The broker identifies the topic by its id if the client may no longer describe it.
+                let id = uuid::Uuid::from_slice(&self.topic_id).unwrap_or_default();
+                let reason = reason.replace(&format!("\"{id}\""), &format!("{topic:?}"));
+                ConsumeError::Refused { topic, partition, code: rejection_code(code, &reason), reason }
+            }
         }
     }
 }
