@@ -2,10 +2,11 @@
 
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::{NewTopic, Record};
+use cairn_client::{Client, NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions, Host},
     sandbox,
+    waiting::eventually,
 };
 use std::time::Duration;
 
@@ -76,4 +77,26 @@ async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Resu
     let acknowledged = tokio::time::timeout(FAILOVER_TIMEOUT - QUIET_PERIOD, sent).await;
     ensure!(acknowledged.context("no other leader in time")??.offset == 1, "the record is there twice");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn password_change_skips_a_broker_without_the_quorum() -> Result<()> {
+    if !sandbox::enter()? {
+        return Ok(());
+    }
+    let fixture = fixture()?;
+    let options = ClusterOptions { hosts: true, ..ClusterOptions::of(3) }.expecting_warnings();
+    let cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
+    let client = Client::connect(&cluster.addresses().remove(0)).await?;
+    // The client learns the other brokers' addresses from a topic's route.
+    client.admin().create_topic(NewTopic::named("route").replication_factor(3)).await?;
+    client.producer().build().await?.send_and_wait(Record::to("route").value("x")).await?;
+    client.admin().create_user("app", "first").await?;
+    let change = async || Ok(client.admin().set_password("app", "secret").await.map(Some)?);
+    for other in [2, 3] {
+        cluster.set_reachable(Host::Broker(1), Host::Broker(other), false)?;
+        cluster.set_reachable(Host::Broker(other), Host::Broker(1), false)?;
+    }
+    // The outcome of a change is unknown until broker 1 detects the cut.
+    eventually("another broker accepts the change", change).await
 }
