@@ -80,7 +80,7 @@ async fn a_leader_cut_off_from_its_followers_alone_is_replaced_in_time() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn password_change_skips_a_broker_without_the_quorum() -> Result<()> {
+async fn administration_skips_a_broker_without_the_quorum() -> Result<()> {
     if !sandbox::enter()? {
         return Ok(());
     }
@@ -98,5 +98,7 @@ async fn password_change_skips_a_broker_without_the_quorum() -> Result<()> {
         cluster.set_reachable(Host::Broker(other), Host::Broker(1), false)?;
     }
     // The outcome of a change is unknown until broker 1 detects the cut.
-    eventually("another broker accepts the change", change).await
+    eventually("another broker accepts the change", change).await?;
+    client.admin().delete_topic("route").await?;
+    Ok(())
 }

@@ -47,7 +47,7 @@ use cairn_proto::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteRecordsRequest, DeleteTopicRequest, DescribeTopicRequest,
     ErrorCode, ListTopicsRequest, admin_client::AdminClient,
 };
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tonic::{Response, Status};
 
 pub(crate) use offsets::{Lookup, OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
@@ -72,12 +72,37 @@ impl Admin {
         T: Answer,
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.request_with_quorum(idempotent, |channel| request(admin_client(channel))).await
+    }
+
+    /// Sends a request to any broker, and skips those that have changed nothing because they cannot reach the quorum.
+    async fn request_with_quorum<T, F>(
+        &self,
+        idempotent: bool,
+        mut request: impl FnMut(BrokerChannel) -> F,
+    ) -> Result<T, AdminError>
+    where
+        T: Answer,
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let core = &self.handle.core;
-        let call = core.request_any(idempotent, |channel| request(admin_client(channel)));
-        tokio::select! {
-            () = core.stop.cancelled() => Err(AdminError::Closed),
-            reply = call => reply.map_err(|error| call_error(&error)),
-        }
+        let no_quorum = &OnceLock::new();
+        let call = core.request_any(idempotent, |channel| {
+            let response = request(channel);
+            async move {
+                let response = response.await?;
+                if let (ErrorCode::NotLeader, reason) = response.get_ref().error() {
+                    // This status marks a request as not sent.
+                    return Err(Status::resource_exhausted(no_quorum.get_or_init(|| reason.to_owned())));
+                }
+                Ok(response)
+            }
+        });
+        let reply = core.stop.run_until_cancelled(Box::pin(call)).await.ok_or(AdminError::Closed)?;
+        reply.map_err(|error| match (&error, no_quorum.get()) {
+            (CallError::NotSent(_), Some(reason)) => rejection("", ErrorCode::NotLeader, reason.clone()),
+            _ => call_error(&error),
+        })
     }
 
     /// Creates a topic. The topic is ready for use when this returns.

@@ -1,18 +1,13 @@
 //! Manages users, ACLs and quotas. A change waits for the brokers that the controller reaches.
 
-use super::{Admin, call_error, check_code, invalid, rejection};
-use crate::{
-    AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, connection::CallError, response::Answer,
-};
+use super::{Admin, check_code, invalid};
+use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX, response::Answer};
 use cairn_access::{Acl, AclFilter, AclMode, QuotaEntity, QuotaKey, UnknownName};
 use cairn_proto::{
     access,
     v1::{self, security_client::SecurityClient},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::OnceLock,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 /// The ACLs in one request, so that it stays below the broker's size limit even with the longest names.
@@ -85,26 +80,10 @@ impl Admin {
         request: R,
         send: impl Fn(SecurityClient<BrokerChannel>, R) -> F,
     ) -> Result<T, AdminError> {
-        let core = &self.handle.core;
         let client =
             |channel| SecurityClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-        let no_quorum = &OnceLock::new();
-        let call = core.request_any(idempotent, |channel| {
-            let response = send(client(channel), request.clone());
-            async move {
-                let response = response.await?;
-                // This broker cannot reach the quorum and has changed nothing. The status makes the client try the next one.
-                if let (v1::ErrorCode::NotLeader, reason) = response.get_ref().error() {
-                    return Err(Status::resource_exhausted(no_quorum.get_or_init(|| reason.to_owned())));
-                }
-                Ok(response)
-            }
-        });
-        let reply = core.stop.run_until_cancelled(Box::pin(call)).await.ok_or(AdminError::Closed)?;
-        let reply = reply.map_err(|error| match (&error, no_quorum.get()) {
-            (CallError::NotSent(_), Some(reason)) => rejection("", v1::ErrorCode::NotLeader, reason.clone()),
-            _ => call_error(&error),
-        })?;
+        let reply =
+            self.request_with_quorum(idempotent, |channel| send(client(channel), request.clone())).await?;
         check_code("", reply.error().0.into(), reply.error().1.to_owned())?;
         Ok(reply)
     }
