@@ -21,6 +21,18 @@ const BACKLOG: u32 = 4096;
 const UNSENT_DIVISOR: usize = 4096;
 const UNSENT_BYTES: std::ops::RangeInclusive<u32> = 16 << 10..=4 << 20;
 
+#[cfg(target_os = "linux")]
+fn limit_unsent_bytes(socket: &TcpListener, bytes: u32) -> io::Result<()> {
+    socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes)
+}
+
+/// socket2 offers the option only on Linux.
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "the Linux version can fail")]
+fn limit_unsent_bytes(_socket: &TcpListener, _bytes: u32) -> io::Result<()> {
+    Ok(())
+}
+
 /// One listener that is on: its configuration key, its addresses as configured, and what its own resolves to.
 #[derive(Debug)]
 struct ListenAddress {
@@ -140,9 +152,7 @@ impl Sockets {
                 vec![bind(&target).await?]
             };
             for socket in &sockets {
-                if let Err(error) =
-                    socket2::SockRef::from(socket).set_tcp_notsent_lowat(self.unsent_bytes_max)
-                {
+                if let Err(error) = limit_unsent_bytes(socket, self.unsent_bytes_max) {
                     tracing::warn!("cannot limit the send buffers of {policy}: {error}");
                 }
             }
