@@ -305,12 +305,13 @@ mod tests {
         assert_eq!(upload.await.kind(), io::ErrorKind::TimedOut);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn pause_of_this_process_is_not_silence_of_the_broker() {
         let (mut socket, mut broker) = pair().await;
-        std::thread::sleep(2 * TIMEOUT);
+        tokio::time::advance(2 * TIMEOUT).await;
         assert!(timeout(TIMEOUT / 8, socket.read_u8()).await.is_err(), "the read failed at once");
         broker.write_all(&[1]).await.unwrap();
+        socket.stream.readable().await.unwrap();
         assert_eq!(socket.read_u8().await.unwrap(), 1);
         assert_eq!(socket.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

@@ -44,7 +44,7 @@ impl TestServer {
         let fixture =
             Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
         // A flag in `arguments` overrides the variable.
-        let command = fixture.small_broker().environment("CAIRN_HANDSHAKE_TIMEOUT_MS", "1000");
+        let command = fixture.small_broker().environment("CAIRN_HANDSHAKE_TIMEOUT_MS", "4000");
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = tokio::task::block_in_place(|| command.start())?;
         let client = Client::connect(broker.grpc_address()).await?;

@@ -134,7 +134,8 @@ async fn expect_rejected(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn decompression_bomb_is_rejected_with_bounded_memory() -> Result<()> {
-    let server = TestServer::start().await?;
+    // The allocator may still hold the previous bomb's buffer, and two of the default size exceed the canary's limit.
+    let server = TestServer::start_with(&["--decompressed-bytes-max=32MiB"]).await?;
     let zeros = vec![0; 256 << 20];
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let bomb = batch(BatchOptions { compression: codec, ..BatchOptions::default() }, &[&zeros])?;

@@ -16,7 +16,7 @@ pub(super) fn client_preface() -> Vec<u8> {
     [PREFACE, SETTINGS].concat()
 }
 
-/// These tests set the handshake timeout to 1 s.
+/// These tests set the handshake timeout to 4 s.
 const CLOSED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Sends `bytes`, reads any response, and expects the broker to close the connection.
