@@ -213,6 +213,11 @@ pub struct ClientBuilder {
     security: Security,
 }
 
+// The first release's builder had these traits. The builder only stores the callbacks in `security`, so a panic cannot leave it
+// inconsistent.
+impl std::panic::UnwindSafe for ClientBuilder {}
+impl std::panic::RefUnwindSafe for ClientBuilder {}
+
 impl Client {
     /// Connects to the first of these addresses that responds.
     ///

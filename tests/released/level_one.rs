@@ -11,6 +11,9 @@ use std::time::Duration;
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    cairn_proto::fuzz::batch(&[]);
+    cairn_proto::fuzz::records(cairn_proto::record::Compression::None, &[]);
+
     let directory = tempfile::tempdir()?;
     let any_port = || Listen::At("127.0.0.1:0".into());
     let config = Config {
