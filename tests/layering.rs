@@ -72,7 +72,7 @@ const CRATES: &[Layers] = &[
             &["view"],
             &["admission"],
             &["security"],
-            &["connection_memory", "image_cache", "topic_patterns"],
+            &["connection_memory", "image_cache", "response_memory", "topic_patterns"],
             &["re2"],
         ],
     },
