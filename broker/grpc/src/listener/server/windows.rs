@@ -58,8 +58,10 @@ impl Windows {
             return;
         }
         let buffered: usize = inbound.streams.values().map(FlowControl::used_capacity).sum();
-        let is_blocked =
-            std::mem::take(&mut inbound.bytes_read) == 0 && buffered >= self.connection_window_bytes as usize;
+        // A few free bytes do not help: the message would advance by only that much in each round trip.
+        let base = options.memory.base_window_bytes as usize;
+        let is_blocked = std::mem::take(&mut inbound.bytes_read) < base
+            && buffered + base > self.connection_window_bytes as usize;
         if is_blocked || options.memory.windows.is_contended() {
             self.state = State::Narrowing;
         }
