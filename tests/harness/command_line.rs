@@ -38,7 +38,28 @@ impl CommandLine {
 
     /// Builds a command with all standard streams piped, without starting it.
     pub fn command<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Command {
-        let mut command = Command::new(&self.program);
+        self.prepare(Command::new(&self.program), arguments)
+    }
+
+    /// Runs a line in a shell in which `cairn` is the program under test.
+    ///
+    /// # Errors
+    /// The shell cannot be started or times out.
+    pub fn run_in_shell(&self, line: &str) -> anyhow::Result<CommandOutput> {
+        let directory = tempfile::tempdir()?;
+        std::os::unix::fs::symlink(&self.program, directory.path().join("cairn"))?;
+        // `timeout` ends the shell's children too, which would otherwise keep the pipes open.
+        let seconds = EXIT_TIMEOUT.as_secs().to_string();
+        let mut shell = self.prepare(Command::new("timeout"), [&*seconds, "sh", "-c", line]);
+        shell.env("PATH", format!("{}:{}", directory.path().display(), std::env::var("PATH")?));
+        finish(shell.spawn().context("starting a shell")?, b"", EXIT_TIMEOUT * 2)
+    }
+
+    fn prepare<S: AsRef<OsStr>>(
+        &self,
+        mut command: Command,
+        arguments: impl IntoIterator<Item = S>,
+    ) -> Command {
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("CAIRN_") {
                 command.env_remove(name);

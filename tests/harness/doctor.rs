@@ -81,6 +81,21 @@ impl Doctor {
         self.wait_for("no finding", <[Value]>::is_empty).await.map(drop)
     }
 
+    /// Waits for a finding with this id, runs its command in a shell exactly as printed, and waits until the finding has
+    /// cleared. Returns the command.
+    ///
+    /// # Errors
+    /// The command failed, or the finding did not appear or clear within two minutes.
+    pub async fn follow_advice(&self, id: &str) -> Result<String> {
+        let has_id = |finding: &Value| finding["id"] == id;
+        let findings = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
+        let finding = findings.into_iter().find(has_id).context("no finding")?;
+        let command = finding.get("command").and_then(Value::as_str).context("no command")?;
+        block_in_place(|| self.cairn.run_in_shell(command))?.expect_code(0).context(command.to_owned())?;
+        self.wait_for(&format!("no {id} after `{command}`"), |findings| !findings.iter().any(has_id)).await?;
+        Ok(command.to_owned())
+    }
+
     async fn wait_for(&self, expected: &str, condition: impl Fn(&[Value]) -> bool) -> Result<Vec<Value>> {
         let started = Instant::now();
         loop {
