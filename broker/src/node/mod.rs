@@ -15,6 +15,7 @@ mod error;
 mod events;
 mod http_options;
 mod linger;
+mod quorum_flag;
 mod registration;
 mod security;
 mod sockets;

@@ -7,6 +7,7 @@ use super::{
     descriptors::FileBudget,
     events,
     http_options::http_options,
+    quorum_flag,
     registration::{self, Registered, RegistrationSetup},
     security::{self, Announcement},
     sockets::{Bound, Sockets},
@@ -57,6 +58,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     let defaults =
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
     let joined = startup.join(&recovered.stores, &registered, defaults, bootstrap).await?;
+    quorum_flag::log_difference(&startup.config, &recovered.stores.metadata);
     startup.serve(recovered, registered, joined).await
 }
 

@@ -7,6 +7,7 @@
 mod address;
 pub mod format;
 mod position;
+pub mod quorum;
 pub mod reset;
 mod size;
 pub mod text;

@@ -1,0 +1,24 @@
+//! Compares a broker's `--quorum` with its cluster, for the broker and the doctor.
+
+/// Whether most of the `listed` brokers are unknown to the cluster. A list that is only out of date, as after the replacement
+/// of a voter, is no contradiction. Returns `false` while the voters are unknown.
+#[must_use]
+pub fn contradicts(listed: &[u32], voters: &[u32], registered: &[u32]) -> bool {
+    let unknown = listed.iter().filter(|id| !voters.contains(id) && !registered.contains(id)).count();
+    !voters.is_empty() && unknown * 2 > listed.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_unknown_brokers_is_a_contradiction() {
+        assert!(contradicts(&[1, 2, 3], &[4], &[4]));
+        assert!(contradicts(&[1, 2, 3], &[2], &[2]));
+        assert!(!contradicts(&[1, 2, 3], &[1, 2, 4], &[1, 2, 4]), "a voter was replaced");
+        assert!(!contradicts(&[1, 2, 3], &[1, 2, 3], &[1]), "the cluster is forming");
+        assert!(!contradicts(&[1, 2, 3], &[1], &[1, 2]), "the cluster is growing");
+        assert!(!contradicts(&[], &[1], &[1]));
+    }
+}
