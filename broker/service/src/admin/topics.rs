@@ -1,6 +1,7 @@
 //! Creates, alters, deletes and describes topics. A change returns once it is durable and applied on this broker, so
 //! the next request sees it.
 
+mod commands;
 mod error;
 
 pub use error::{ConfigChangeError, TopicError};
@@ -17,7 +18,6 @@ use cairn_metadata::{
 };
 use cairn_replication::PartitionStatus;
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
-use uuid::Uuid;
 
 /// The default number of topics per response.
 const LIST_LIMIT: usize = 1000;
@@ -118,19 +118,9 @@ impl Broker {
         new: NewTopic,
         internal: bool,
     ) -> Result<CreatedTopic, TopicError> {
-        let partitions = new.partitions.unwrap_or(self.limits().default_partitions);
-        let replication_factor = new.replication_factor.unwrap_or(self.limits().default_replication_factor);
-        self.check_partitions(partitions, partitions)?;
-        let command = Command::CreateTopic {
-            topic: TopicId(Uuid::new_v4()),
-            name: new.name,
-            partitions,
-            replication_factor,
-            assignment: new.assignment,
-            configs: normalized(new.configs),
-            internal,
-        };
-        let outcome = if new.validate_only {
+        let validate_only = new.validate_only;
+        let command = self.creation_command(&self.image(), new, internal)?;
+        let outcome = if validate_only {
             self.image().check(&command).map_err(ProposeError::Rejected)?
         } else {
             with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??
@@ -208,23 +198,16 @@ impl Broker {
 
     /// Alters a topic without a timeout. Unless it only validates, the caller must hold the `config_changes` lock.
     pub(crate) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
-        let TopicChange { name, partitions, assignment, set, mut reset, validate_only } = change;
+        let TopicChange { name, partitions, set, reset, .. } = &change;
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
             return Err(TopicError::NothingToChange);
         }
-        let topic = match partitions.is_none() && only_selects_replicas(set.keys().chain(&reset)) {
-            true => self.await_topic(&name).await?,
-            false => self.await_user_topic(&name).await?,
+        let topic = match partitions.is_none() && only_selects_replicas(set.keys().chain(reset)) {
+            true => self.await_topic(name).await?,
+            false => self.await_user_topic(name).await?,
         };
-        if let Some(total) = partitions {
-            let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-            self.check_partitions(total, total.saturating_sub(current))?;
-        }
-        // Tools reset every setting that they know. One that the feature level lacks cannot be set, so skip it.
-        let level = self.image().feature_level;
-        reset.retain(|name| topic_config::find(name).is_none_or(|setting| setting.exists_at(level)));
-        let set = normalized(set);
-        let command = Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset };
+        let validate_only = change.validate_only;
+        let command = self.alteration_command(&self.image(), &topic, change)?;
         match validate_only {
             true => self.image().check(&command).map_err(ProposeError::Rejected)?,
             false => self.commit(command).await?,
@@ -387,22 +370,6 @@ impl Broker {
     pub(crate) fn user_topic(&self, name: &str) -> Result<Arc<Topic>, TopicError> {
         let topic = self.topic_named(name)?;
         if topic.internal { Err(TopicError::Internal { name: name.to_owned() }) } else { Ok(topic) }
-    }
-
-    fn check_partitions(&self, total: u32, added: u32) -> Result<(), TopicError> {
-        let (topic_max, max) = (self.limits().partitions_per_topic_max, self.limits().partitions_max);
-        let given = i64::from(total);
-        if total == 0 || total > topic_max {
-            let allowed = format!("1 to {topic_max} (partitions-per-topic-max)");
-            return Err(TopicError::Partitions { given, allowed });
-        }
-        let current = u32::try_from(self.image().partition_count).unwrap_or(u32::MAX);
-        if current.saturating_add(added) > max {
-            let allowed =
-                format!("the cluster has {current} partitions and allows at most {max} (partitions-max)");
-            return Err(TopicError::Partitions { given, allowed });
-        }
-        Ok(())
     }
 
     /// The image that this broker has applied.
