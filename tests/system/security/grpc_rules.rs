@@ -90,6 +90,7 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
     let subscribe = m!(Subscribe { topic_id: id.clone(), leader_epoch: -1, last_epoch: -1 });
     let query =
         m!(OffsetQuery { topic_id: id.clone(), leader_epoch: -1, at: v1::offset_query::At::Latest(true) });
+    let deletion = v1::proposed_change::Kind::DeleteTopic(m!(DeleteTopicRequest { name: TOPIC }));
     let retention = [("retention.ms".to_owned(), "86400000".to_owned())];
     Ok(vec![
         rule(
@@ -126,6 +127,12 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             m!(AlterTopicRequest { name: TOPIC, partitions: 2, set: retention }),
             [(Alter, topic), (AlterConfigs, topic)],
         ),
+        rule(
+            "Configuration/ValidateChanges",
+            m!(ValidateChangesRequest { changes: [m!(ProposedChange { kind: deletion })] }),
+            [(Delete, topic)],
+        ),
+        rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
         rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
         rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),
         // `permissions` checks that the list is filtered.

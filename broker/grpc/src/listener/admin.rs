@@ -214,21 +214,7 @@ impl Services {
         context: &Context,
         request: v1::CreateTopicRequest,
     ) -> Result<CreatedTopic, CodeAndMessage> {
-        let count = |field, value, code: ErrorCode| {
-            convert::count(field, value).map_err(|error| (code.into(), error.to_string()))
-        };
-        let new = NewTopic {
-            partitions: count("partitions", request.partitions, ErrorCode::InvalidPartitions)?,
-            replication_factor: count(
-                "replication_factor",
-                request.replication_factor,
-                ErrorCode::InvalidReplicationFactor,
-            )?,
-            assignment: Vec::new(),
-            name: request.name,
-            configs: request.configs.into_iter().collect(),
-            validate_only: request.validate_only,
-        };
+        let new = new_topic(request)?;
         self.broker.create_topic(context, new).await.map_err(|error| error.code_and_message())
     }
 
@@ -238,18 +224,7 @@ impl Services {
     }
 
     async fn alter(&self, context: &Context, request: v1::AlterTopicRequest) -> Result<(), CodeAndMessage> {
-        let partitions = match request.partitions {
-            0 => None,
-            given => Some(u32::try_from(given).map_err(|_negative| {
-                let error =
-                    convert::invalid("partitions", given, "0 (unchanged) or the new total, at least 1");
-                (ErrorCode::InvalidPartitions.into(), error.to_string())
-            })?),
-        };
-        let set = request.set.into_iter().collect();
-        let v1::AlterTopicRequest { name, reset, .. } = request;
-        let change =
-            TopicChange { name, partitions, assignment: Vec::new(), set, reset, validate_only: false };
+        let change = topic_change(request)?;
         self.broker.alter_topic(context, change).await.map_err(|error| error.code_and_message())
     }
 
@@ -273,6 +248,37 @@ impl Services {
             outcome.unwrap_or_else(|| Err(TopicError::Rejected(AdmissionError::ShuttingDown).into()));
         outcome.map(|start| start.get()).map_err(|error| error.code_and_message())
     }
+}
+
+pub(super) fn new_topic(request: v1::CreateTopicRequest) -> Result<NewTopic, CodeAndMessage> {
+    let count = |field, value, code: ErrorCode| {
+        convert::count(field, value).map_err(|error| (code.into(), error.to_string()))
+    };
+    Ok(NewTopic {
+        partitions: count("partitions", request.partitions, ErrorCode::InvalidPartitions)?,
+        replication_factor: count(
+            "replication_factor",
+            request.replication_factor,
+            ErrorCode::InvalidReplicationFactor,
+        )?,
+        assignment: Vec::new(),
+        name: request.name,
+        configs: request.configs.into_iter().collect(),
+        validate_only: request.validate_only,
+    })
+}
+
+pub(super) fn topic_change(request: v1::AlterTopicRequest) -> Result<TopicChange, CodeAndMessage> {
+    let partitions = match request.partitions {
+        0 => None,
+        given => Some(u32::try_from(given).map_err(|_negative| {
+            let error = convert::invalid("partitions", given, "0 (unchanged) or the new total, at least 1");
+            (ErrorCode::InvalidPartitions.into(), error.to_string())
+        })?),
+    };
+    let set = request.set.into_iter().collect();
+    let v1::AlterTopicRequest { name, reset, .. } = request;
+    Ok(TopicChange { name, partitions, assignment: Vec::new(), set, reset, validate_only: false })
 }
 
 fn summary(topic: &Topic) -> v1::TopicSummary {

@@ -5,6 +5,7 @@ mod activity;
 mod admin;
 mod call;
 mod cluster;
+mod configuration;
 mod connection;
 mod convert;
 mod delegated;
@@ -36,9 +37,9 @@ pub use waiting::serve_waiting;
 
 use cairn_proto::v1::{
     admin_server::AdminServer, balancer_server::BalancerServer, cluster_server::ClusterServer,
-    groups_server::GroupsServer, log_server::LogServer, security_server::SecurityServer,
-    telemetry_server::TelemetryServer, topic_defaults_server::TopicDefaultsServer,
-    transactions_server::TransactionsServer,
+    configuration_server::ConfigurationServer, groups_server::GroupsServer, log_server::LogServer,
+    security_server::SecurityServer, telemetry_server::TelemetryServer,
+    topic_defaults_server::TopicDefaultsServer, transactions_server::TransactionsServer,
 };
 use cairn_service::{
     Broker, accept::ConnectionLimits, connection_memory::ConnectionMemory, diagnostics::Monitor,
@@ -128,6 +129,9 @@ impl ClientServices {
             .add_service(
                 TransactionsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(
+                ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
     }
@@ -191,6 +195,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         AdminServer::<Services>::NAME,
         BalancerServer::<Services>::NAME,
         ClusterServer::<Services>::NAME,
+        ConfigurationServer::<Services>::NAME,
         GroupsServer::<Services>::NAME,
         TransactionsServer::<Services>::NAME,
         TopicDefaultsServer::<Services>::NAME,

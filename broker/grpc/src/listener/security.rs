@@ -144,7 +144,7 @@ fn outcome(result: Result<Notes, SecurityError>) -> Response<v1::SecurityRespons
     Response::new(v1::SecurityResponse { error, message })
 }
 
-fn quota_change(request: v1::AlterQuotasRequest) -> Result<SecurityChange, SecurityError> {
+pub(super) fn quota_change(request: v1::AlterQuotasRequest) -> Result<SecurityChange, SecurityError> {
     let (entity, mut values) =
         (access::entity(request.entity).map_err(SecurityError::Invalid)?, BTreeMap::new());
     for key in request.remove {

@@ -19,3 +19,5 @@ pub mod security;
 mod throttles;
 pub(super) mod topic_defaults;
 pub(super) mod topics;
+#[doc(hidden)]
+pub mod validation;

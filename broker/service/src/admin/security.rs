@@ -71,17 +71,8 @@ impl Broker {
         is_new: bool,
     ) -> Result<Notes, SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\0') {
-            return Err(SecurityError::Invalid(format!(
-                "a password must have 1 to {PASSWORD_BYTES_MAX} bytes and no zero byte"
-            )));
-        }
-        if is_new && name.contains(':') {
-            return Err(SecurityError::Invalid(
-                "a user name has no colon; only ACLs need the prefix User:".into(),
-            ));
-        }
-        self.expect_user(&name, !is_new)?;
+        check_login(&name, &password, is_new)?;
+        expect_user(&self.security().state(), &name, !is_new)?;
         let derived =
             tokio::task::spawn_blocking(move || cairn_security::scram::credentials(&password)).await;
         let set = derived.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
@@ -102,18 +93,9 @@ impl Broker {
         mode: ChangeMode,
     ) -> Result<Notes, SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
-        self.expect_user(&name, true)?;
+        expect_user(&self.security().state(), &name, true)?;
         let change = SecurityChange::AlterUser { name, set: Vec::new(), remove: Mechanism::ALL.to_vec() };
         self.alter_security(context, change, mode).await
-    }
-
-    fn expect_user(&self, name: &str, must_exist: bool) -> Result<(), SecurityError> {
-        cairn_access::check_name("a user name", name).map_err(SecurityError::Invalid)?;
-        match (self.security().state().users.contains_key(name), must_exist) {
-            (true, false) => Err(SecurityError::Invalid(format!("user {name:?} already exists"))),
-            (false, true) => Err(SecurityError::Invalid(format!("there is no user {name:?}"))),
-            _ => Ok(()),
-        }
     }
 
     /// Deletes the ACLs that each filter selects, and returns them by filter.
@@ -181,14 +163,18 @@ impl Broker {
         let _permit = if may_revoke { self.inner.revocations.acquire().await.ok() } else { None };
         let command = Command::AlterSecurity(change);
         if may_revoke && mode != ChangeMode::Forced {
-            self.keep_an_administrator(context, &command)?;
+            self.keep_an_administrator(context, &self.metadata().image(), &command)?;
         }
         Ok(self.metadata().propose(command).await.map_err(TopicError::from)?.index)
     }
 
-    fn keep_an_administrator(&self, context: &Context, command: &Command) -> Result<(), SecurityError> {
-        let before = self.metadata().image();
-        let mut after = ClusterState::clone(&before);
+    pub(super) fn keep_an_administrator(
+        &self,
+        context: &Context,
+        before: &ClusterState,
+        command: &Command,
+    ) -> Result<(), SecurityError> {
+        let mut after = before.clone();
         // The proposal reports why a command is invalid.
         if after.apply(before.index.next(), command).is_ok()
             && self.security().removes_last_administrator(
@@ -210,19 +196,10 @@ impl Broker {
         context: &Context,
         change: &SecurityChange,
     ) -> Result<Duration, SecurityError> {
-        let is_quota = matches!(change, SecurityChange::AlterQuotas { .. });
-        let access = Access::cluster(if is_quota { Operation::AlterConfigs } else { Operation::Alter });
+        let access = required_access(change);
         let (timeout, state) = (self.admission().admit(context, access)?, self.security().state());
+        check_acls(&state, change)?;
         match change {
-            SecurityChange::CreateAcls(_) | SecurityChange::DeleteAcls(_)
-                if state.acl_mode == AclMode::Off =>
-            {
-                Err(SecurityError::AclsOff)
-            }
-            SecurityChange::CreateAcls(acls) => {
-                acls.iter().try_for_each(acl_review::check_new_acl).map_err(SecurityError::Invalid)?;
-                Ok(timeout)
-            }
             SecurityChange::SetAclMode(AclMode::Enforce) => {
                 let enforced =
                     Arc::new(SecurityState { acl_mode: AclMode::Enforce, ..SecurityState::clone(&state) });
@@ -262,9 +239,49 @@ impl Broker {
     }
 }
 
+pub(super) fn check_login(name: &str, password: &str, is_new: bool) -> Result<(), SecurityError> {
+    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX || password.contains('\0') {
+        return Err(SecurityError::Invalid(format!(
+            "a password must have 1 to {PASSWORD_BYTES_MAX} bytes and no zero byte"
+        )));
+    }
+    if is_new && name.contains(':') {
+        return Err(SecurityError::Invalid(
+            "a user name has no colon; only ACLs need the prefix User:".into(),
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn expect_user(state: &SecurityState, name: &str, must_exist: bool) -> Result<(), SecurityError> {
+    cairn_access::check_name("a user name", name).map_err(SecurityError::Invalid)?;
+    match (state.users.contains_key(name), must_exist) {
+        (true, false) => Err(SecurityError::Invalid(format!("user {name:?} already exists"))),
+        (false, true) => Err(SecurityError::Invalid(format!("there is no user {name:?}"))),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn required_access(change: &SecurityChange) -> Access<'static> {
+    let is_quota = matches!(change, SecurityChange::AlterQuotas { .. });
+    Access::cluster(if is_quota { Operation::AlterConfigs } else { Operation::Alter })
+}
+
+pub(super) fn check_acls(state: &SecurityState, change: &SecurityChange) -> Result<(), SecurityError> {
+    match change {
+        SecurityChange::CreateAcls(_) | SecurityChange::DeleteAcls(_) if state.acl_mode == AclMode::Off => {
+            Err(SecurityError::AclsOff)
+        }
+        SecurityChange::CreateAcls(acls) => {
+            acls.iter().try_for_each(acl_review::check_new_acl).map_err(SecurityError::Invalid)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Even an allowing ACL can revoke, because it ends the effect of `allow-everyone-if-no-acl-found`. So can a new user,
 /// because the broker then rejects tokens with that name.
-fn may_revoke_administration(change: &SecurityChange) -> bool {
+pub(super) fn may_revoke_administration(change: &SecurityChange) -> bool {
     match change {
         SecurityChange::AlterUser { .. } => true,
         SecurityChange::CreateAcls(acls) | SecurityChange::DeleteAcls(acls) => {

@@ -2,14 +2,31 @@
 
 use super::config_changes::check_unique;
 use crate::{
-    ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig,
+    AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, ConfigSource, ConfigSynonym,
+    ConfigType, Context, DescribedConfig,
 };
+use cairn_access::Operation;
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_metadata::{
     ClusterState, Command,
-    throttles::{RATES, rate_name},
+    throttles::{FOLLOWER_RATE, LEADER_RATE, RATES, rate_name},
     topic_config::Values,
 };
+
+/// A broker with its leader rate and its follower rate, in bytes per second.
+type BrokerRates = (BrokerId, Option<u64>, Option<u64>);
+
+impl Broker {
+    /// Returns the rates in force on each broker.
+    #[doc(hidden)]
+    pub fn throttle_rates(&self, context: &Context) -> Result<Vec<BrokerRates>, AdmissionError> {
+        let image = self.image_for(context, Operation::DescribeConfigs)?;
+        let rates = |&id: &BrokerId| {
+            (id, image.throttles.rate(id, LEADER_RATE), image.throttles.rate(id, FOLLOWER_RATE))
+        };
+        Ok(image.brokers.keys().map(rates).collect())
+    }
+}
 
 /// Describes the rates that are set.
 pub(super) fn describe(

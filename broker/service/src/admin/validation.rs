@@ -1,0 +1,174 @@
+//! Validates a sequence of changes by applying them to a copy of the metadata image. Each change sees the effects of the
+//! earlier ones, including those on the caller's permissions.
+
+use super::security::{
+    SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
+};
+use crate::{Access, AdmissionError, Broker, Context, NewTopic, TopicChange, TopicError};
+use cairn_access::{Credential, Mechanism, Operation};
+use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
+use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, Topic};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Bounds the response.
+const REJECTIONS_MAX: usize = 100;
+
+/// A change to validate. It has no `Debug` output, because it may hold a password.
+pub enum ProposedChange {
+    CreateTopic(NewTopic),
+    AlterTopic(TopicChange),
+    DeleteTopic(String),
+    SetPassword {
+        name: String,
+        password: String,
+        is_new: bool,
+    },
+    DeleteUser(String),
+    /// A change of ACLs or quotas.
+    Security(SecurityChange),
+}
+
+impl ProposedChange {
+    fn topic(&self) -> Option<&str> {
+        match self {
+            Self::CreateTopic(NewTopic { name, .. })
+            | Self::AlterTopic(TopicChange { name, .. })
+            | Self::DeleteTopic(name) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+impl Broker {
+    /// Returns the index and the error of each change that the cluster would reject.
+    #[doc(hidden)]
+    pub async fn validate_changes(
+        &self,
+        context: &Context,
+        changes: Vec<ProposedChange>,
+    ) -> Result<Vec<(usize, SecurityError)>, SecurityError> {
+        self.admission().admit(context, Access::Authenticated)?;
+        self.check_item_count(changes.len())?;
+        // With each topic named once, the cluster's partition limit bounds the work.
+        let mut topics = BTreeSet::new();
+        if !changes.iter().filter_map(ProposedChange::topic).all(|name| topics.insert(name)) {
+            return Err(SecurityError::Invalid("the request names a topic twice".into()));
+        }
+        let image = ClusterState::clone(&self.metadata().image());
+        let mut trial = Trial { broker: self.clone(), context: context.clone(), image };
+        let validate = move || -> Vec<_> {
+            let rejection = |(index, change)| Some((index, trial.apply(change).err()?));
+            changes.into_iter().enumerate().filter_map(rejection).take(REJECTIONS_MAX).collect()
+        };
+        Ok(tokio::task::spawn_blocking(validate).await.map_err(|_cancelled| AdmissionError::ShuttingDown)?)
+    }
+}
+
+struct Trial {
+    broker: Broker,
+    context: Context,
+    /// The metadata after the changes that were valid so far.
+    image: ClusterState,
+}
+
+impl Trial {
+    fn apply(&mut self, change: ProposedChange) -> Result<(), SecurityError> {
+        let command = self.command(change)?;
+        let applied = self.image.apply(self.image.index.next(), &command);
+        let permissions = self.broker.security().permissions(&self.context.principal);
+        applied.map_err(|rejection| {
+            TopicError::Propose(ProposeError::Rejected(rejection)).redacted(&permissions)
+        })?;
+        Ok(())
+    }
+
+    fn command(&self, change: ProposedChange) -> Result<Command, SecurityError> {
+        match change {
+            ProposedChange::CreateTopic(new) => {
+                self.authorize(Access::CreateTopic(&new.name))?;
+                reject_internal(&new.name)?;
+                Ok(self.broker.creation_command(&self.image, new, false)?)
+            }
+            ProposedChange::AlterTopic(change) => {
+                let changes_settings = !(change.set.is_empty() && change.reset.is_empty());
+                if changes_settings {
+                    self.authorize(Access::topic(Operation::AlterConfigs, &change.name))?;
+                }
+                if change.partitions.is_some() {
+                    self.authorize(Access::topic(Operation::Alter, &change.name))?;
+                } else if !changes_settings {
+                    return Err(TopicError::NothingToChange.into());
+                }
+                let topic = self.topic(&change.name)?;
+                Ok(self.broker.alteration_command(&self.image, topic, change)?)
+            }
+            ProposedChange::DeleteTopic(name) => {
+                self.authorize(Access::DeleteTopic(&name))?;
+                Ok(Command::DeleteTopic { topic: self.topic(&name)?.id })
+            }
+            ProposedChange::SetPassword { name, password, is_new } => {
+                self.authorize(Access::cluster(Operation::Alter))?;
+                check_login(&name, &password, is_new)?;
+                expect_user(&self.image.security, &name, !is_new)?;
+                self.security_command(SecurityChange::AlterUser {
+                    name,
+                    set: vec![placeholder()],
+                    remove: Vec::new(),
+                })
+            }
+            ProposedChange::DeleteUser(name) => {
+                self.authorize(Access::cluster(Operation::Alter))?;
+                expect_user(&self.image.security, &name, true)?;
+                self.security_command(SecurityChange::AlterUser {
+                    name,
+                    set: Vec::new(),
+                    remove: Mechanism::ALL.to_vec(),
+                })
+            }
+            ProposedChange::Security(change) => {
+                self.authorize(required_access(&change))?;
+                check_acls(&self.image.security, &change)?;
+                self.security_command(change.at_level(self.image.feature_level))
+            }
+        }
+    }
+
+    fn security_command(&self, change: SecurityChange) -> Result<Command, SecurityError> {
+        let may_revoke = may_revoke_administration(&change);
+        let command = Command::AlterSecurity(change);
+        if may_revoke {
+            self.broker.keep_an_administrator(&self.context, &self.image, &command)?;
+        }
+        Ok(command)
+    }
+
+    fn authorize(&self, access: Access<'_>) -> Result<(), AdmissionError> {
+        let state = Arc::clone(&self.image.security);
+        Ok(self.broker.security().permissions_in(state, &self.context.principal).check(access)?)
+    }
+
+    fn topic(&self, name: &str) -> Result<&Arc<Topic>, TopicError> {
+        reject_internal(name)?;
+        self.image
+            .topic_by_name(name)
+            .ok_or_else(|| TopicError::Unknown { name: name.chars().take(260).collect() })
+    }
+}
+
+fn reject_internal(name: &str) -> Result<(), TopicError> {
+    match [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&name) {
+        true => Err(TopicError::Internal { name: name.to_owned() }),
+        false => Ok(()),
+    }
+}
+
+/// A verifier that matches no password. Deriving a real one is slow by design.
+fn placeholder() -> Credential {
+    Credential {
+        mechanism: Mechanism::ScramSha256,
+        iterations: *Credential::ITERATIONS.start(),
+        salt: vec![0],
+        stored_key: Vec::new(),
+        server_key: Vec::new(),
+    }
+}
