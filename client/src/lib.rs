@@ -72,7 +72,9 @@ pub use admin::{
     PlacementLimits, QuorumDescription, QuorumLoss, Quota, Reassignment, TopicAlteration, TopicDefault,
     TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
-pub use admin::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
+pub use admin::{
+    BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates,
+};
 pub use any_error::Error;
 pub use cairn_access::{
     Acl, AclFilter, AclMode, EntityName, Operation, Pattern, PatternType, Permission, QuotaEntity, QuotaKey,

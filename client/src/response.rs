@@ -36,6 +36,7 @@ answers!(
     DescribeBalancerResponse,
     DescribeGroupResponse,
     DescribeQuorumResponse,
+    DescribeThrottlesResponse,
     DescribeTopicDefaultsResponse,
     DescribeTopicResponse,
     DescribeTransactionResponse,
@@ -56,6 +57,7 @@ answers!(
     RemoveBrokerResponse,
     SecurityResponse,
     StatusResponse,
+    ValidateChangesResponse,
 );
 
 /// A response with `must_abort` is final whatever its code, so it is returned to the caller, which checks that field.

@@ -3,6 +3,7 @@
 
 mod balancer;
 mod cluster;
+mod configuration;
 mod convert;
 mod feature_level;
 mod groups;
@@ -18,6 +19,7 @@ mod transactions;
 mod types;
 
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
+pub use configuration::{Change, ThrottleRates};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
@@ -111,13 +113,7 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn create_topic(&self, topic: NewTopic) -> Result<CreatedTopic, AdminError> {
         let name = topic.name.clone();
-        let request = CreateTopicRequest {
-            name: topic.name,
-            partitions: count(topic.partitions)?,
-            replication_factor: count(topic.replication_factor)?,
-            configs: topic.configs.into_iter().collect(),
-            validate_only: topic.validate_only,
-        };
+        let request = creation_request(topic)?;
         let reply = self
             .request(false, |mut client| {
                 let request = request.clone();
@@ -153,12 +149,7 @@ impl Admin {
     /// See [`AdminError`].
     pub async fn alter_topic(&self, alteration: TopicAlteration) -> Result<(), AdminError> {
         let name = alteration.name.clone();
-        let request = AlterTopicRequest {
-            name: alteration.name,
-            partitions: count(alteration.partitions)?,
-            set: alteration.set.into_iter().collect(),
-            reset: alteration.reset,
-        };
+        let request = alteration_request(alteration)?;
         let reply = self
             .request(false, |mut client| {
                 let request = request.clone();
@@ -303,12 +294,34 @@ impl Admin {
     }
 }
 
+fn creation_request(topic: NewTopic) -> Result<CreateTopicRequest, AdminError> {
+    Ok(CreateTopicRequest {
+        name: topic.name,
+        partitions: count(topic.partitions)?,
+        replication_factor: count(topic.replication_factor)?,
+        configs: topic.configs.into_iter().collect(),
+        validate_only: topic.validate_only,
+    })
+}
+
+fn alteration_request(alteration: TopicAlteration) -> Result<AlterTopicRequest, AdminError> {
+    Ok(AlterTopicRequest {
+        name: alteration.name,
+        partitions: count(alteration.partitions)?,
+        set: alteration.set.into_iter().collect(),
+        reset: alteration.reset,
+    })
+}
+
 /// Encodes a count for the wire. There 0 selects the broker's default, so an explicit 0 is rejected here.
 fn count(count: Option<u32>) -> Result<i32, AdminError> {
     match count.map(i32::try_from) {
         None => Ok(0),
         Some(Ok(count)) if count > 0 => Ok(count),
-        _ => Err(invalid(format!("invalid count {}: specify 1 or more", count.unwrap_or(0)))),
+        Some(Ok(_)) => Err(invalid("invalid count 0: specify 1 or more".into())),
+        Some(Err(_)) => {
+            Err(invalid(format!("invalid count {}: it exceeds every broker's limit", count.unwrap_or(0))))
+        }
     }
 }
 

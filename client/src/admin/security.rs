@@ -242,11 +242,7 @@ impl Admin {
         set: &[(QuotaKey, f64)],
         remove: &[QuotaKey],
     ) -> Result<(), AdminError> {
-        let mut request = v1::AlterQuotasRequest {
-            entity: access::entity_parts(entity),
-            set: set.iter().map(|(key, value)| (key.to_string(), *value)).collect(),
-            remove: remove.iter().map(QuotaKey::to_string).collect(),
-        };
+        let mut request = quota_request(entity, set, remove);
         let send = |request: v1::AlterQuotasRequest| {
             self.security_request(false, request, |mut client, request| async move {
                 client.alter_quotas(request).await
@@ -260,6 +256,18 @@ impl Admin {
         }
         request.remove.retain(|name| name != newest.name());
         send(request).await.map(drop)
+    }
+}
+
+pub(super) fn quota_request(
+    entity: &QuotaEntity,
+    set: &[(QuotaKey, f64)],
+    remove: &[QuotaKey],
+) -> v1::AlterQuotasRequest {
+    v1::AlterQuotasRequest {
+        entity: access::entity_parts(entity),
+        set: set.iter().map(|(key, value)| (key.to_string(), *value)).collect(),
+        remove: remove.iter().map(QuotaKey::to_string).collect(),
     }
 }
 
