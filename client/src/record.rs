@@ -104,6 +104,12 @@ impl Record {
         self
     }
 
+    /// Returns the timestamp that [`timestamp_ms`](Self::timestamp_ms) has set, if any.
+    #[must_use]
+    pub fn explicit_timestamp_ms(&self) -> Option<i64> {
+        self.timestamp_ms
+    }
+
     /// Sets the timestamp, in milliseconds since the Unix epoch. The default is the time of the send.
     #[must_use]
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {

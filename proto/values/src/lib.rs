@@ -17,7 +17,7 @@ mod words;
 pub use address::address;
 pub use position::{Position, ProbableTime};
 pub use size::size;
-pub use time::{duration, strict_timestamp_ms, timestamp_ms};
+pub use time::{duration, seconds_warning, strict_timestamp_ms, timestamp_ms};
 pub use words::{boolean, misspelled, nearest};
 
 /// Why a parser rejected a text, and what to write instead. The message does not repeat the text.

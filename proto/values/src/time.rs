@@ -105,6 +105,17 @@ pub fn strict_timestamp_ms(text: &str, now_ms: i64) -> Result<i64, ValueError> {
     timestamp_ms(text, now_ms)
 }
 
+/// Returns a warning if a record's timestamp has ten digits, as Unix seconds have from 2001 to 2286.
+#[must_use]
+pub fn seconds_warning(timestamp_ms: i64) -> Option<String> {
+    (1_000_000_000..10_000_000_000).contains(&timestamp_ms).then(|| {
+        format!(
+            "the timestamp {timestamp_ms} looks like seconds: as milliseconds it is in 1970, so retention may delete the \
+             record at once; write {timestamp_ms}000"
+        )
+    })
+}
+
 /// Parses `2h`, `-2h` or `2h ago` into milliseconds.
 fn age_ms(text: &str) -> Result<i64, ValueError> {
     let age = text.strip_prefix('-').or_else(|| text.strip_suffix("ago")).unwrap_or(text).trim();

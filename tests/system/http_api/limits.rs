@@ -24,7 +24,7 @@ async fn bad_requests_get_a_problem_and_write_nothing() -> Result<()> {
         (PRODUCE, &many(10_000), "400 INVALID_REQUEST"),
         (PRODUCE, &many(300_000), "413 REQUEST_TOO_LARGE"),
         (PRODUCE, r#"{"records": []}"#, "400 INVALID_REQUEST"),
-        (PRODUCE, r#"{"records": [{}, {"value": "bare"}]}"#, "400 INVALID_REQUEST"),
+        (PRODUCE, r#"{"records": [{}, {"value": 5}]}"#, "400 INVALID_REQUEST"),
         (PRODUCE, r#"{"records": [{}, {"vaule": {"text": "a"}}]}"#, "400 INVALID_REQUEST"),
         (PRODUCE, r#"{"records": [{}, {"value": {"base64": "!"}}]}"#, "400 INVALID_REQUEST"),
         (PRODUCE, r#"{"records": [{}, {"partition": 1}]}"#, "404 UNKNOWN_TOPIC_OR_PARTITION"),

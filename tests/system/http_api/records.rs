@@ -194,3 +194,20 @@ async fn stream_pushes_committed_records_and_resumes_at_the_last_event() -> Resu
     assert!(last.starts_with("event: problem\n") && parse(&last).1["retryable"] == true, "{last}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plain_strings_are_text_and_a_timestamp_in_seconds_gets_a_note() -> Result<()> {
+    let fixture = fixture()?;
+    let (_cluster, [http]) = start(&fixture, &[]).await?;
+    create(&http, "t", 1).await?;
+    let produce = async |record: &str| {
+        http.send("POST topics/t/records", &format!(r#"{{"records": [{record}]}}"#)).await
+    };
+    assert_eq!(produce(r#"{"key": "text", "value": "aGk="}"#).await?.header("cairn-note"), None);
+    let records = http.ok("GET topics/t/records", "").await?["records"].take();
+    assert_eq!([&records[0]["key"]["text"], &records[0]["value"]["text"]], ["text", "aGk="]);
+    assert_eq!(produce(r#"{"value": {"text": "a", "base64": ""}}"#).await?.json().await?.0, 400);
+    let response = produce(r#"{"timestamp_ms": 1769851800}"#).await?;
+    assert!(response.header("cairn-note").is_some_and(|note| note.ends_with("write 1769851800000")));
+    Ok(())
+}

@@ -6,8 +6,13 @@ use crate::{
     caller::{Caller, off_thread},
     methods::SEND,
     problem::{Problem, Result},
+    safety::NOTE_HEADER,
 };
-use axum::{Json, extract::Path};
+use axum::{
+    Json,
+    extract::Path,
+    response::{AppendHeaders, IntoResponse as _, Response},
+};
 use cairn_proto::v1::{self, ErrorCode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -116,10 +121,13 @@ pub(super) async fn produce(
     caller: Caller,
     Path(topic): Path<String>,
     JsonBody(request, memory): JsonBody<ProduceRequest, RECORDS_BYTES_MAX>,
-) -> Result<Json<Produced>> {
+) -> Result<Response> {
+    let warning =
+        request.records.iter().find_map(|record| cairn_values::seconds_warning(record.timestamp_ms?));
     let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
     let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
-    conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?).map(Json)
+    let produced = conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?;
+    Ok((AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning))), Json(produced)).into_response())
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         tally,
         framing,
         progress,
+        has_warned_of_seconds: false,
     };
     let stop = tokio::select! {
         stop = run.send_all(input) => stop,
@@ -122,6 +123,7 @@ struct Run {
     tally: Tally,
     framing: Framing,
     progress: Option<Progress>,
+    has_warned_of_seconds: bool,
 }
 
 impl Run {
@@ -190,6 +192,12 @@ impl Run {
     async fn send(&mut self, line: Bytes) -> Result<(), StopReason> {
         let number = self.tally.lines_sent + 1;
         let record = self.parser.record(line).map_err(|error| StopReason::BadLine { number, error })?;
+        if !self.has_warned_of_seconds
+            && let Some(warning) = record.explicit_timestamp_ms().and_then(cairn_values::seconds_warning)
+        {
+            self.has_warned_of_seconds = true;
+            self.output.print_note(&format!("warning: line {number}: {warning}"));
+        }
         let Self { in_flight, tally, producer, .. } = self;
         let sent = in_flight.drive(producer.send(record), |line, outcome| tally.record(line, outcome)).await;
         let delivery = sent.map_err(|error| StopReason::NotSent { number, error })?;
