@@ -161,7 +161,8 @@ impl Admin {
     /// Starts draining a broker so that it can be removed, or cancels the drain if `drain` is false. Returns the
     /// progress.
     ///
-    /// The cluster reassigns all of a draining broker's replicas and places no new ones on it.
+    /// The cluster reassigns all of a draining broker's replicas and places no new ones on it. It rejects a drain that could
+    /// not finish, and then changes nothing.
     ///
     /// # Errors
     /// See [`AdminError`].

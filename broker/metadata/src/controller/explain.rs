@@ -135,7 +135,7 @@ impl Reason {
             }
             Self::BrokerDown { broker } => {
                 format!(
-                    "Start broker {broker}; if it is permanently lost, drain it to move its replicas to other brokers."
+                    "Start broker {broker}; if it is permanently lost, drain it once another broker can take its replicas."
                 )
             }
             Self::BrokerShuttingDown { broker } => format!("Start broker {broker} again after its maintenance."),

@@ -171,7 +171,7 @@ impl Broker {
     /// remaining replicas in place.
     ///
     /// # Errors
-    /// The broker does not exist, or the proposal failed.
+    /// The broker does not exist, the drain could not finish, or the proposal failed.
     pub async fn drain(
         &self,
         context: &Context,
@@ -184,9 +184,15 @@ impl Broker {
         if !is_applied(&self.metadata().image()) {
             let command = Command::RetireBroker { broker, retiring: draining };
             let audit = Audit::begin(if draining { "drain_broker" } else { "cancel_drain" }).broker(broker);
-            with_timeout(timeout, audit.run(self.metadata().propose(command)))
-                .await
-                .ok_or(TopicError::TimedOut)??;
+            let change = async {
+                if draining && check_drain(&self.metadata().image(), broker).is_err() {
+                    // The image may be stale. It has caught up once this no-op is applied.
+                    self.metadata().propose(Command::AllocateProducerIds { count: 0 }).await?;
+                    check_drain(&self.metadata().image(), broker)?;
+                }
+                self.metadata().propose(command).await
+            };
+            with_timeout(timeout, audit.run(change)).await.ok_or(TopicError::TimedOut)??;
         }
         Ok(drain_progress(&self.metadata().image(), broker))
     }
@@ -273,6 +279,31 @@ fn check_no_data_loss(record: &PartitionRecord, target: &BrokerSet) -> Result<()
         "the partition has no leader, and the data that this would delete, on broker {}, may be the only copy of acknowledged records: wait until it has a leader, or elect another replica and accept the loss (cairn topic elect-leaders --unclean)",
         dropped.join(" and ")
     )))
+}
+
+/// Tries a drain on a copy of the image. Rejects it if it could not finish, or would block another broker's drain.
+fn check_drain(image: &ClusterState, broker: BrokerId) -> Result<(), Rejection> {
+    let mut trial = image.clone();
+    trial.apply(image.index.next(), &Command::RetireBroker { broker, retiring: true })?;
+    let reject = |cause: String| {
+        Err(Rejection::Invalid(format!("broker {broker} cannot be drained, so nothing was changed: {cause}")))
+    };
+    if trial.brokers.values().all(|record| record.retiring) {
+        return reject("it is the last broker. Add a broker first.".into());
+    }
+    if let Some((topic, partition, reason)) = drain_progress(&trial, broker).reasons.first() {
+        return reject(match reason {
+            Reason::NoDrainTarget { .. } => format!(
+                "no other broker can take its replica of {topic}/{partition}. Add or start a broker, free disk space, or lower the topic's replication factor."
+            ),
+            _ => format!("{topic}/{partition}: {reason}. {}", reason.advice()),
+        });
+    }
+    let mut draining = image.brokers.iter().filter(|(_, record)| record.retiring).map(|(other, _)| *other);
+    match draining.find(|other| drain_progress(&trial, *other).stuck > drain_progress(image, *other).stuck) {
+        Some(other) => reject(format!("the drain of broker {other} needs it. Add a broker first.")),
+        None => Ok(()),
+    }
 }
 
 fn drain_progress(image: &ClusterState, broker: BrokerId) -> DrainProgress {
