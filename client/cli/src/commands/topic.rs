@@ -1,5 +1,6 @@
 //! `cairn topic`: creates, inspects, alters and deletes topics.
 
+mod checks;
 pub(crate) mod config;
 mod confirm;
 mod describe;
@@ -9,6 +10,7 @@ mod reassign;
 use crate::support::{
     exit::Exit,
     failure::Failure,
+    preflight, prompt,
     session::Session,
     table::{self, Align, Table},
     values::key_value,
@@ -116,8 +118,13 @@ pub(crate) struct DeleteRecordsArgs {
 pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(), Failure> {
     match command {
         TopicCommand::Create(args) => {
-            for name in &args.names {
-                create(name, args, session).await?;
+            let topics =
+                args.names.iter().map(|name| new_topic(name, args)).collect::<Result<Vec<_>, _>>()?;
+            if topics.len() > 1 {
+                checks::creation(&topics, args.if_not_exists, session).await?;
+            }
+            for (name, topic) in args.names.iter().zip(topics) {
+                create(name, topic, args, session).await?;
             }
             Ok(())
         }
@@ -142,7 +149,7 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
     }
 }
 
-async fn create(name: &str, args: &CreateArgs, session: &Session) -> Result<(), Failure> {
+fn new_topic(name: &str, args: &CreateArgs) -> Result<NewTopic, Failure> {
     let mut topic = NewTopic::named(name);
     if let Some(partitions) = args.partitions {
         topic = topic.partitions(partitions);
@@ -153,6 +160,10 @@ async fn create(name: &str, args: &CreateArgs, session: &Session) -> Result<(), 
     for (key, value) in &args.config {
         topic = topic.config(key, config::plain_value(key, value)?);
     }
+    Ok(topic)
+}
+
+async fn create(name: &str, topic: NewTopic, args: &CreateArgs, session: &Session) -> Result<(), Failure> {
     let created = match session.client.admin().create_topic(topic).await {
         Err(AdminError::TopicExists { .. }) if args.if_not_exists => {
             let value = json!({ "topic": name, "created": false });
@@ -175,20 +186,11 @@ async fn create(name: &str, args: &CreateArgs, session: &Session) -> Result<(), 
     })
 }
 
-/// Fails unless all topics exist, so that a mistyped name stops a destructive command before it changes anything.
-async fn require_all(names: &[String], session: &Session) -> Result<Vec<TopicSummary>, Failure> {
-    let mut topics = Vec::new();
-    for name in names {
-        topics.push(session.describe(name, None).await?.summary);
-    }
-    Ok(topics)
-}
-
 async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session) -> Result<(), Failure> {
-    if names.len() > 1 && !if_exists {
-        require_all(names, session).await?;
+    if names.len() > 1 {
+        checks::deletion(names, if_exists, session).await?;
     }
-    if !yes && confirm::is_interactive() {
+    if !yes && prompt::is_interactive() {
         Box::pin(confirm::deletion(names, session)).await?;
     }
     for name in names {
@@ -205,7 +207,7 @@ async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session)
 }
 
 async fn purge(names: &[String], session: &Session) -> Result<(), Failure> {
-    for TopicSummary { name, partitions, .. } in require_all(names, session).await? {
+    for TopicSummary { name, partitions, .. } in checks::purge(names, session).await? {
         let mut starts = Vec::new();
         for partition in 0..partitions {
             starts.push(session.client.admin().delete_records(&name, partition, None).await?);
@@ -282,6 +284,7 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {
     let (name, partition) = (&args.name, args.partition);
     let before = (args.before >= 0).then_some(args.before);
+    preflight::require_leaders(session, name, &[partition]).await?;
     let start = session.client.admin().delete_records(name, partition, before).await?;
     let value = json!({ "topic": name, "partition": partition, "log_start_offset": start });
     if start < args.before {

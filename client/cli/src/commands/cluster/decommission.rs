@@ -65,6 +65,7 @@ pub(super) async fn run(broker: u32, session: &Session) -> Result<(), Failure> {
         let result = match found.map_or(Step::Remove, |found| next_step(&status, found)) {
             Step::Drain => {
                 check_enough_brokers(broker, &status, session).await?;
+                found.map_or(Ok(()), |found| check_enough_voters(&status, found))?;
                 report(format!("moving all replicas off broker {broker}"));
                 let progress =
                     with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
@@ -127,6 +128,26 @@ async fn check_enough_brokers(broker: u32, status: &ClusterStatus, session: &Ses
         }
     }
     Ok(())
+}
+
+/// Fails, before anything is changed, if the quorum would have no running majority without the broker.
+fn check_enough_voters(status: &ClusterStatus, broker: &BrokerStatus) -> Result<(), Failure> {
+    let remaining = match next_step(status, &BrokerStatus { draining: true, replicas: 0, ..broker.clone() }) {
+        Step::AddVoter(_) => status.quorum.voters.len(),
+        Step::RemoveVoter => status.quorum.voters.len().saturating_sub(1),
+        Step::Drain | Step::Remove => return Ok(()),
+    };
+    let (id, fenced) = (broker.broker_id, voters::fenced(&status.brokers));
+    let down = status
+        .quorum
+        .voters
+        .iter()
+        .filter(|voter| voter.broker_id != id && fenced.contains(&voter.broker_id));
+    if down.count() * 2 < remaining {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("too few running voters would remain without broker {id}"))
+        .advise("first start or decommission the brokers that are down"))
 }
 
 fn print_result(broker: u32, status: &ClusterStatus, session: &Session) -> Result<(), Failure> {

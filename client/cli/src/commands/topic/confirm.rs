@@ -3,12 +3,9 @@
 //! Brokers do not report who is connected to a topic, so this module infers it: producers from the log, and consumers from group
 //! membership. It does not see an idle producer, or a consumer outside a group.
 
-use crate::support::{exit::Exit, failure::Failure, session::Session, table, values};
+use crate::support::{exit::Exit, failure::Failure, prompt, session::Session, table, values};
 use cairn_client::{Admin, GroupDescription, GroupError, OffsetAt};
-use std::{
-    io::{self, IsTerminal as _, Write as _},
-    time::Duration,
-};
+use std::time::Duration;
 
 /// A record whose timestamp is this close to the current time indicates an active producer.
 const RECENT_MS: u64 = 60_000;
@@ -16,11 +13,6 @@ const RECENT_MS: u64 = 60_000;
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit for each check. A check that does not finish leads to a prompt.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Returns whether a user can see a prompt and answer it.
-pub(super) fn is_interactive() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal()
-}
 
 /// Succeeds if none of the topics is in use, or if the user confirms.
 pub(super) async fn deletion(names: &[String], session: &Session) -> Result<(), Failure> {
@@ -38,15 +30,9 @@ pub(super) async fn deletion(names: &[String], session: &Session) -> Result<(), 
     let lines: String =
         warnings.iter().map(|line| format!("warning: {}\n", table::printable(line))).collect();
     let names = table::printable(&names.join("', '"));
-    let prompt = format!("{lines}Permanently delete '{names}' and all records? [y/N] ");
-    let answer = tokio::task::spawn_blocking(move || {
-        io::stderr().write_all(prompt.as_bytes())?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer).map(|_| answer)
-    });
-    match answer.await {
-        Ok(Ok(answer)) if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
-        _ => Err(Failure::failed("not confirmed; no topic was deleted")
+    match prompt::confirm(format!("{lines}Permanently delete '{names}' and all records? [y/N] ")).await {
+        true => Ok(()),
+        false => Err(Failure::failed("not confirmed; no topic was deleted")
             .advise("add --yes to skip the confirmation")),
     }
 }

@@ -62,7 +62,7 @@ async fn unclean(
     replica: u32,
 ) -> Result<Vec<PartitionOutcome>, Failure> {
     let description = session.describe(name, args.partition.iter().copied().max()).await?;
-    let mut outcomes = Vec::new();
+    let mut elections = Vec::new();
     for partition in &args.partition {
         let known = description.partitions.iter().find(|known| known.partition == *partition);
         let partition_epoch = known.map_or(0, |known| known.partition_epoch);
@@ -75,8 +75,20 @@ async fn unclean(
                 "an unclean election is only for partitions without a leader; no data loss is necessary",
             ));
         }
-        let election =
-            LossyElection { topic: name.to_owned(), partition: *partition, replica, partition_epoch };
+        if args.partition.len() > 1 && known.is_some_and(|known| !known.replicas.contains(&replica)) {
+            let message =
+                format!("broker {replica} has no replica of {name}/{partition}; nothing was changed");
+            return Err(Failure::failed(message));
+        }
+        elections.push(LossyElection {
+            topic: name.to_owned(),
+            partition: *partition,
+            replica,
+            partition_epoch,
+        });
+    }
+    let mut outcomes = Vec::new();
+    for election in elections {
         outcomes.push(session.client.admin().elect_leader_and_accept_loss(&election).await?);
     }
     Ok(outcomes)

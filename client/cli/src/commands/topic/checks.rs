@@ -1,0 +1,54 @@
+//! Checks all topics of a command before it changes the first.
+
+use crate::support::{exit::Exit, failure::Failure, preflight, session::Session};
+use cairn_client::{AdminError, NewTopic, TopicSummary};
+
+/// Fails unless the broker would accept each topic.
+pub(super) async fn creation(
+    topics: &[NewTopic],
+    if_not_exists: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    for topic in topics {
+        match session.client.admin().create_topic(topic.clone().validate_only()).await {
+            Ok(_) => {}
+            Err(AdminError::TopicExists { .. }) if if_not_exists => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a topic is missing or internal.
+pub(super) async fn deletion(names: &[String], if_exists: bool, session: &Session) -> Result<(), Failure> {
+    for name in names {
+        match session.describe(name, None).await {
+            Err(failure) if if_exists && failure.exit == Exit::NotFound => {}
+            described => require_user_topic(&described?.summary)?,
+        }
+    }
+    Ok(())
+}
+
+/// Returns the topics, unless one is missing, internal or only compacted, or has a partition without a leader.
+pub(super) async fn purge(names: &[String], session: &Session) -> Result<Vec<TopicSummary>, Failure> {
+    let mut topics = Vec::new();
+    for name in names {
+        let described = session.describe(name, None).await?;
+        require_user_topic(&described.summary)?;
+        if described.configs.iter().any(|entry| entry.name == "cleanup.policy" && entry.value == "compact") {
+            return Err(Failure::failed(format!("topic '{name}' is only compacted; nothing was changed"))
+                .advise("to delete its records, first set cleanup.policy=compact,delete"));
+        }
+        preflight::require_leaders(session, name, &[]).await?;
+        topics.push(described.summary);
+    }
+    Ok(topics)
+}
+
+fn require_user_topic(topic: &TopicSummary) -> Result<(), Failure> {
+    match topic.internal {
+        true => Err(Failure::failed(format!("topic '{}' is internal; nothing was changed", topic.name))),
+        false => Ok(()),
+    }
+}
