@@ -84,6 +84,7 @@ finding_ids! {
     MixedVersions "mixed-versions" Warning,
     CertificateExpiring "certificate-expiring" Warning,
     OpenListener "open-listener" Warning,
+    QuorumMismatch "quorum-mismatch" Warning,
     SettingsDiffer "settings-differ" Warning,
     RetentionExceedsDisk "retention-exceeds-disk" Warning,
     DiskLow "disk-low" Warning,

@@ -4,10 +4,14 @@
 #![forbid(unsafe_code)]
 
 mod finding;
+mod remedy;
 mod rules;
+mod runbook;
 mod series;
 mod snapshot;
 
 pub use finding::{Finding, FindingId, Severity, broker_list, worst};
+pub use remedy::{Fix, plan_fixes};
 pub use rules::{diagnose, repeats_needed};
+pub use runbook::explain;
 pub use snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot};

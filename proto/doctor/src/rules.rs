@@ -7,6 +7,7 @@ mod disks;
 mod groups;
 mod network;
 mod partitions;
+mod quorum_flag;
 mod security;
 mod traffic;
 mod transactions;
@@ -39,6 +40,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     configuration::differing_settings,
     configuration::retention_exceeds_disk,
     configuration::placement,
+    quorum_flag::mismatch,
     security::expiring_certificates,
     security::open_listeners,
 ];

@@ -76,6 +76,15 @@ fn health(diagnosis: &Diagnosis) -> Markup {
     }
 }
 
+/// Renders text in which backticks enclose code.
+fn with_code(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
 fn finding(finding: &Finding, is_first: bool) -> Markup {
     html! {
         details.card.finding data-key={ (finding.id.name()) (list(&finding.brokers)) } open[is_first] {
@@ -87,15 +96,16 @@ fn finding(finding: &Finding, is_first: bool) -> Markup {
             dl {
                 dt { "Impact" } dd { (finding.impact) }
                 dt { "Evidence" } dd { @for line in &finding.evidence { div { (line) } } }
-                dt { "Advice" } dd {
-                    @for (index, part) in finding.advice.split('`').enumerate() {
-                        @if index % 2 == 1 { code { (part) } } @else { (part) }
-                    }
-                }
+                dt { "Advice" } dd { (with_code(&finding.advice)) }
                 dt { "Command" } dd { code { (finding.command) } }
                 @if let Some(topic) = &finding.topic { dt { "Topic" } dd { (topic_link(topic)) } }
                 @if let Some(group) = &finding.group { dt { "Group" } dd { (group_link(group)) } }
-                dt { "Runbook" } dd { code { (finding.runbook) } }
+                dt { "Runbook" } dd {
+                    @for paragraph in cairn_doctor::explain(finding.id.name()).unwrap_or_default() {
+                        p { (with_code(&paragraph)) }
+                    }
+                    code { (finding.runbook) }
+                }
             }
         }
     }

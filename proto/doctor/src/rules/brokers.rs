@@ -31,10 +31,11 @@ pub(super) fn down(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence(evidence(snapshot, broker))
             .impact(impact_of(snapshot, &[id]));
         Some(match is_drained(broker) {
-            true => finding.remedy("Remove it from the cluster.", format!("cairn cluster remove-broker {id}")),
+            true => finding.remedy("Remove it from the cluster.", format!("cairn cluster decommission {id}")),
             false => finding.remedy(
                 format!(
-                    "Check its host and its log, and start it with its data directory. If it cannot return, run `cairn cluster drain {id}`."
+                    "Check its host and its log, and start it with its data directory. {}",
+                    crate::remedy::replacement_advice(snapshot, id)
                 ),
                 "cairn cluster health --wait 10m",
             ),

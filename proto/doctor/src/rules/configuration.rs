@@ -2,6 +2,7 @@
 
 use crate::{
     finding::{Finding, FindingId, Severity, broker_list},
+    remedy::{command_line, fixes_for},
     series::{float, whole},
     snapshot::Snapshot,
 };
@@ -222,24 +223,23 @@ pub(super) fn placement(snapshot: &Snapshot) -> Vec<Finding> {
         });
         let (first, finding) =
             (topics.first()?, Finding::new(id, format!("{partitions} with {state}")).evidence(lines));
-        Some((if topics.len() == 1 { finding.topic(&first.name) } else { finding }, operand(&first.name)))
+        let command = command_line(&fixes_for(snapshot, id))
+            .unwrap_or_else(|| format!("cairn topic describe {}", operand(&first.name)));
+        Some((if topics.len() == 1 { finding.topic(&first.name) } else { finding }, command))
     };
     let single_replica =
         finding(FindingId::SingleReplica, "only one replica", |topic| topic.single_replica_partitions);
-    let single_replica = single_replica.map(|(finding, topic)| {
+    let single_replica = single_replica.map(|(finding, command)| {
         finding
             .impact("a restart of one broker interrupts them, and the loss of one disk loses their records")
-            .remedy(
-                "Add replicas to each topic.",
-                format!("cairn topic reassign --replication-factor {} {topic}", brokers.min(3)),
-            )
+            .remedy("Add replicas to each topic.", command)
     });
     let single_rack =
         finding(FindingId::SingleRack, "all replicas in one rack", |topic| topic.single_rack_partitions);
-    let single_rack = single_rack.map(|(finding, topic)| {
+    let single_rack = single_rack.map(|(finding, command)| {
         finding.impact("the failure of that rack interrupts them").remedy(
-            "Check each broker's --rack, then let the cluster place each topic again.",
-            format!("cairn topic reassign {topic}"),
+            "Check each broker's --rack. Once brokers run in several racks, let the cluster place each topic again.",
+            command,
         )
     });
     single_replica.into_iter().chain(single_rack).collect()

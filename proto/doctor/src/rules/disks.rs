@@ -132,7 +132,7 @@ fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
                 "the broker has found {count} since it started, the last one {age} ago; none remains"
             )])
             .impact("none now, but the disk may be failing")
-            .remedy("Check the disk. If corruption recurs, drain the broker and replace the disk.", command)
+            .remedy("Check the disk. If corruption recurs, replace the broker or the disk (docs/operate/operations.md).", command)
     })
 }
 
@@ -155,7 +155,7 @@ pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
                 .evidence(hung.into_iter().chain(slower))
                 .impact("writes with acks=all wait for this disk in every partition that has an in-sync replica on it")
                 .remedy(
-                    format!("Look for a failing disk, throttling or another program's I/O on that host. To move its replicas, run `cairn cluster drain {id}`."),
+                    format!("Look for a failing disk, throttling or another program's I/O on that host. To replace the broker, start one with a new id, and then run `cairn cluster decommission {id}`."),
                     "iostat -x 5",
                 )
         })

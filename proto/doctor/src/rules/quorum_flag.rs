@@ -1,0 +1,37 @@
+//! The rule for a `--quorum` that does not describe the cluster in the broker's data directory.
+
+use crate::{
+    finding::{Finding, FindingId, broker_list},
+    snapshot::Snapshot,
+};
+use cairn_proto::v1::BrokerReport;
+
+pub(super) fn mismatch(snapshot: &Snapshot) -> Vec<Finding> {
+    let Some(view) = &snapshot.view else { return Vec::new() };
+    let voters: Vec<u32> =
+        view.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.broker_id).collect();
+    let registered: Vec<u32> = view.brokers.iter().map(|broker| broker.broker_id).collect();
+    let evidence = |report: &BrokerReport| {
+        let flag = report.settings.get("quorum").filter(|_| report.cluster_id == view.cluster_id)?;
+        let listed: Vec<u32> =
+            flag.split(',').filter_map(|voter| voter.trim().split_once('@')?.0.parse().ok()).collect();
+        cairn_values::quorum::contradicts(&listed, &voters, &registered)
+            .then(|| (report.broker_id, format!("broker {} has --quorum {flag}", report.broker_id)))
+    };
+    let (brokers, lines): (Vec<u32>, Vec<String>) = snapshot.reports().filter_map(evidence).unzip();
+    if brokers.is_empty() {
+        return Vec::new();
+    }
+    let summary = format!("--quorum contradicts the data directory of {}", broker_list(&brokers));
+    let actual = format!("the quorum of cluster {} consists of {}", view.cluster_id, broker_list(&voters));
+    vec![
+        Finding::new(FindingId::QuorumMismatch, summary)
+            .brokers(brokers)
+            .evidence([actual].into_iter().chain(lines))
+            .impact("if the listed voters are another cluster, clients see different topics and records there")
+            .remedy(
+                "To join the listed voters, start the broker with a new, empty --data-dir. To grow this cluster, start them. Otherwise set --quorum to the current voters.",
+                "cairn cluster status",
+            ),
+    ]
+}
