@@ -28,6 +28,7 @@ mod pause;
 mod plain_records;
 mod profiles;
 mod real_data;
+mod remedies;
 mod security;
 mod several_brokers;
 mod several_directories;

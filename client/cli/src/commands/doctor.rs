@@ -3,6 +3,7 @@
 
 mod bundle;
 mod collect;
+mod fix;
 mod render;
 
 pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose};
@@ -23,7 +24,7 @@ use std::{path::PathBuf, process::ExitCode};
 const EXIT_CODES: &str = "\
 Exit codes: 0 without a warning, 1 with a warning or worse, 3 if no broker responds.
 With --output nagios: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
-docs/operate/runbook.md explains each finding.";
+`cairn doctor explain ID` explains a finding.";
 /// The field of a [`Failure`] that holds the severity of the worst finding.
 const SEVERITY_DETAIL: &str = "severity";
 
@@ -37,17 +38,61 @@ pub(crate) struct DoctorArgs {
     /// Leave out findings with these comma-separated ids, such as single-replica
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = FindingId::parse)]
     ignore: Vec<FindingId>,
+    /// After confirmation, run the remedies that cannot lose data, and then report the remaining findings
+    #[arg(long)]
+    fix: bool,
+    /// With --fix: do not ask for confirmation
+    #[arg(short, long, requires = "fix")]
+    yes: bool,
+    #[command(subcommand)]
+    command: Option<DoctorCommand>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum DoctorCommand {
+    /// Print the runbook's entry for a finding or an alert; needs no broker
+    Explain {
+        /// Id of the entry, such as disk-full
+        id: String,
+    },
 }
 
 /// Runs the command.
 pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, interrupt: Interrupt) -> Result<(), Failure> {
+    if global.output == OutputFormat::Nagios && (args.fix || args.command.is_some()) {
+        return Err(Failure::usage("--fix and explain do not support --output nagios"));
+    }
+    if let Some(DoctorCommand::Explain { id }) = &args.command {
+        if args.fix || args.bundle.is_some() {
+            return Err(Failure::usage("explain cannot be used with --fix or --bundle"));
+        }
+        return explain(id, Output::new(global.output));
+    }
+    let fix_and_examine = async {
+        let mut fixed = None;
+        if args.fix {
+            let snapshot = Box::pin(collect::collect_with(global, false)).await;
+            let mut findings = diagnose(&snapshot);
+            findings.retain(|finding| !args.ignore.contains(&finding.id));
+            fixed =
+                Some(Box::pin(fix::run(&snapshot, &findings, args.yes, global, interrupt.clone())).await?);
+        }
+        examine(args, global, fixed).await
+    };
     tokio::select! {
-        done = examine(args, global) => done,
+        done = Box::pin(fix_and_examine) => done,
         () = interrupt.pressed() => Err(Failure::interrupted()),
     }
 }
 
-async fn examine(args: &DoctorArgs, global: &GlobalArgs) -> Result<(), Failure> {
+fn explain(id: &str, output: Output) -> Result<(), Failure> {
+    let unknown = |advice| Failure::usage(format!("the runbook has no entry '{id}'")).advise(advice);
+    let text = cairn_doctor::explain(id).map_err(unknown)?.join("\n\n");
+    output.print(&serde_json::json!({ "id": id, "text": text }), || format!("{id}\n\n{text}\n"))
+}
+
+/// Reports the findings. `fixed` has the commands that `--fix` has run.
+async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<String>>) -> Result<(), Failure> {
     let snapshot = collect::collect_with(global, args.bundle.is_some()).await;
     // A broker that rejects the doctor's login is not an outage.
     let is_rejection =
@@ -63,9 +108,13 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs) -> Result<(), Failure> 
         output.print_note(&format!("wrote {}", path.display()));
     }
     findings.retain(|finding| !args.ignore.contains(&finding.id));
+    let mut report = render::json(&snapshot, &findings);
+    if let Some((fields, fixed)) = report.as_object_mut().zip(fixed) {
+        fields.insert("fixed".into(), fixed.into());
+    }
     match global.output {
         OutputFormat::Nagios => output::print_bytes(render::nagios(&snapshot, &findings).as_bytes())?,
-        _ => output.print(&render::json(&snapshot, &findings), || render::text(&snapshot, &findings))?,
+        _ => output.print(&report, || render::text(&snapshot, &findings))?,
     }
     let (Some(severity), Some(first)) = (cairn_doctor::worst(&findings), findings.first()) else {
         return Ok(());
