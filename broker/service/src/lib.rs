@@ -56,6 +56,7 @@ pub use security::{
     Access, AuthMethods, Certificates, Context, Denial, ListenerKind, ListenerPolicy, Principal, Security,
     Session,
 };
+pub use status::availability::{Availability, TopicAvailability};
 pub use status::directories::{Directories, DirectoryInfo, DirectoryUsage};
 pub use status::group_lag::{GroupStats, LagSource, PartitionLag, UnreadResults};
 pub use status::leadership::{CurrentLeader, NotLeader};

@@ -1,7 +1,7 @@
 //! The usage and the condition of the broker's data directories.
 
 use cairn_base::ids::DirectoryId;
-use cairn_disk::SharedDisk;
+use cairn_disk::{SharedDisk, dir::META_FILE};
 use cairn_replication::Replicas;
 use std::{fmt, path::PathBuf};
 
@@ -30,6 +30,17 @@ impl DirectoryInfo {
     #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.path).ok()
+    }
+
+    /// Whether the directory was deleted, emptied or unmounted. Writes to its open files still succeed, but are lost.
+    fn is_missing(&self) -> bool {
+        matches!(self.disk.exists(&self.path.join(META_FILE)), Ok(false))
+    }
+
+    fn missing_problem(&self) -> Option<String> {
+        self.is_missing().then(|| {
+            format!("the data directory {} was deleted or unmounted: restore it if you can, and restart the broker", self.path.display())
+        })
     }
 
     #[doc(hidden)]
@@ -73,10 +84,18 @@ impl Directories {
         directories
             .map(|(directory, status)| DirectoryUsage {
                 directory: directory.clone(),
-                failure: status.failure,
+                failure: status.failure.or_else(|| directory.missing_problem()),
                 free_bytes: directory.free_bytes().unwrap_or(0),
                 log_bytes: status.log_bytes,
             })
+            .collect()
+    }
+
+    /// The paths of the directories whose files are gone. Queries the file systems.
+    pub(crate) fn missing(&self) -> Vec<PathBuf> {
+        self.all()
+            .filter(|directory| directory.is_missing())
+            .map(|directory| directory.path.clone())
             .collect()
     }
 

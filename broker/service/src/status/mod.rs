@@ -1,6 +1,7 @@
 //! The broker's health, as shown by `cairn cluster status`, `/readyz` and `/metrics`. Each problem is a sentence that
 //! states what is wrong and what to do.
 
+pub(super) mod availability;
 mod catch_up;
 mod cluster_metrics;
 pub(super) mod directories;

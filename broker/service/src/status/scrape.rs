@@ -66,11 +66,17 @@ impl Broker {
     /// Returns one scrape in `format`, with or without the series of individual partitions.
     #[doc(hidden)]
     pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
-        let (broker, groups) = (self.clone(), self.group_stats().await);
+        let (groups, availability) = tokio::join!(self.group_stats(), self.observe_availability());
+        let (broker, availability) = (self.clone(), availability.or(Err(fmt::Error))?);
         let recommended_brokers = self.balancer().progress().await.recommended_brokers;
         let render = move || {
             let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
             snapshot.cluster.recommended_brokers = recommended_brokers;
+            snapshot.cluster.unreachable_brokers = availability.unreachable.len();
+            for topic in &availability.topics {
+                snapshot.cluster.unwritable += topic.unwritable.len();
+                snapshot.cluster.unreadable += topic.unreadable.len();
+            }
             broker.metrics().render_snapshot(snapshot).map(|text| format.convert(text))
         };
         tokio::task::spawn_blocking(render).await.unwrap_or(Err(fmt::Error))
@@ -153,7 +159,8 @@ impl Broker {
                 && self.readiness().pending_stop_reason().is_none()
                 && status.failure.is_none()
                 && self.catch_up_reason(false).is_none(),
-            directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none()),
+            directory_healthy: status.directories.iter().all(|directory| directory.failure.is_none())
+                && self.directories().missing().is_empty(),
             has_quorum_contact: self.metadata().has_quorum_contact(),
             uptime_ms: milliseconds(self.clock().now().since(self.inner.started)),
             metadata_index: image.index.get(),

@@ -38,8 +38,11 @@ fn cluster(out: &mut Writer<'_>, cluster: &ClusterValues, loss_events: u64) -> f
     out.family("cairn_brokers", "Registered brokers by state: live, shutting_down or fenced. A stopped or dead broker is fenced", ["state"], states)?;
     let fenced = cluster.brokers.iter().map(|(id, state)| ([Number(id.get())], flag(*state == BrokerState::Fenced)));
     out.family("cairn_broker_fenced", "1 for each fenced broker, 0 for the others", ["broker"], fenced)?;
+    out.single("cairn_brokers_unreachable", "Unfenced brokers that do not respond to this broker while it has no quorum contact", Gauge(cluster.unreachable_brokers))?;
     out.single("cairn_topics", "Topics, including internal ones", Gauge(cluster.topics))?;
     out.single("cairn_cluster_partitions", "Partitions of all topics", Gauge(cluster.partitions))?;
+    out.single("cairn_partitions_unwritable", "Partitions in which writes with acks=all fail. Stays current without a quorum", Gauge(cluster.unwritable))?;
+    out.single("cairn_partitions_unreadable", "Partitions without a leader that responds. Stays current without a quorum", Gauge(cluster.unreadable))?;
     out.single("cairn_partitions_offline", "Partitions without a leader", Gauge(cluster.offline))?;
     out.single("cairn_partitions_under_min_isr", "Partitions with fewer in-sync replicas than min.insync.replicas", Gauge(cluster.under_min_isr))?;
     out.single("cairn_partitions_under_replicated", "Partitions with a replica outside the ISR, other than one that a reassignment is adding", Gauge(cluster.under_replicated))?;

@@ -116,6 +116,10 @@ pub struct ClusterValues {
     pub partitions: usize,
     pub offline: usize,
     pub under_min_isr: usize,
+    /// The next three are observed, so they also change without a quorum.
+    pub unwritable: usize,
+    pub unreadable: usize,
+    pub unreachable_brokers: usize,
     pub under_replicated: usize,
     pub reassigning: usize,
     pub not_on_preferred_leader: usize,
