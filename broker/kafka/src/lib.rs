@@ -104,7 +104,7 @@ async fn run_server(
     stop: CancellationToken,
 ) -> Result<(), String> {
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
-    let mut accepted = accept_clients(listeners, &options.connections, &[], broker.metrics());
+    let mut accepted = accept_clients(listeners, &options.connections, [&[], &[]], broker.metrics());
     let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::default());
     let shared = Arc::new(Shared {
         meters: ApiMeters::new(&broker),

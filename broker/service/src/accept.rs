@@ -49,6 +49,8 @@ pub struct Acceptor {
     listeners: Vec<TcpListener>,
     limits: ConnectionLimits,
     rejection: Vec<u8>,
+    /// Sent instead of `rejection` if the memory budget is used up.
+    memory_rejection: Vec<u8>,
     permits: Arc<Semaphore>,
     has_warned: bool,
     has_warned_of_memory: bool,
@@ -68,6 +70,7 @@ impl Acceptor {
         Self {
             listeners,
             limits,
+            memory_rejection: rejection.clone(),
             rejection,
             permits,
             has_warned: false,
@@ -110,12 +113,12 @@ impl Acceptor {
     }
 }
 
-/// Accepts from all of `listeners`. Each has its own connection limit.
+/// Accepts from all of `listeners`. Each has its own connection limit. An excess connection receives one of the two rejections.
 #[doc(hidden)]
 pub fn accept_clients(
     listeners: Vec<BoundListener>,
     limits: &ConnectionLimits,
-    rejection: &[u8],
+    [rejection, memory_rejection]: [&[u8]; 2],
     metrics: &Metrics,
 ) -> impl Stream<Item = (TcpStream, ConnectionSlot, Arc<Client>)> + Unpin + use<> {
     select_all(listeners.into_iter().map(|BoundListener { policy, sockets }| {
@@ -123,7 +126,8 @@ pub fn accept_clients(
             let client = Client::new(Arc::clone(&policy), stream.peer_addr().ok()?);
             Some((stream, slot, client))
         };
-        let accepted = Acceptor::new(sockets, limits.clone(), rejection.to_vec(), metrics.clone());
+        let mut accepted = Acceptor::new(sockets, limits.clone(), rejection.to_vec(), metrics.clone());
+        accepted.memory_rejection = memory_rejection.to_vec();
         accepted.filter_map(move |accepted| std::future::ready(accepted.ok().and_then(&identify)))
     }))
 }
@@ -163,11 +167,13 @@ impl Stream for Acceptor {
             let leaves_files = self.has_spare_files(&stream);
             let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let permits = acquire(&self.permits).zip(acquire(&self.limits.pool));
-            let Some((permits, memory)) = permits.filter(|_| leaves_files).zip(self.reserve_memory()) else {
+            let memory = self.reserve_memory();
+            let rejection = if memory.is_some() { &self.rejection } else { &self.memory_rejection };
+            let Some((permits, memory)) = permits.filter(|_| leaves_files).zip(memory) else {
                 self.metrics.connections_rejected.inc();
                 // Best effort: write what the socket accepts at once. A client that has already sent data may not see
                 // it.
-                let _ = stream.try_write(&self.rejection);
+                let _ = stream.try_write(rejection);
                 tracing::debug!(%peer, leaves_files, "connection rejected: this listener accepts at most {}", self.limits.connections_max);
                 continue;
             };

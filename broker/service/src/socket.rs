@@ -92,6 +92,9 @@ pub async fn accept_client<S: Transport>(
 ) -> io::Result<Socket<S>> {
     if let Err(quota) = security.admit_connection(client).await {
         tracing::warn!(client_address = %client.address, "closing a connection that exceeds the quota {quota}");
+        let problem =
+            crate::security::ClientProblem::Rejected(format!("a connection exceeded the quota {quota}"));
+        security.record_problem(&format!("a client at {}", client.address.ip()), problem);
         return Err(io::ErrorKind::QuotaExceeded.into());
     }
     let socket = accept_tls(stream, client, security.certificates()).await?;

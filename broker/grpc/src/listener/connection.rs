@@ -244,10 +244,18 @@ impl Connected for ServerSocket {
 /// The bytes sent to an excess connection before it is closed: the mandatory initial SETTINGS frame, then a GOAWAY with
 /// `ENHANCE_YOUR_CALM` and the reason as text.
 pub(super) fn goaway_frame(connections_max: usize) -> Vec<u8> {
-    const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
-    let message = format!(
+    goaway_with(&format!(
         "this broker has reached its connection limit (at most {connections_max}, connections-max) or connection-memory-bytes-max"
-    );
+    ))
+}
+
+/// The same for a connection that the memory budget does not admit.
+pub(super) fn memory_goaway_frame() -> Vec<u8> {
+    goaway_with("this broker has no memory for another connection (connection-memory-bytes-max)")
+}
+
+fn goaway_with(message: &str) -> Vec<u8> {
+    const ENHANCE_YOUR_CALM: [u8; 4] = [0, 0, 0, 0x0b];
     // The length fits in a byte, because the text is fixed except for one number.
     let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];

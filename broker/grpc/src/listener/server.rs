@@ -71,7 +71,8 @@ impl Server {
         let server = Arc::new(Self { routes: self.routes.prepare(), ..self });
         let (options, limits) = (&server.options, &server.options.connections);
         let rejection = connection::goaway_frame(limits.connections_max);
-        let mut accepted = accept_clients(listeners, limits, &rejection, metrics);
+        let mut accepted =
+            accept_clients(listeners, limits, [&rejection, &connection::memory_goaway_frame()], metrics);
         let (connections, closing) = (TaskTracker::new(), CancellationToken::new());
         let close = closing.drop_guard_ref();
         let mut until = pin!(until);

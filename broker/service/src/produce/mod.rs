@@ -9,9 +9,9 @@ pub(super) mod once;
 pub(super) mod producer_ids;
 
 use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
-use crate::Access;
+use crate::{Access, security::ClientProblem};
 use cairn_access::Operation;
-use cairn_base::clock::Monotonic;
+use cairn_base::{clock::Monotonic, ids::TopicId};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -34,6 +34,7 @@ pub struct BatchPermits {
 #[derive(Debug)]
 pub struct ProduceSession {
     broker: Broker,
+    context: Context,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
     /// The stream's transactional id, if it has one.
@@ -50,6 +51,7 @@ impl Broker {
         let limits = self.limits();
         Ok(ProduceSession {
             broker: self.clone(),
+            context: context.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
             writer: None,
@@ -69,9 +71,27 @@ impl Broker {
         Ok(ProduceSession { writer: Some(writer), ..self.produce(context)? })
     }
 
+    /// Records a failure for the doctor, if the batch itself is at fault.
+    fn record_invalid_batch(&self, context: &Context, topic: TopicId, error: &ProduceError) {
+        let fault = match error {
+            ProduceError::Corrupt(_) => "was corrupt",
+            ProduceError::Invalid(_) => "had invalid records",
+            ProduceError::TooLarge { .. } => "exceeded max.message.bytes",
+            ProduceError::InvalidTimestamp { .. } => "exceeded message.timestamp.after.max.ms",
+            ProduceError::TimestampTooOld(..) => "exceeded message.timestamp.before.max.ms",
+            _ => return,
+        };
+        if let Some(topic) = self.image().topic(topic) {
+            let client = format!("{} with client id {:?}", context.principal.name(), context.client_id);
+            let problem = ClientProblem::Rejected(format!("a batch for topic {} {fault}", topic.name));
+            self.security().record_problem(&client, problem);
+        }
+    }
+
     /// Hands a client's batch to its partition, and records the produce metrics. `done` is called exactly once.
     fn append(
         &self,
+        context: &Context,
         request: ProduceRequest,
         writer: Option<TransactionalWriter>,
         admitted: Monotonic,
@@ -79,10 +99,13 @@ impl Broker {
     ) {
         self.metrics().produce_requests.inc();
         self.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
-        let broker = self.clone();
+        let (broker, context, topic) = (self.clone(), context.clone(), request.partition.topic);
         let done = move |outcome: Result<Produced, ProduceError>| {
             if let Some(histogram) = &broker.metrics().produce_seconds {
                 histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
+            }
+            if let Err(error) = &outcome {
+                broker.record_invalid_batch(&context, topic, error);
             }
             broker.maintenance().wake();
             done(outcome);
@@ -144,7 +167,7 @@ impl ProduceSession {
             drop(stream_permit);
             done(outcome);
         };
-        self.broker.append(request, self.writer.clone(), self.broker.clock().now(), complete);
+        self.broker.append(&self.context, request, self.writer.clone(), self.broker.clock().now(), complete);
     }
 
     /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.

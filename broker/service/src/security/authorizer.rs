@@ -1,7 +1,7 @@
 //! The one place that decides whether a principal may do something. It follows Kafka's model: a denial wins, no match denies,
 //! and superusers pass. `allow-everyone-if-no-acl-found` opens the resources that no ACL covers.
 
-use super::{AuditEntry, Security};
+use super::{AuditEntry, ClientProblem, Security};
 use crate::Principal;
 use cairn_access::{AclMode, Operation, Pattern, Permission, ResourceType};
 use cairn_metadata::{SecurityState, Subject};
@@ -199,6 +199,13 @@ impl Permissions<'_> {
         let (counter, outcome) =
             if is_enforced { (&metrics.denials, "denied") } else { (&metrics.audited_denials, "would_deny") };
         counter.inc();
+        if is_enforced {
+            let Denial { principal, operation, resource_type, name, is_explicit } = denial.clone();
+            self.security.record_problem(
+                &principal,
+                ClientProblem::Denied { operation, resource_type, name, is_explicit },
+            );
+        }
         let resource = format!("{}:{}", denial.resource_type, denial.name);
         let entry =
             AuditEntry::of_principal(self.principal, denial.operation.name(), resource.clone(), outcome);

@@ -1,6 +1,6 @@
 //! Turns credentials into a session. Every attempt ends in [`Security::conclude`], which audits it and delays a failure.
 
-use super::{ANONYMOUS, AuditEntry, Client, Security, Session};
+use super::{ANONYMOUS, AuditEntry, Client, ClientProblem, Security, Session};
 use crate::ListenerKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use cairn_access::{Credential, Mechanism, QuotaEntity};
@@ -272,6 +272,14 @@ impl Security {
             LoginError::WrongPassword { user: Some(user) } => Some(format!("User:{user}")),
             _ => None,
         };
+        // These two failures are the broker's own.
+        if !matches!(error, LoginError::Busy | LoginError::NoQuorum) {
+            let name = format!("{} at {}", principal.as_deref().unwrap_or("a client"), client.address.ip());
+            self.record_problem(
+                &name,
+                ClientProblem::Rejected(format!("a login on {} failed: {error}", client.listener)),
+            );
+        }
         let entry = AuditEntry {
             detail: Some(error.to_string()),
             ..AuditEntry::of_client(client, principal.as_deref(), method, "failed")

@@ -5,6 +5,7 @@ mod administrators;
 mod audit_log;
 mod authorizer;
 mod certificates;
+mod client_problems;
 mod connections;
 mod context;
 mod issuer;
@@ -25,6 +26,7 @@ pub use authorizer::Permissions;
 pub use authorizer::{Access, Denial};
 pub use certificates::Certificates;
 pub use certificates::{InternalTls, TlsFiles};
+pub use client_problems::{ClientProblem, Occurrences};
 pub use context::{Context, Principal};
 pub use login::LoginError;
 pub use sasl::{SaslExchange, SaslStep};
@@ -79,6 +81,7 @@ struct Inner {
     metrics: Metrics,
     passwords: passwords::Passwords,
     failures: Mutex<login::Failures>,
+    client_problems: Mutex<client_problems::ClientProblems>,
     pending_logins: pending_logins::PendingLogins,
     buckets: Mutex<quotas::Buckets>,
     connections: connections::ConnectionCounts,
@@ -111,6 +114,7 @@ impl Security {
             metrics,
             passwords: passwords::Passwords::new(),
             failures: Mutex::default(),
+            client_problems: Mutex::default(),
             pending_logins,
             buckets: Mutex::default(),
             connections: connections::ConnectionCounts::default(),

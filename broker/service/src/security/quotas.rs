@@ -2,7 +2,7 @@
 //! client then pauses until the debt is paid.
 
 use super::{
-    Client, LoginError, Security,
+    Client, ClientProblem, LoginError, Security,
     connections::{ConnectionPermit, Holder},
 };
 use crate::Context;
@@ -113,7 +113,20 @@ impl Security {
 
     pub(crate) fn charge(&self, context: &Context, key: QuotaKey, amount: f64) -> Duration {
         let Some((entity, rate)) = self.quota(context, key) else { return Duration::ZERO };
-        self.0.buckets.lock().charge((key, entity), rate.get(), amount, self.0.clock.now())
+        let delay = self.0.buckets.lock().charge((key, entity), rate.get(), amount, self.0.clock.now());
+        if !delay.is_zero() {
+            self.record_throttling(context, key);
+        }
+        delay
+    }
+
+    fn record_throttling(&self, context: &Context, key: QuotaKey) {
+        if let Some((entity, rate)) = self.quota(context, key) {
+            self.record_problem(
+                &entity.to_string(),
+                ClientProblem::Throttled { entity, key, value_bits: rate.get().to_bits() },
+            );
+        }
     }
 
     /// Charges `amount` unless the client is in debt. The error is the time until it has paid that debt.
@@ -122,6 +135,8 @@ impl Security {
         let (mut buckets, now) = (self.0.buckets.lock(), self.0.clock.now());
         let debt = buckets.charge((key, entity.clone()), rate.get(), 0.0, now);
         if !debt.is_zero() {
+            drop(buckets);
+            self.record_throttling(context, key);
             return Err(debt);
         }
         buckets.charge((key, entity), rate.get(), amount, now);
