@@ -228,6 +228,7 @@ fn cluster_rules() -> Vec<Rule> {
                 "Balancer/DescribeBalancer",
                 "Balancer/PlanRebalance",
                 "Diagnostics/Report",
+                "ObservedHealth/GetHealth",
                 "Security/ListUsers",
                 "Security/ListAcls",
             ],
@@ -261,6 +262,7 @@ fn cluster_rules() -> Vec<Rule> {
     });
     let mut rules = vec![
         rule("Diagnostics/ReadClock", (), []),
+        rule("ObservedHealth/GetAvailability", (), []),
         // Past events would quote earlier denials.
         rule("Telemetry/ListEvents", m!(ListEventsRequest { since_ms: 1_i64 << 50 }), [(Describe, cluster)]),
         rule("Admin/ElectLeaders", unclean, [(Alter, cluster)]),

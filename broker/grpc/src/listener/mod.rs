@@ -19,6 +19,7 @@ pub mod internal;
 mod leader_hint;
 mod log;
 mod metering;
+mod observed_health;
 mod produce;
 mod push_body;
 mod records;
@@ -132,6 +133,7 @@ impl ClientServices {
             .add_service(
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
     }
@@ -202,6 +204,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         SecurityServer::<Services>::NAME,
         TelemetryServer::<Services>::NAME,
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
+        cairn_proto::v1::observed_health_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

@@ -5,7 +5,11 @@ use cairn_base::{
     clock::Monotonic,
     ids::{PartitionIndex, TopicPartition},
 };
-use cairn_coordinator::{CommittedOffsets, group::Description, subscription::topics_of};
+use cairn_coordinator::{
+    CommittedOffsets,
+    group::Description,
+    subscription::{assigned_partitions, topics_of},
+};
 use cairn_metadata::ClusterState;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -14,6 +18,8 @@ use std::{
 
 /// How long rebalances are remembered.
 const REBALANCE_WINDOW: Duration = Duration::from_secs(600);
+/// A member counts as working for this long after it advanced an offset.
+const WORKING_WINDOW: Duration = Duration::from_secs(45);
 
 /// One sample of a group.
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub(super) struct GroupObservation {
     members: usize,
     /// Each committed offset, and whether a member subscribes to its topic.
     offsets: Vec<(TopicPartition, i64, bool)>,
+    /// The partitions of each member.
+    assignments: Vec<Vec<TopicPartition>>,
 }
 
 impl GroupObservation {
@@ -41,8 +49,26 @@ impl GroupObservation {
             let id = TopicPartition { topic: image.topic(committed.topic)?.id, partition };
             Some((id, committed.offset, subscribed.contains(topic)))
         });
-        Self { name, generation: group.generation, members: group.members.len(), offsets: offsets.collect() }
+        let assignments =
+            group.members.iter().map(|found| assigned(&found.member.assignment, image)).collect();
+        Self {
+            name,
+            generation: group.generation,
+            members: group.members.len(),
+            offsets: offsets.collect(),
+            assignments,
+        }
     }
+}
+
+fn assigned(assignment: &bytes::Bytes, image: &ClusterState) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for (name, partitions) in assigned_partitions(assignment).unwrap_or_default() {
+        let Some(topic) = image.topic_by_name(&name) else { continue };
+        let indexes = partitions.into_iter().filter_map(|index| u32::try_from(index).ok());
+        all.extend(indexes.map(|index| TopicPartition { topic: topic.id, partition: PartitionIndex(index) }));
+    }
+    all
 }
 
 /// The progress of one committed offset.
@@ -51,6 +77,8 @@ pub struct Progress {
     offset: i64,
     /// Since when members have subscribed to the topic without changing the offset. `None` while no member subscribes.
     unchanged_since: Option<Monotonic>,
+    /// The last sample in which the offset had changed.
+    advanced: Option<Monotonic>,
     /// The offset at each traffic mark, oldest first.
     marks: [Option<i64>; MARKS_MAX],
 }
@@ -79,6 +107,30 @@ pub struct GroupActivity {
     /// The samples that found a new generation, except those in which the group reached a new size.
     pub rebalances: VecDeque<Monotonic>,
     pub offsets: HashMap<TopicPartition, Progress>,
+    presence: Presence,
+}
+
+/// Whether a group's members exist and work.
+#[derive(Clone, Debug, Default)]
+pub struct Presence {
+    /// The last sample in which the group had a member.
+    pub last_member: Option<Monotonic>,
+    /// The partitions whose offset stands still while their owner advances another.
+    pub queued: Vec<TopicPartition>,
+}
+
+impl GroupActivity {
+    fn queued(&self, assignments: Vec<Vec<TopicPartition>>, now: Monotonic) -> Vec<TopicPartition> {
+        let advanced = |partition: &TopicPartition| self.offsets.get(partition)?.advanced;
+        let mut queued = Vec::new();
+        for owned in assignments {
+            let latest = owned.iter().filter_map(advanced).max();
+            if latest.is_some_and(|at| now.since(at) < WORKING_WINDOW) {
+                queued.extend(owned.into_iter().filter(|partition| advanced(partition) != latest));
+            }
+        }
+        queued
+    }
 }
 
 /// The activity of all groups that this broker coordinates.
@@ -91,7 +143,7 @@ impl GroupTracker {
     /// Records a sample of all groups and forgets the others. `is_mark` is set when the traffic window takes a mark too.
     pub(super) fn record(&mut self, now: Monotonic, observations: Vec<GroupObservation>, is_mark: bool) {
         let mut earlier = std::mem::take(&mut self.groups);
-        for GroupObservation { name, generation, members, offsets } in observations {
+        for GroupObservation { name, generation, members, offsets, assignments } in observations {
             let mut group =
                 earlier.remove(&name).unwrap_or(GroupActivity { generation, ..GroupActivity::default() });
             if generation != group.generation && members <= group.members_max {
@@ -103,6 +155,8 @@ impl GroupTracker {
                 let before = group.offsets.get(&partition);
                 let since =
                     before.filter(|before| before.offset == offset).and_then(|before| before.unchanged_since);
+                let advanced = before
+                    .and_then(|before| if before.offset == offset { before.advanced } else { Some(now) });
                 let mut marks = before.map(|before| before.marks).unwrap_or_default();
                 if is_mark {
                     marks.rotate_left(1);
@@ -111,12 +165,23 @@ impl GroupTracker {
                 }
                 (
                     partition,
-                    Progress { offset, unchanged_since: is_subscribed.then(|| since.unwrap_or(now)), marks },
+                    Progress {
+                        offset,
+                        unchanged_since: is_subscribed.then(|| since.unwrap_or(now)),
+                        advanced,
+                        marks,
+                    },
                 )
             };
             group.offsets = offsets.into_iter().map(advance).collect();
+            let last_member = (members > 0).then_some(now).or(group.presence.last_member);
+            group.presence = Presence { last_member, queued: group.queued(assignments, now) };
             self.groups.insert(name, group);
         }
+    }
+
+    pub(super) fn presences(&self) -> Vec<(String, Presence)> {
+        self.groups.iter().map(|(name, group)| (name.clone(), group.presence.clone())).collect()
     }
 
     /// Returns a group's activity, which is empty until the group has been sampled.
@@ -138,7 +203,13 @@ mod tests {
         let offsets = vec![(PARTITION, offset, members > 0)];
         tracker.record(
             at(second),
-            vec![GroupObservation { name: "g".into(), generation, members, offsets }],
+            vec![GroupObservation {
+                name: "g".into(),
+                generation,
+                members,
+                offsets,
+                assignments: Vec::new(),
+            }],
             true,
         );
     }
@@ -156,6 +227,25 @@ mod tests {
         assert_eq!(tracker.activity("g").rebalances, [at(20)]);
         tracker.record(at(620), Vec::new(), false);
         assert!(tracker.groups.is_empty());
+    }
+
+    #[test]
+    fn partition_is_queued_only_while_its_own_member_advances_another() {
+        let mut tracker = GroupTracker::default();
+        let [busy, waiting, stuck] =
+            [0, 1, 2].map(|index| TopicPartition { partition: PartitionIndex(index), ..PARTITION });
+        for (second, offset, expected) in
+            [(0, 0, vec![]), (5, 1, vec![waiting]), (45, 1, vec![waiting]), (50, 1, vec![])]
+        {
+            let offsets = vec![(busy, offset, true), (waiting, 0, true), (stuck, 0, true)];
+            let assignments = vec![vec![busy, waiting], vec![stuck]];
+            let group =
+                GroupObservation { name: "g".into(), generation: 1, members: 2, offsets, assignments };
+            tracker.record(at(second), vec![group], true);
+            assert_eq!(tracker.activity("g").presence.queued, expected, "after {second} s");
+        }
+        record(&mut tracker, 55, 2, 0, 1);
+        assert_eq!(tracker.activity("g").presence.last_member, Some(at(50)));
     }
 
     #[test]

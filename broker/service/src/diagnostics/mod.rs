@@ -9,13 +9,17 @@ mod placement;
 mod traffic;
 
 pub use crashes::recent_crashes;
-pub use groups::GroupActivity;
+pub use groups::{GroupActivity, Presence};
 pub use history::Sample;
 pub use placement::{Shortage, TopicPlacement, shortages};
 pub use traffic::Produced;
 
 use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
-use crate::Access;
+use crate::{
+    Access, Availability,
+    security::{ClientProblem, Occurrences},
+    status::availability::REJECTION_WINDOW,
+};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
@@ -36,8 +40,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const OFFSETS_PER_SAMPLE: usize = 5_000;
 /// A report omits the disk's state if reading it takes longer, so that a hung disk can still be reported.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
-/// A disk counts as full for this long after it rejected an append.
-const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// Samples one broker and builds its reports. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -85,6 +87,16 @@ pub struct SelfReport {
     pub traffic_window: Duration,
     pub partition_traffic: Vec<(TopicPartition, Produced)>,
     pub groups: Vec<(GroupStats, GroupActivity)>,
+}
+
+/// What clients experience, as this broker observes it.
+#[derive(Debug)]
+pub struct HealthReport {
+    pub image: Arc<ClusterState>,
+    pub availability: Availability,
+    pub missing_directories: Vec<PathBuf>,
+    pub clients: Vec<((String, ClientProblem), Occurrences)>,
+    pub groups: Vec<(String, Presence)>,
 }
 
 impl Monitor {
@@ -155,6 +167,24 @@ impl Monitor {
             partition_traffic,
             groups: groups.into_iter().map(with_activity).collect(),
         }
+    }
+
+    /// Contacts the other brokers, and reports what clients experience.
+    pub async fn health(&self, context: &Context) -> Result<HealthReport, AdmissionError> {
+        let (image, broker, security) = (self.image(context)?, self.broker.clone(), self.broker.security());
+        let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || broker.directories().missing()));
+        let (missing, availability) = tokio::join!(missing, self.broker.check_availability());
+        let mut clients = security.client_problems();
+        if !security.permissions(&context.principal).allows(Access::cluster(Operation::DescribeConfigs)) {
+            clients.retain(|((_, problem), _)| !matches!(problem, ClientProblem::Throttled { .. }));
+        }
+        Ok(HealthReport {
+            image,
+            availability: availability?,
+            missing_directories: missing.and_then(Result::ok).unwrap_or_default(),
+            clients,
+            groups: self.state.lock().groups.presences(),
+        })
     }
 
     /// Takes one sample. Queries the file system.
