@@ -52,6 +52,9 @@ pub(crate) enum ClusterCommand {
         /// ID of the broker to decommission
         #[arg(value_name = "BROKER")]
         number: u32,
+        /// Succeed if the broker never joined the cluster
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Move all replicas off a broker so that it can be removed
     Drain(drain::DrainArgs),
@@ -90,7 +93,9 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::LogLevel(args) => log_level::run(args, session).await,
         ClusterCommand::Rebalance(args) => rebalance::run(args, session).await,
         ClusterCommand::Balancer(args) => balancer::run(args, session).await,
-        ClusterCommand::Decommission { number } => Box::pin(decommission::run(*number, session)).await,
+        ClusterCommand::Decommission { number, if_exists } => {
+            Box::pin(decommission::run(*number, *if_exists, session)).await
+        }
         ClusterCommand::Drain(args) => drain::run(args, session).await,
         ClusterCommand::RemoveBroker { number } => remove::run(*number, session).await,
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,

@@ -50,7 +50,7 @@ fn next_step(status: &ClusterStatus, broker: &BrokerStatus) -> Step {
 }
 
 /// Decommissions the broker and prints the result.
-pub(super) async fn run(broker: u32, session: &Session) -> Result<(), Failure> {
+pub(super) async fn run(broker: u32, if_exists: bool, session: &Session) -> Result<(), Failure> {
     let (admin, mut failures, mut is_known) = (session.client.admin(), 0, false);
     let report = |line: String| session.output.print_note(&line);
     loop {
@@ -83,8 +83,7 @@ pub(super) async fn run(broker: u32, session: &Session) -> Result<(), Failure> {
             Step::Remove => match admin.decommission_broker(broker).await {
                 Ok(()) => return print_result(broker, &status, session),
                 Err(AdminError::Refused { code: "INVALID_REQUEST", .. }) if !is_known => {
-                    let failure = Failure::new(Exit::NotFound, format!("broker {broker} does not exist"));
-                    return Err(failure.advise("list brokers with: cairn cluster status"));
+                    return report_unknown(broker, if_exists, session);
                 }
                 Err(error) => Err(error),
             },
@@ -148,6 +147,15 @@ fn check_enough_voters(status: &ClusterStatus, broker: &BrokerStatus) -> Result<
     }
     Err(Failure::failed(format!("too few running voters would remain without broker {id}"))
         .advise("first start or decommission the brokers that are down"))
+}
+
+fn report_unknown(broker: u32, if_exists: bool, session: &Session) -> Result<(), Failure> {
+    if !if_exists {
+        let failure = Failure::new(Exit::NotFound, format!("broker {broker} does not exist"));
+        return Err(failure.advise("list brokers with: cairn cluster status"));
+    }
+    let value = json!({ "broker": broker, "state": "absent" });
+    session.output.print(&value, || format!("broker {broker} is not in the cluster; nothing was changed\n"))
 }
 
 fn print_result(broker: u32, status: &ClusterStatus, session: &Session) -> Result<(), Failure> {
