@@ -2,6 +2,10 @@
 
 use anyhow::{Context as _, Result};
 use cairn_client::{Client, NewTopic, Record, StartAt};
+use cairn_security::{
+    authority::{Authority, Purpose},
+    tls::{ClientCertificates, Identity},
+};
 use opentelemetry::{
     Context,
     trace::{FutureExt as _, SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId},
@@ -9,11 +13,12 @@ use opentelemetry::{
 use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use prost::Message as _;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpListener,
 };
+use tokio_rustls::TlsAcceptor;
 
 /// Receives one OTLP request over HTTP.
 async fn receive(collector: &TcpListener) -> Result<Vec<Span>> {
@@ -82,5 +87,38 @@ async fn trace_leads_from_the_producer_through_the_broker_to_the_consumer() -> R
         .is_sorted()
     };
     assert!(stages.iter().all(is_within), "{spans:#?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn exporter_trusts_a_private_authority_and_presents_its_certificate() -> Result<()> {
+    let (fixture, validity) = (crate::fixture()?, 0..u64::from(u32::MAX));
+    let authority = Authority::new("private", validity.clone())?;
+    let server = authority.issue("collector", Purpose::Server(&["127.0.0.1".into()]), validity.clone())?;
+    let (own, root) = (authority.issue("broker", Purpose::Client, validity)?, authority.pem().certificate);
+    let identity =
+        Identity::parse(server.certificate.as_bytes(), server.key.as_bytes(), Some(root.as_bytes()), 0)?;
+    // The collector only completes the handshake.
+    let mut command =
+        fixture.small_broker().expecting_warning("").environment("OTEL_BSP_SCHEDULE_DELAY", "10");
+    for (name, pem) in
+        [("CERTIFICATE", root), ("CLIENT_CERTIFICATE", own.certificate), ("CLIENT_KEY", own.key)]
+    {
+        let path = fixture.path().join(name);
+        std::fs::write(&path, pem)?;
+        command = command.environment(&format!("OTEL_EXPORTER_OTLP_{name}"), &path.to_string_lossy());
+    }
+    for (topic, protocol, scheme) in [("a", "grpc", ""), ("b", "http/protobuf", "https://")] {
+        let collector = TcpListener::bind("127.0.0.1:0").await?;
+        let endpoint = format!("{scheme}{}", collector.local_addr()?);
+        let command = command.clone().environment("OTEL_EXPORTER_OTLP_PROTOCOL", protocol);
+        let broker = command.environment("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).start()?;
+        let client = Client::connect(broker.grpc_address()).await?;
+        client.admin().create_topic(NewTopic::named(topic)).await?;
+        client.producer().build().await?.send_and_wait(Record::to(topic).value("v")).await?;
+        let config = identity.server_config(ClientCertificates::Required, protocol == "grpc")?;
+        let (stream, _) = tokio::time::timeout(Duration::from_secs(60), collector.accept()).await??;
+        TlsAcceptor::from(Arc::new(config)).accept(stream).await.context(protocol)?;
+    }
     Ok(())
 }

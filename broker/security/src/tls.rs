@@ -156,6 +156,25 @@ pub fn client_config(authorities: &[u8]) -> Result<ClientConfig, TlsError> {
     Ok(Authorities::parse(authorities).map_err(TlsError::Authority)?.client_builder()?.with_no_client_auth())
 }
 
+/// Returns a client configuration from PEM files. It trusts `authorities`, or else the system's, and presents `identity`, a
+/// chain and its key. Blocks.
+///
+/// # Errors
+/// A file is invalid, or the key does not belong to the certificate.
+pub fn mutual_client_config(
+    authorities: Option<&[u8]>,
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<ClientConfig, TlsError> {
+    let authorities = match authorities {
+        Some(file) => Authorities::parse(file).map_err(TlsError::Authority)?,
+        None => Authorities::system().map_err(TlsError::SystemAuthority)?,
+    };
+    let builder = authorities.client_builder()?;
+    let Some((chain, key)) = identity else { return Ok(builder.with_no_client_auth()) };
+    let chain = pem::certificates(chain).map_err(TlsError::Certificate)?;
+    Ok(builder.with_client_auth_cert(chain, pem::private_key(key).map_err(TlsError::Key)?)?)
+}
+
 /// Whether a verified certificate has [`BROKER_NAME`].
 #[must_use]
 pub fn is_broker(certificate: &CertificateDer<'_>) -> bool {

@@ -1,7 +1,8 @@
 //! Sets up the OTLP exporter from the standard `OTEL_*` variables. The library reads most of them. This module decides whether
-//! tracing is on, and runs the exports on the broker's runtime.
+//! tracing is on, loads the certificates, and runs the exports on the broker's runtime.
 
 use crate::https;
+use cairn_security::{rustls::ClientConfig, tls};
 use opentelemetry::KeyValue;
 use opentelemetry_http::hyper::HyperClient;
 use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _, WithTonicConfig as _};
@@ -18,7 +19,7 @@ use std::{
     time::Duration,
 };
 use tokio::runtime::Handle;
-use tonic::transport::ClientTlsConfig;
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -51,24 +52,73 @@ fn protocol(variable: &impl Fn(&str) -> Option<String>) -> Result<Option<Protoco
     }
 }
 
+/// An endpoint without a scheme uses TLS, unless `OTEL_EXPORTER_OTLP_INSECURE` is true.
+fn uses_tls(variable: &impl Fn(&str) -> Option<String>) -> bool {
+    otlp_setting(variable, "ENDPOINT").is_some_and(|endpoint| match endpoint.split_once("://") {
+        Some((scheme, _)) => scheme.eq_ignore_ascii_case("https"),
+        None => !otlp_setting(variable, "INSECURE").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+    })
+}
+
+/// The contents of the PEM files that the certificate variables name.
+#[derive(Default)]
+struct TlsFiles {
+    /// Replaces the system's authorities.
+    authorities: Option<Vec<u8>>,
+    /// The client's chain and its key.
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl TlsFiles {
+    #[expect(clippy::disallowed_methods, reason = "a configured file is not broker data")]
+    fn read(variable: &impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let read = |name: &str| {
+            let Some(path) = otlp_setting(variable, name) else { return Ok(None) };
+            std::fs::read(&path)
+                .map(Some)
+                .map_err(|error| format!("cannot read OTEL_EXPORTER_OTLP_{name} {path}: {error}"))
+        };
+        let (chain, key) = (read("CLIENT_CERTIFICATE")?, read("CLIENT_KEY")?);
+        if chain.is_some() != key.is_some() {
+            return Err("set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY, or neither".into());
+        }
+        Ok(Self { authorities: read("CERTIFICATE")?, identity: chain.zip(key) })
+    }
+
+    fn for_http(&self) -> Result<ClientConfig, String> {
+        let identity = self.identity.as_ref().map(|(chain, key)| (chain.as_slice(), key.as_slice()));
+        tls::mutual_client_config(self.authorities.as_deref(), identity).map_err(|error| error.to_string())
+    }
+
+    fn for_grpc(&self) -> Result<ClientTlsConfig, String> {
+        // tonic skips a certificate that it cannot parse, so check the files first.
+        self.for_http()?;
+        let config = match &self.authorities {
+            Some(file) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file)),
+            None => ClientTlsConfig::new().with_native_roots(),
+        };
+        Ok(match &self.identity {
+            Some((chain, key)) => config.identity(Identity::from_pem(chain, key)),
+            None => config,
+        })
+    }
+}
+
 /// Must be called within the async runtime.
 pub(super) fn provider(broker_id: u32) -> Result<Option<SdkTracerProvider>, String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     let Some(protocol) = protocol(&variable)? else { return Ok(None) };
+    let is_secure = uses_tls(&variable);
+    let files = if is_secure { TlsFiles::read(&variable)? } else { TlsFiles::default() };
     let exporter = match protocol {
-        Protocol::Grpc
-            if otlp_setting(&variable, "ENDPOINT").is_some_and(|url| url.starts_with("https:")) =>
-        {
-            SpanExporter::builder()
-                .with_tonic()
-                .with_tls_config(ClientTlsConfig::new().with_native_roots())
-                .build()
+        Protocol::Grpc if is_secure => {
+            SpanExporter::builder().with_tonic().with_tls_config(files.for_grpc()?).build()
         }
         Protocol::Grpc => SpanExporter::builder().with_tonic().build(),
         Protocol::Http => {
             let timeout = otlp_setting(&variable, "TIMEOUT").and_then(|ms| ms.parse().ok());
             let timeout = timeout.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
-            let client = HyperClient::new(https::connector()?, timeout, None);
+            let client = HyperClient::new(https::connector_with(files.for_http()?), timeout, None);
             SpanExporter::builder().with_http().with_http_client(client).build()
         }
     };
@@ -121,6 +171,16 @@ impl trace::SpanExporter for OnRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn endpoint_without_a_scheme_uses_tls_unless_it_is_declared_insecure() {
+        let with = |endpoint: &str, insecure: &str| {
+            uses_tls(&|name| Some(if name.ends_with("ENDPOINT") { endpoint } else { insecure }.to_owned()))
+        };
+        assert!(with("collector:4317", "false") && with("https://collector", "true"));
+        assert!(!with("collector:4317", "TRUE") && !with("http://collector", "false"));
+        assert!(!uses_tls(&|_| None));
+    }
 
     #[test]
     fn tracing_is_off_unless_an_endpoint_or_the_exporter_is_named() {
