@@ -3,7 +3,7 @@
 
 use crate::{
     node::Node,
-    service::ListenerPolicy,
+    service::{ListenerKind, ListenerPolicy},
     telemetry::tracing::{Format, Line, Printer},
 };
 use cairn_values::text::{printable_lines, shell_word};
@@ -40,6 +40,8 @@ pub(super) fn ready(node: &Node, printer: Printer) -> String {
         .with("kafka", address(node.kafka_address()))
         .with("internal", address(node.internal_address()))
         .with("http", address(node.http_address()))
+        .with("advertised_grpc", node.advertised().grpc.as_deref())
+        .with("advertised_kafka", node.advertised().kafka.as_deref())
         .with("console", node.console_url())
         .with("data_dir", node.data_dir().to_string_lossy())
         .with("version", env!("CARGO_PKG_VERSION"));
@@ -48,18 +50,30 @@ pub(super) fn ready(node: &Node, printer: Printer) -> String {
     printer.render(&if named.is_empty() { line } else { line.with("listeners", named.join(" ")) })
 }
 
+/// An address that a client can use: the bound one, unless that is a wildcard.
+fn usable(bound: SocketAddr, advertised: Option<&str>) -> String {
+    if !bound.ip().is_unspecified() {
+        return bound.to_string();
+    }
+    advertised.map_or_else(|| format!("127.0.0.1:{}", bound.port()), str::to_owned)
+}
+
 fn ready_text(node: &Node) -> String {
+    let advertised = node.advertised();
+    let grpc = node.grpc_address().map(|bound| usable(bound, advertised.grpc.as_deref()));
+    let kafka = node.kafka_address().map(|bound| usable(bound, advertised.kafka.as_deref()));
     let mut text = format!("{READY}\n");
-    if let Some(address) = node.grpc_address() {
+    if let Some(address) = &grpc {
         let _ = writeln!(text, "  grpc  {address}  (clients)");
     }
-    if let Some(address) = node.kafka_address() {
+    if let Some(address) = &kafka {
         let _ = writeln!(text, "  kafka {address}  (Kafka clients)");
     }
-    if let Some(address) = node.internal_address() {
+    if let Some(address) = node.internal_address().map(|bound| usable(bound, advertised.internal.as_deref()))
+    {
         let _ = writeln!(text, "  peers {address}  (other brokers)");
     }
-    if let Some(address) = node.http_address() {
+    if let Some(address) = node.http_address().map(|bound| usable(bound, None)) {
         let _ = writeln!(text, "  http  {address}  (/livez, /readyz, /safe-to-stop, /metrics)");
     }
     if let Some(url) = node.console_url() {
@@ -69,24 +83,28 @@ fn ready_text(node: &Node) -> String {
     for (policy, address) in
         node.listeners().iter().filter(|(policy, _)| !(policy.is_default() && is_plain(policy)))
     {
+        let endpoint = match policy.kind {
+            ListenerKind::Grpc => advertised.grpc_at(&policy.name),
+            ListenerKind::Kafka => advertised.kafka_at(&policy.name),
+            _ => None,
+        };
+        let address = usable(*address, endpoint);
         let tls = if policy.tls { "on" } else { "off" };
         let _ = writeln!(text, "  listener {policy}={address}  (tls={tls}, auth={})", policy.auth);
     }
     let _ = writeln!(text, "  data  {}", node.data_dir().display());
     let needs_credentials =
         node.listeners().iter().any(|(policy, _)| policy.is_default() && !is_plain(policy));
-    if let Some(command) =
-        next_command(node.grpc_address(), node.kafka_address()).filter(|_| !needs_credentials)
-    {
+    if let Some(command) = next_command(grpc, kafka).filter(|_| !needs_credentials) {
         let _ = writeln!(text, "next, in another terminal:\n  {command}");
     }
     text
 }
 
 /// A command that creates a first topic through one of the enabled listeners.
-fn next_command(grpc: Option<SocketAddr>, kafka: Option<SocketAddr>) -> Option<String> {
+fn next_command(grpc: Option<String>, kafka: Option<String>) -> Option<String> {
     match (grpc, kafka) {
-        (Some(address), _) if address.to_string() == "127.0.0.1:9095" => {
+        (Some(address), _) if address == "127.0.0.1:9095" => {
             Some(format!("{} topic create hello", command_line_tool()))
         }
         (Some(address), _) => {
@@ -114,8 +132,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn wildcard_address_is_replaced() {
+        let shown = |bound: &str, advertised| usable(bound.parse().unwrap(), advertised);
+        assert_eq!(shown("[::]:1", Some("host:2")), "host:2");
+        assert_eq!(shown("0.0.0.0:1", None), "127.0.0.1:1");
+        assert_eq!(shown("10.0.0.1:1", Some("host:2")), "10.0.0.1:1");
+    }
+
+    #[test]
     fn suggested_command_uses_an_enabled_listener() {
-        let at = |port| Some(SocketAddr::from(([127, 0, 0, 1], port)));
+        let at = |port: u16| Some(format!("127.0.0.1:{port}"));
         let next = |grpc, kafka| next_command(grpc, kafka).unwrap_or_default();
         assert!(next(at(9095), at(9092)).ends_with(" topic create hello"));
         assert!(next(at(1), at(9092)).ends_with(" --broker 127.0.0.1:1 topic create hello"));

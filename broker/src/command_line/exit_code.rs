@@ -16,7 +16,7 @@ pub enum Exit {
     DataDirectory = 3,
     /// The metadata journal failed.
     Metadata = 4,
-    /// A listener's address is in use or does not exist.
+    /// A listener's address is in use, does not exist or does not resolve.
     Listener = 5,
     /// Another process runs as this broker, the cluster has removed it, or the cluster was recovered without it.
     Replaced = 6,
@@ -26,11 +26,11 @@ pub enum Exit {
 pub(super) const HELP: &str = "\
 Exit codes:
   0  shut down cleanly
-  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown; or --health-check failed
+  1  failed while running, was stopped before it was ready, or got a second stop signal during shutdown; or --health-check or --set-advertised failed
   2  wrong flag, environment variable or configuration file
   3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
   4  the metadata journal failed; acknowledged data is safe, but check the disk before restarting
-  5  a listener could not be bound
+  5  a listener could not be bound, or its host name did not resolve
   6  another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it
 
 Every flag is also an environment variable (--listen-grpc: CAIRN_LISTEN_GRPC) and a key of the TOML file (listen-grpc).

@@ -37,7 +37,7 @@ use tonic::Status;
 /// The one method that waits for records. A ticket can become void during that wait.
 const READ_METHOD: &str = "/cairn.v1.Records/Read";
 const NOT_SERVED: &str = "this listener does not serve the HTTP API and the console. By default they are served on loopback, or \
-                          with authentication; see the key api\n";
+                          with authentication; to serve them to every client that reaches this port, set CAIRN_API=on\n";
 
 /// What the API needs of a broker that is serving. Cheap to clone.
 #[derive(Clone, Debug)]

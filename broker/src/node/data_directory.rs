@@ -6,7 +6,7 @@ use cairn_disk::{
     DataDirectory, DirectoryEntry, DirectoryError, Disk, DiskError, DiskErrorKind, DiskResult, Interceptor,
     SharedDisk, intercept,
 };
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 
 /// Visible entries that file servers and desktops add to an otherwise empty directory.
 const PLATFORM_ENTRIES: &[&str] = &[
@@ -19,14 +19,19 @@ const PLATFORM_ENTRIES: &[&str] = &[
     "desktop.ini",
 ];
 
-/// Creates the missing parents of `path`, then opens or creates the data directory there.
+/// Creates the missing parents of `path`, then opens or creates the data directory there. A new one may already hold
+/// the file `audit_log`.
 pub(super) fn open(
     disk: SharedDisk,
     path: &Path,
     broker: BrokerId,
     identity: DirectoryId,
+    audit_log: &Path,
 ) -> Result<DataDirectory, DirectoryError> {
-    let disk = intercept(disk, TolerantDisk { data_directory: path.to_owned() });
+    let disk = intercept(
+        disk,
+        TolerantDisk { data_directory: path.to_owned(), audit_log: absolute(audit_log).unwrap_or_default() },
+    );
     create_parents(&*disk, path)?;
     DataDirectory::open_or_create(disk, path, broker, identity)
 }
@@ -62,10 +67,12 @@ fn is_shell_syntax(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(['~', '$']))
 }
 
-/// The disk as [`DataDirectory`] sees it. Listings omit hidden and platform entries, which Cairn never creates or
-/// changes, and a parent that the broker may not read is not synced.
+/// The disk as [`DataDirectory`] sees it. Listings omit the audit log, and hidden and platform entries, which Cairn
+/// never creates or changes. A parent that the broker may not read is not synced.
 struct TolerantDisk {
     data_directory: PathBuf,
+    /// An absolute path, or empty.
+    audit_log: PathBuf,
 }
 
 impl Interceptor for TolerantDisk {
@@ -73,6 +80,7 @@ impl Interceptor for TolerantDisk {
         let mut entries = disk.read_dir(path)?;
         entries
             .retain(|entry| !entry.name.starts_with('.') && !PLATFORM_ENTRIES.contains(&entry.name.as_str()));
+        entries.retain(|entry| !absolute(path.join(&entry.name)).is_ok_and(|file| file == self.audit_log));
         Ok(entries)
     }
 

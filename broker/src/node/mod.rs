@@ -27,6 +27,7 @@ pub use error::{NodeFailure, ShutdownError, StartError};
 use crate::config::Config;
 use cairn_base::ids::BrokerEpoch;
 use cairn_disk::{CleanShutdown, DataDirectory, OsDisk, SharedDisk, dir::ExtraDirectory};
+use cairn_metadata::Endpoints;
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
 use cairn_service::{Broker, ListenerKind, ListenerPolicy, MaintenanceThread, Phase};
@@ -112,6 +113,11 @@ impl Node {
     /// All client listeners, including the named ones, with their bound addresses.
     pub fn listeners(&self) -> &[(ListenerPolicy, SocketAddr)] {
         &self.addresses.clients
+    }
+
+    /// The addresses that this broker advertises.
+    pub(crate) fn advertised(&self) -> &Endpoints {
+        &self.addresses.advertised
     }
 
     /// The path of the data directory.

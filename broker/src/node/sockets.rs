@@ -70,6 +70,7 @@ pub(super) struct Bound {
 pub(super) struct Addresses {
     pub(super) clients: Vec<(ListenerPolicy, SocketAddr)>,
     pub(super) internal: Option<SocketAddr>,
+    pub(super) advertised: Endpoints,
 }
 
 impl Addresses {
@@ -166,6 +167,7 @@ impl Sockets {
             bound.endpoints.internal = Some(advertised_or(target.advertised, local.to_string()));
             bound.addresses.internal = Some(local);
         }
+        bound.addresses.advertised = bound.endpoints.clone();
         Ok(bound)
     }
 }
@@ -220,8 +222,11 @@ fn kafka_address(target: &ListenAddress, local: SocketAddr) -> String {
 
 async fn resolve(key: &'static str, address: &str, advertised: String) -> Result<ListenAddress, StartError> {
     let resolved = lookup_host(address).await;
-    let resolved = resolved.map_err(|error| {
-        StartError::Address(format!("{key} is {address}, which does not resolve: {error}"))
+    // The name server may be down, or may not have the name yet. Supervisors retry a bind error, unlike a configuration error.
+    let resolved = resolved.map_err(|error| StartError::Bind {
+        listener: key,
+        address: address.to_owned(),
+        detail: format!("the name does not resolve ({error}); check the name and the name server"),
     })?;
     Ok(ListenAddress { key, address: address.to_owned(), advertised, resolved: resolved.collect() })
 }
@@ -337,6 +342,13 @@ mod tests {
         for (configured, expected) in [("", "127.0.0.1:7"), ("host:0", "host:7"), ("host:80", "host:80")] {
             assert_eq!(advertised_or(configured.into(), "127.0.0.1:7".into()), expected);
         }
+    }
+
+    /// The null byte fails the lookup before it reaches a name server.
+    #[tokio::test]
+    async fn failed_lookup_is_not_a_configuration_error() {
+        let result = resolve("listen-kafka", "a\0b:1", String::new()).await;
+        assert!(matches!(result, Err(StartError::Bind { .. })), "{result:?}");
     }
 
     /// The second address is reserved for documentation, so no machine has it.

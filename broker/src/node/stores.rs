@@ -52,8 +52,15 @@ pub(super) async fn open_directory(
             )));
         }
         let broker = BrokerId(config.broker_id);
-        let open =
-            |path: &Path| data_directory::open(Arc::clone(&disk), path, broker, DirectoryId(Uuid::new_v4()));
+        let open = |path: &Path| {
+            data_directory::open(
+                Arc::clone(&disk),
+                path,
+                broker,
+                DirectoryId(Uuid::new_v4()),
+                &config.audit_log,
+            )
+        };
         let (directory, extra) =
             open_directories(&*disk, first, &paths, open).map_err(|error| match error {
                 DirectoriesError::Directory(path, error) => StartError::directory(path, error),
