@@ -11,6 +11,7 @@ pub(super) struct Arguments {
     pub(super) config_file: Option<String>,
     pub(super) print_config: bool,
     pub(super) health_check: Option<Probe>,
+    pub(super) set_advertised: bool,
     pub(super) flags: Vec<(String, String)>,
 }
 
@@ -22,6 +23,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arg
         config_file: matches.get_one::<String>("config").cloned(),
         print_config: matches.get_flag("print-config"),
         health_check: matches.get_one::<Probe>("health-check").copied(),
+        set_advertised: matches.get_flag("set-advertised"),
         flags,
     })
 }
@@ -64,6 +66,13 @@ fn command() -> Command {
                 .default_missing_value("ready")
                 .value_parser(clap::value_parser!(Probe))
                 .help("Probe the running broker that has this configuration, and exit with 0 if it is ready (or live), otherwise with 1"),
+        )
+        .arg(
+            Arg::new("set-advertised")
+                .long("set-advertised")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("health-check")
+                .help("Send --advertise-kafka and --advertise-grpc to the broker that waits for them on this data directory, and exit once it has started"),
         )
         .arg(
             Arg::new("help")

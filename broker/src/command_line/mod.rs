@@ -1,6 +1,7 @@
 //! Runs the broker process: reads the configuration, starts a [`Node`], waits for a signal, shuts down and returns an
 //! exit code. All stdout output of the broker comes from this module.
 
+mod advertised;
 mod arguments;
 mod banner;
 mod descriptors;
@@ -77,13 +78,15 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         return Exit::Clean.into();
     }
     match parsed.health_check {
-        Some(probe) => check_health(&resolved.config, probe).into(),
+        Some(probe) => print_result(health_check::run(&resolved.config, probe)).into(),
+        None if parsed.set_advertised => print_result(advertised::send(&resolved)).into(),
         None => serve(&resolved, &warnings).into(),
     }
 }
 
-fn check_health(config: &Config, probe: health_check::Probe) -> Exit {
-    match health_check::run(config, probe) {
+/// Prints the result of a request to a running broker.
+fn print_result(result: Result<String, String>) -> Exit {
+    match result {
         Ok(response) => {
             banner::print(&response);
             Exit::Clean
@@ -167,6 +170,25 @@ fn printer(config: &Config) -> Printer {
     Printer { format, broker_id: Some(config.broker_id) }
 }
 
+/// Starts the node. With `wait-for-advertised`, first receives its addresses, and reports the result to their sender.
+async fn start(disk: SharedDisk, mut config: Config) -> Result<Node, (Exit, String)> {
+    let (printer, mut sender) = (printer(&config), None);
+    if config.wait_for_advertised {
+        let (addresses, stream) = advertised::receive(&config.data_dir).await.map_err(|error| {
+            (Exit::Listener, format!("cannot wait for the advertised addresses: {error}"))
+        })?;
+        config.advertise_kafka = addresses.kafka.unwrap_or(config.advertise_kafka);
+        config.advertise_grpc = addresses.grpc.unwrap_or(config.advertise_grpc);
+        sender = Some(stream);
+    }
+    let started = Node::start_on(disk, config).await;
+    if let Some(stream) = sender {
+        let response = started.as_ref().map(|node| banner::ready(node, printer)).map_err(ToString::to_string);
+        advertised::respond(stream, response).await;
+    }
+    started.map_err(|error| (Exit::from_start_error(&error), error.to_string()))
+}
+
 async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
     let disk = disk().map_err(|problem| (Exit::Usage, problem))?;
     let mut signals =
@@ -174,9 +196,7 @@ async fn start_and_wait(resolved: &Resolved) -> Result<(), (Exit, String)> {
     let manager = ServiceManager::from_environment();
     manager.report_starting();
     let mut node = tokio::select! {
-        started = Node::start_on(disk, resolved.config.clone()) => {
-            started.map_err(|error| (Exit::from_start_error(&error), error.to_string()))?
-        }
+        started = Box::pin(start(disk, resolved.config.clone())) => started?,
         // Startup may be waiting for other brokers.
         name = signals.next() => return Err((Exit::Runtime, format!("{name}: stopped before the broker was ready"))),
     };

@@ -77,6 +77,7 @@ settings! {
     advertise_grpc: String = "advertise-grpc", Kind::Advertise, "", "Address advertised to gRPC clients; the listener's address if empty";
     advertise_kafka: String = "advertise-kafka", Kind::Advertise, "", "Address advertised to Kafka clients; the listener's address if empty";
     advertise_internal: String = "advertise-internal", Kind::Advertise, "", "Address advertised to other brokers; the listener's address if empty";
+    wait_for_advertised: bool = "wait-for-advertised", Kind::Switch, "false", "Do not start until `cairn-broker --set-advertised` supplies the advertised addresses; for a container whose host ports are assigned when it starts";
     listeners: String = "listeners", Kind::Text, "", "Adds or replaces client listeners, such as kafka://0.0.0.0:19092?name=outside&advertise=host:19092&tls=on&auth=scram; the flag can be repeated";
     api: String = "api", Kind::OneOf(&["auto", "on", "off"]), "auto", "Serve the HTTP API and the console on the HTTP listeners. auto: only on a listener that is on loopback or has authentication";
     http_hosts: String = "http-hosts", Kind::Text, "", "Comma-separated host names by which browsers reach the API and the console without TLS, besides localhost, IP addresses and the advertised names";

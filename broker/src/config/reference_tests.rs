@@ -43,7 +43,7 @@ All three sources accept the same forms. In TOML, quote everything except plain 
 ## Data directory
 
 The broker creates the data directory and its missing parents. It expands a leading `~/`, unless the working directory has an entry named `~`.
-A new data directory must be empty, except for hidden entries such as `.snapshot` and those that file systems and file servers add, such as
+A new data directory must be empty, except for the audit log, hidden entries such as `.snapshot` and those that file systems and file servers add, such as
 `lost+found`. The broker needs full access to the directory, but only search permission on its parents.
 ";
 
