@@ -15,6 +15,7 @@ mod diagnosis;
 mod methods;
 mod pages;
 mod paging;
+mod prefix;
 mod problem;
 mod reader;
 mod safety;
@@ -75,6 +76,11 @@ impl Console {
 
     /// Responds to a request that arrived on `connection`.
     pub async fn handle(&self, connection: Arc<dyn Connection>, request: Request) -> Response {
+        let prefix = prefix::of(request.headers()).to_owned();
+        prefix::add(&prefix, self.respond(connection, request).await).await
+    }
+
+    async fn respond(&self, connection: Arc<dyn Connection>, request: Request) -> Response {
         let uri = request.uri().clone();
         let is_page = match uri.path() {
             "/" | "/console" => return Redirect::temporary("/console/").into_response(),

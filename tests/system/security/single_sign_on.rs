@@ -163,3 +163,14 @@ async fn id_token_must_be_for_this_client_and_this_login() -> Result<()> {
     let foreign = Key::new("first")?.sign(setup.claims(&attempt), 600);
     expect_page(setup.finish(&attempt, &foreign).await?, 403, "signature is wrong").await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn login_stays_below_the_prefix_of_a_proxy() -> Result<()> {
+    let mut setup = Setup::start().await?;
+    setup.browser = setup.browser.with("X-Forwarded-Prefix", "/a");
+    let attempt = setup.attempt("/console/topics").await?;
+    assert!(parameter(&attempt.url, "redirect_uri").starts_with("https%3A%2F%2Flocalhost%2Fa%2Fconsole"));
+    let response = setup.finish(&attempt, &setup.key.sign(setup.claims(&attempt), 600)).await?;
+    assert!(response.header("set-cookie").is_some_and(|cookie| cookie.contains("; Path=/a/;")));
+    expect_page(response, 200, r#"href="/a/console/topics" data-follow"#).await
+}

@@ -6,7 +6,7 @@ use super::{
     forms::{Action, Kind, field},
 };
 use crate::{
-    Connection, Login, Shared, Site, cookies,
+    Connection, Login, Shared, Site, cookies, prefix,
     problem::{Problem, Result},
 };
 use axum::{
@@ -91,7 +91,8 @@ fn redirect_uri(site: &Site, headers: &HeaderMap) -> Result<String> {
     }
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.ok_or_else(|| Problem::invalid("the request has no Host header"))?;
-    Ok(format!("{}://{host}{CALLBACK_PATH}", if cookies::is_https(site, headers) { "https" } else { "http" }))
+    let scheme = if cookies::is_https(site, headers) { "https" } else { "http" };
+    Ok(format!("{scheme}://{host}{}{CALLBACK_PATH}", prefix::of(headers)))
 }
 
 fn set_attempt(value: &str, seconds: u64, site: &Site, headers: &HeaderMap) -> (HeaderName, String) {
