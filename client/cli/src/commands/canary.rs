@@ -3,6 +3,7 @@
 //! Probes start at a fixed rate, whether or not earlier ones have finished. The share of failed probes is therefore the
 //! share of time that the cluster was unavailable. The canary keeps running and counting while no broker is reachable.
 
+mod health_check;
 mod metrics;
 mod placement;
 mod probe;
@@ -31,7 +32,7 @@ const INTERVALS_PER_REFRESH: u32 = 5;
 /// Arguments of `canary`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanaryArgs {
-    /// Address on which to serve /metrics
+    /// Address on which to serve /metrics and /readyz
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9645")]
     listen: SocketAddr,
     /// Time between two probes of one broker
@@ -40,11 +41,17 @@ pub(crate) struct CanaryArgs {
     /// A probe fails unless its record is acknowledged and consumed within this time
     #[arg(long, value_name = "DURATION", default_value = "5s")]
     timeout: DurationArg,
+    /// Check the running canary at --listen: exit with 0 once one of its probes has succeeded, otherwise with 1
+    #[arg(long)]
+    health_check: bool,
 }
 
 /// Probes the cluster and serves the metrics until SIGINT or SIGTERM.
 pub(crate) async fn run(args: &CanaryArgs, global: &GlobalArgs, interrupt: Interrupt) -> Result<(), Failure> {
     let output = Output::new(global.output);
+    if args.health_check {
+        return health_check::run(args.listen, args.timeout.0, output).await;
+    }
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
     let cannot_listen = |error| {

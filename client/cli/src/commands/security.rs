@@ -25,6 +25,9 @@ pub(crate) enum SecurityCommand {
         /// Comma-separated names or addresses at which clients reach the brokers, one for each broker; join several of one broker with +; a further name may be *.DOMAIN
         #[arg(long, required = true, value_delimiter = ',', value_name = "HOST", value_parser = hosts)]
         hosts: Vec<Vec<String>>,
+        /// Write one folder for all brokers, whose certificate has every name
+        #[arg(long)]
+        shared: bool,
         /// The cluster's first ACL mode: enforce, or audit for a cluster that already has clients
         #[arg(long, value_name = "MODE", default_value = "enforce")]
         acl_mode: AclMode,
@@ -60,25 +63,30 @@ fn client_name(text: &str) -> Result<String, String> {
 
 /// Runs the subcommand.
 pub(crate) fn run(command: &SecurityCommand, output: Output) -> Result<(), Failure> {
-    let SecurityCommand::Init { directory, hosts, acl_mode, client } = command;
+    let SecurityCommand::Init { directory, hosts, shared, acl_mode, client } = command;
     let addresses = |port| {
         hosts.iter().filter_map(|names| names.first()).map(|host| files::address(host, port)).collect()
     };
     let plan = Plan {
-        hosts: hosts.clone(),
+        hosts: if *shared { vec![hosts.concat()] } else { hosts.clone() },
         kafka: addresses(9092),
         grpc: addresses(9095),
         acl_mode: *acl_mode,
         clients: client.clone(),
     };
     let directory = write(directory, &plan)?;
-    let (root, count) = (directory.display(), hosts.len());
+    let (root, count) = (directory.display(), plan.hosts.len());
+    let copy = if *shared {
+        "broker-1/     copy to every broker".to_owned()
+    } else {
+        format!("broker-N/     copy to broker N (1 to {count})")
+    };
     let brokers: Vec<_> = (1..=count).map(|number| format!("{root}/broker-{number}")).collect();
     let profiles = shell_word(format_args!("{root}/clients/profiles.toml"));
     output.print(&json!({ "brokers": brokers, "clients": format!("{root}/clients"), "user": ADMIN }), || {
         format!(
             "wrote {root}\n  \
-             broker-N/     copy to broker N (1 to {count}), and start it with --security-dir FOLDER\n  \
+             {copy}, and start it with --security-dir FOLDER\n  \
              clients/      ca.pem for every client; the other files have the password of the superuser '{ADMIN}'\n  \
              authorities/  the keys that issue certificates; keep them off the brokers\n\
              next, once the brokers run:\n  export CAIRN_PROFILES_FILE={profiles}\n  cairn cluster status\n"

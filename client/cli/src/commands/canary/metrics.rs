@@ -13,7 +13,13 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::{Registry, Unit},
 };
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use tokio::net::TcpListener;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -31,6 +37,7 @@ pub(super) struct Metrics {
     produce: Histograms,
     end_to_end: Histograms,
     leads: Family<Labels, Gauge>,
+    has_succeeded: AtomicBool,
 }
 
 fn broker_labels(broker: Option<u32>) -> Labels {
@@ -55,7 +62,7 @@ impl Metrics {
         let help = "Time from sending a successful probe to consuming it";
         registry.register_with_unit("end_to_end_latency", help, Unit::Seconds, end_to_end.clone());
         registry.register("broker_leads", "Whether the broker leads its canary partition", leads.clone());
-        Self { registry, probes, produce, end_to_end, leads }
+        Self { registry, probes, produce, end_to_end, leads, has_succeeded: AtomicBool::new(false) }
     }
 
     /// Creates a broker's series at zero, so that `rate()` sees the first failure.
@@ -72,6 +79,7 @@ impl Metrics {
     pub(super) fn record(&self, broker: Option<u32>, latencies: Option<Latencies>) {
         self.probes.get_or_create(&result_labels(broker, latencies.is_some())).inc();
         if let Some(Latencies { produce, end_to_end }) = latencies {
+            self.has_succeeded.store(true, Ordering::Relaxed);
             let labels = broker_labels(broker);
             self.produce.get_or_create(&labels).observe(produce.as_secs_f64());
             self.end_to_end.get_or_create(&labels).observe(end_to_end.as_secs_f64());
@@ -88,9 +96,19 @@ impl Metrics {
     }
 }
 
-/// Serves `/metrics` until the future is dropped.
+/// Serves `/metrics` and `/readyz` until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, metrics: Arc<Metrics>) -> io::Result<()> {
-    axum::serve(listener, Router::new().route("/metrics", get(scrape)).with_state(metrics)).await
+    let router = Router::new().route("/metrics", get(scrape)).route("/readyz", get(readiness));
+    axum::serve(listener, router.with_state(metrics)).await
+}
+
+/// The canary stays ready during an outage, so that no supervisor restarts it while it counts the failures.
+async fn readiness(State(metrics): State<Arc<Metrics>>) -> StatusCode {
+    if metrics.has_succeeded.load(Ordering::Relaxed) {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
 }
 
 async fn scrape(State(metrics): State<Arc<Metrics>>) -> Result<impl IntoResponse, StatusCode> {
