@@ -1,6 +1,8 @@
 //! What supervisors and orchestrators rely on: the broker id from the host name, the health check, readiness
 //! notification, configuration from the environment, and SIGTERM during startup.
 
+mod containers;
+
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
 use cairn_broker::config::KEYS;
