@@ -256,3 +256,31 @@ tests:
         eval_time: 21m
         exp_samples:
           - {labels: '{alertname="CairnRebalanceStorm", cairn_cluster="a", group="g"}', value: 1}
+
+  - name: a cluster without targets raises an alert, and a scale-down raises none
+    interval: 1m
+    input_series:
+      - {series: 'up{job="cairn", cairn_cluster="a", instance="b1"}', values: 1x5 stale _x20 1x5}
+      - {series: 'up{job="cairn", cairn_cluster="b", instance="b2"}', values: 1x5 stale}
+      - {series: 'up{job="cairn", cairn_cluster="b", instance="b3"}', values: 1x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CairnClusterMissing", cairn_cluster="a"}', value: 1}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+
+  - name: certificates that expire in 40 days, 10 days and one day
+    interval: 1m
+    input_series:
+      - {series: 'cairn_certificate_expiry_timestamp_seconds{path="a"}', values: 3456000x70}
+      - {series: 'cairn_certificate_expiry_timestamp_seconds{path="b"}', values: 864000x70}
+      - {series: 'cairn_certificate_expiry_timestamp_seconds{path="c"}', values: 86400x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="CairnCertificateExpiring", path="b"}', value: 1}
+          - {labels: '{alertname="CairnCertificateExpiryImminent", path="c"}', value: 1}

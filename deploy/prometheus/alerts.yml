@@ -14,6 +14,16 @@ groups:
           summary: "Prometheus can scrape no broker of cluster {{ $labels.cairn_cluster }}"
           runbook: docs/operate/runbook.md#cluster-unreachable
 
+      # Service discovery drops a deleted or pending pod, so its `up` series ends instead of becoming 0.
+      - alert: CairnClusterMissing
+        expr: count by (cairn_cluster) (count_over_time(up{job="cairn"}[1d])) unless count by (cairn_cluster) (up{job="cairn"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "All brokers of cluster {{ $labels.cairn_cluster }} have disappeared from service discovery"
+          runbook: docs/operate/runbook.md#cluster-missing
+
       - alert: CairnBrokerDown
         expr: max by (cairn_cluster, broker) (cairn_broker_fenced and on (cairn_cluster, instance) cairn_quorum_contact == 1) == 1
         for: 1m
@@ -48,6 +58,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
           runbook: docs/operate/runbook.md#open-files-high
+
+      # The delay allows for an issuer that renews a certificate 30 days before it expires.
+      - alert: CairnCertificateExpiring
+        expr: 3 * 86400 <= (cairn_certificate_expiry_timestamp_seconds - time()) < 30 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          runbook: docs/operate/runbook.md#certificate-expiring
+
+      - alert: CairnCertificateExpiryImminent
+        expr: cairn_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} expires within three days, or has expired"
+          runbook: docs/operate/runbook.md#certificate-expiring
 
       - alert: CairnMixedVersions
         expr: count by (cairn_cluster) (count by (cairn_cluster, version) (cairn_build_info)) > 1
