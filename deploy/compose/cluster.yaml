@@ -7,7 +7,7 @@
 # from the host         localhost:N9092    localhost:N9095    localhost:N9644
 # from a container      broker-N:9092      broker-N:9095      broker-N:9644
 #
-# Prometheus is at localhost:9090, and Grafana at localhost:3000.
+# The console is at localhost:19644, Prometheus at localhost:9090, and Grafana at localhost:3000.
 name: cairn-cluster
 
 x-broker: &broker
@@ -23,6 +23,7 @@ x-environment: &environment
   CAIRN_QUORUM: 1@broker-1,2@broker-2,3@broker-3
   CAIRN_LISTEN_INTERNAL: ":9096"
   CAIRN_INSECURE: "true"
+  CAIRN_API: "on" # Set it to auto before you publish the HTTP ports beyond loopback.
   # A recreated container may have a new address. Clients get this long to find it before its leaderships return.
   CAIRN_PREFERRED_LEADER_DELAY_MS: 65s
 
@@ -75,7 +76,9 @@ services:
     environment:
       CAIRN_BROKER: broker-1,broker-2,broker-3
     healthcheck:
-      disable: true
+      test: [CMD, cairn, canary, --health-check]
+      interval: 5s
+      start_period: 2m
     depends_on:
       broker-1: {condition: service_healthy}
       broker-2: {condition: service_healthy}

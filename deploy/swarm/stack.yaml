@@ -2,7 +2,7 @@
 #
 # CAIRN_IMAGE      the image, in a registry that the nodes can reach
 # CAIRN_QUORUM     the voters, such as 1@node-1,2@node-2,3@node-3; a broker's id is the number that ends its node's host name
-# CAIRN_SECRETS    the absolute path of a broker's folder from `cairn security init`, whose certificate names every node
+# CAIRN_SECRETS    the absolute path of the folder broker-1 from `cairn security init --shared`, whose certificate names every node
 # CAIRN_SECRETS_VERSION    raise it when those files change, because Swarm secrets are immutable
 version: "3.8"
 

@@ -35,7 +35,10 @@ class Task:
         if service["image"].startswith("prom/prometheus:"):
             image.root, image.entrypoint, image.health_check = work / "prometheus-root", ["prometheus"], []
         self.command = (service.get("entrypoint") or image.entrypoint) + (service.get("command") or [])
-        self.health_check = [] if service.get("healthcheck", {}).get("disable") else image.health_check
+        health_check = service.get("healthcheck", {})
+        if health_check.get("disable"):
+            sys.exit(f"{self.name} disables its health check, which fails `docker compose up --wait`")
+        self.health_check: list[str] = health_check.get("test", [])[1:] or image.health_check
 
         mounts = [Mount(network.hosts, "/etc/hosts", True)]
         for volume in service.get("volumes", []):
