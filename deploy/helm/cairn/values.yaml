@@ -23,6 +23,9 @@ config:
   log-format: json
 # More environment variables of the brokers, in Kubernetes's format.
 extraEnv: []
+# More volumes of the brokers, such as one for the audit log, in Kubernetes's format.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Set either brokerSecret and adminSecret, or insecure.
 security:
@@ -43,7 +46,17 @@ security:
 #       - {operations: [read], group: shop-, prefixed: true}
 users: []
 
+# Topics, users, ACLs and quotas that each install and upgrade passes to `cairn apply` (docs/operate/apply.md).
+apply:
+  # The file's text: --set-file apply.file=cluster.toml
+  file: ""
+  # Deletes what the file's sections do not list, including topics and their records.
+  prune: false
+  # A Secret with passwords. The file refers to a key as /etc/cairn/user/KEY.
+  secret: ""
+
 storage:
+  # To change it later, see "Growing volumes" in docs/operate/kubernetes.md.
   size: 100Gi
   # Empty for the default storage class.
   className: ""
@@ -63,6 +76,13 @@ placement:
   nodeSelector: {}
   tolerations: []
   priorityClassName: ""
+
+# The IP families of all Services, for a dual-stack cluster. Empty values select the cluster's primary family.
+service:
+  # SingleStack, PreferDualStack or RequireDualStack.
+  ipFamilyPolicy: ""
+  # For example, [IPv6, IPv4].
+  ipFamilies: []
 
 # Access from outside Kubernetes, through one Service for each broker.
 external:
@@ -102,8 +122,13 @@ upgrade:
   # Installing it needs cluster-wide permissions, so the default is the value of scaleDownGuard.
   # restartGuard: true
 
+# For the brokers' pods.
 podAnnotations: {}
 podLabels: {}
+# For the pods of the chart's jobs, for example to pass a network policy or to turn off a service mesh's sidecar.
+jobs:
+  podAnnotations: {}
+  podLabels: {}
 # On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true

@@ -46,6 +46,21 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ if or .Values.external.enabled .Values.placement.racks }}true{{ end }}
 {{- end }}
 
+{{/* A size in whole megabytes. The API server may change its unit, as from 1024Gi to 1Ti. */}}
+{{- define "cairn.megabytes" -}}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{ divf (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .))) 1e6 | int64 }}
+{{- end }}
+
+{{/* The IP families of a Service. `helm upgrade --reuse-values` does not add new sections to an older release. */}}
+{{- define "cairn.ipFamilies" -}}
+{{- range $key, $value := .Values.service }}
+{{- if $value }}
+  {{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that the pods of brokers and jobs share. */}}
 {{- define "cairn.pod" -}}
 automountServiceAccountToken: false

@@ -1,6 +1,7 @@
 {{/*
 A hook that runs `cairn` commands in order, as the administrator. The image has no shell, so each command is a container.
 Takes root, name, hook, retries, and steps. A step has args, and may have a secret to mount at /etc/cairn/user.
+An optional configMap is mounted at /etc/cairn/apply.
 */}}
 {{- define "cairn.job" -}}
 {{- $root := .root }}
@@ -17,9 +18,11 @@ spec:
   backoffLimit: {{ .retries }}
   template:
     metadata:
-      labels:
-        {{- include "cairn.labels" $root | nindent 8 }}
-        app.kubernetes.io/component: job
+      {{- $labels := set (include "cairn.labels" $root | fromYaml) "app.kubernetes.io/component" "job" }}
+      labels: {{- merge $labels (($root.Values.jobs).podLabels | default dict) | toYaml | nindent 8 }}
+      {{- with ($root.Values.jobs).podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       {{- include "cairn.pod" $root | nindent 6 }}
       restartPolicy: Never
@@ -43,16 +46,28 @@ spec:
             - {name: CAIRN_CA_FILE, value: /etc/cairn/admin/ca.pem}
             - {name: CAIRN_USERNAME, value: admin}
             - {name: CAIRN_PASSWORD_FILE, value: /etc/cairn/admin/admin.password}
+            {{- end }}
+          {{- if or $adminSecret $.configMap }}
           volumeMounts:
+            {{- if $adminSecret }}
             - {name: admin, mountPath: /etc/cairn/admin, readOnly: true}
+            {{- end }}
+            {{- if $.configMap }}
+            - {name: apply, mountPath: /etc/cairn/apply, readOnly: true}
+            {{- end }}
             {{- if $step.secret }}
             - {name: step-{{ $index }}, mountPath: /etc/cairn/user, readOnly: true}
             {{- end }}
-            {{- end }}
+          {{- end }}
       {{- end }}
-      {{- if $adminSecret }}
+      {{- if or $adminSecret .configMap }}
       volumes:
-        - {name: admin, secret: {secretName: {{ quote $adminSecret }}, defaultMode: 0440}}
+        {{- with $adminSecret }}
+        - {name: admin, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+        {{- with .configMap }}
+        - {name: apply, configMap: {name: {{ . }}}}
+        {{- end }}
         {{- range $index, $step := .steps }}
         {{- with $step.secret }}
         - {name: step-{{ $index }}, secret: {secretName: {{ quote . }}, defaultMode: 0440}}

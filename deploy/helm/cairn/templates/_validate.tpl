@@ -20,6 +20,36 @@
   {{- end }}
 {{- end }}
 
+{{- $name := include "cairn.name" . }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+  {{- $size := (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
+  {{- $growth := sub (include "cairn.megabytes" $.Values.storage.size) (include "cairn.megabytes" $size) }}
+  {{- if lt $growth 0 }}
+    {{- fail (printf "volumes cannot shrink: set storage.size to %s" $size) }}
+  {{- else if gt $growth 0 }}
+    {{- $claims := list }}
+    {{- range until (int (max $current $replicas)) }}
+      {{- $claim := printf "data-%s-%d" $name . }}
+      {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
+        {{- $claims = append $claims $claim }}
+      {{- end }}
+    {{- end }}
+    {{- $patch := printf `{"spec":{"resources":{"requests":{"storage":%q}}}}` $.Values.storage.size }}
+    {{- $grow := printf "kubectl patch pvc -n %s %s -p '%s'" $.Release.Namespace (join " " $claims) $patch }}
+    {{- $orphan := printf "kubectl delete statefulset -n %s %s --cascade=orphan" $.Release.Namespace $name }}
+    {{- fail (printf "a StatefulSet cannot change the size of its volumes. Run this, which stops no broker, and repeat the upgrade:\n%s && %s" $grow $orphan) }}
+  {{- end }}
+{{- else }}
+  {{- /* A new StatefulSet adopts the pods of an orphaned one, and would delete the surplus without decommissioning them. */}}
+  {{- $pod := printf "%s-%d" $name $replicas }}
+  {{- if and .Release.IsUpgrade (lookup "v1" "Pod" .Release.Namespace $pod) }}
+    {{- fail (printf "this upgrade recreates the StatefulSet and would delete %s: set replicas to the current number of brokers" $pod) }}
+  {{- end }}
+{{- end }}
+
+{{- if and (.Values.apply).prune .Values.users }}
+  {{- fail "apply.prune could delete the users and ACLs of the value users: declare them in apply.file instead" }}
+{{- end }}
 {{- if $security.insecure }}
   {{- if or $security.brokerSecret $security.adminSecret $security.tlsSecret .Values.users }}
     {{- fail "security.insecure turns off TLS and authentication: unset it, or unset users and the Secrets under security" }}

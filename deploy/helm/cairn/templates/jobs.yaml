@@ -1,13 +1,13 @@
 {{- /* The brokers that this upgrade removes. */}}
 {{- $surplus := untilStep (include "cairn.replicas" . | int) (include "cairn.currentReplicas" . | int) 1 }}
 
-{{- /* Before an upgrade: check the cluster's health, and decommission the surplus brokers. */}}
+{{- /* Before an upgrade: check the cluster's health, and decommission the surplus brokers, whose pods may never have started. */}}
 {{- $steps := list }}
 {{- if .Values.upgrade.requireHealthy }}
   {{- $steps = append $steps (dict "args" (list "cluster" "health" "--wait" .Values.upgrade.healthTimeout)) }}
 {{- end }}
 {{- range reverse $surplus }}
-  {{- $steps = append $steps (dict "args" (list "cluster" "decommission" (toString .))) }}
+  {{- $steps = append $steps (dict "args" (list "cluster" "decommission" (toString .) "--if-exists")) }}
 {{- end }}
 {{- if $steps }}
 ---
@@ -34,6 +34,26 @@
   {{- end }}
 ---
 {{ include "cairn.job" (dict "root" . "name" "users" "hook" "post-install,post-upgrade" "retries" 3 "steps" $steps) }}
+{{- end }}
+
+{{- /* After an installation or upgrade: apply the declared file. */}}
+{{- if (.Values.apply).file }}
+  {{- $configMap := printf "%s-apply" (include "cairn.name" .) }}
+  {{- $args := list "apply" "-f" "/etc/cairn/apply/cluster.toml" "--update-passwords" }}
+  {{- if .Values.apply.prune }}
+    {{- $args = concat $args (list "--prune" "--yes") }}
+  {{- end }}
+  {{- $steps = list (dict "args" (list "cluster" "health" "--wait" "30m")) (dict "args" $args "secret" .Values.apply.secret) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $configMap }}
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+data:
+  cluster.toml: {{ quote .Values.apply.file }}
+---
+{{ include "cairn.job" (dict "root" . "name" "apply" "hook" "post-install,post-upgrade" "retries" 3 "steps" $steps "configMap" $configMap) }}
 {{- end }}
 
 {{- /* For `helm test`. */}}

@@ -6,6 +6,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "cairn.labels" . | nindent 4 }}
 spec:
+  {{- include "cairn.ipFamilies" $ }}
   selector: {{- include "cairn.selector" . | nindent 4 }}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
@@ -19,6 +20,7 @@ metadata:
   name: {{ $name }}-brokers
   labels: {{- include "cairn.labels" . | nindent 4 }}
 spec:
+  {{- include "cairn.ipFamilies" $ }}
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "cairn.selector" . | nindent 4 }}
@@ -43,6 +45,7 @@ metadata:
     {{- end }}
   {{- end }}
 spec:
+  {{- include "cairn.ipFamilies" $ }}
   type: {{ $external.type }}
   publishNotReadyAddresses: true
   {{- if and $external.loadBalancerSourceRanges (not $isNodePort) }}

@@ -136,8 +136,14 @@ spec:
             {{- if include "cairn.hasBrokerFiles" . }}
             - {name: brokers, mountPath: /etc/cairn/brokers, readOnly: true}
             {{- end }}
-      {{- if or $security.brokerSecret (include "cairn.hasBrokerFiles" .) }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $security.brokerSecret (include "cairn.hasBrokerFiles" .) .Values.extraVolumes }}
       volumes:
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         {{- with $security.brokerSecret }}
         - {name: security, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
         {{- end }}
