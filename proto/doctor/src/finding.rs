@@ -60,11 +60,16 @@ macro_rules! finding_ids {
 
 finding_ids! {
     ClusterUnreachable "cluster-unreachable" Critical,
+    ClusterForming "cluster-forming" Critical,
     CrashLoop "crash-loop" Critical,
     BrokerDown "broker-down" Critical,
+    DirectoryMissing "directory-missing" Critical,
     DiskFailed "disk-failed" Critical,
     DiskFull "disk-full" Critical,
     DiskCorrupt "disk-corrupt" Critical,
+    CertificateRejected "certificate-rejected" Critical,
+    ConnectionsExhausted "connections-exhausted" Critical,
+    AddressConflict "address-conflict" Critical,
     LinkDown "link-down" Critical,
     AddressUnreachable "address-unreachable" Critical,
     QuorumLost "quorum-lost" Critical,
@@ -81,6 +86,10 @@ finding_ids! {
     RetentionRisk "retention-risk" Warning,
     HotPartition "hot-partition" Warning,
     LatencyRise "latency-rise" Warning,
+    ConsumerGone "consumer-gone" Warning,
+    ConsumerSlow "consumer-slow" Warning,
+    ClientDenied "client-denied" Warning,
+    ClientRejected "client-rejected" Warning,
     MixedVersions "mixed-versions" Warning,
     CertificateExpiring "certificate-expiring" Warning,
     OpenListener "open-listener" Warning,
@@ -88,8 +97,10 @@ finding_ids! {
     SettingsDiffer "settings-differ" Warning,
     RetentionExceedsDisk "retention-exceeds-disk" Warning,
     DiskLow "disk-low" Warning,
+    TooFewVoters "too-few-voters" Warning,
     SingleReplica "single-replica" Warning,
     SingleRack "single-rack" Warning,
+    ClientThrottled "client-throttled" Info,
     TrafficDrop "traffic-drop" Info,
 }
 

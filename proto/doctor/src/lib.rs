@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod effect;
 mod finding;
 mod remedy;
 mod rules;
@@ -10,8 +11,11 @@ mod runbook;
 mod series;
 mod snapshot;
 
+pub use effect::Effect;
 pub use finding::{Finding, FindingId, Severity, broker_list, worst};
 pub use remedy::{Fix, plan_fixes};
 pub use rules::{diagnose, repeats_needed};
 pub use runbook::explain;
-pub use snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, Snapshot};
+pub use snapshot::{
+    ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction, SILENT_LISTENER, Snapshot,
+};

@@ -78,8 +78,24 @@ pub(crate) fn fixes_for(snapshot: &Snapshot, id: FindingId) -> Vec<Fix> {
             let affected = topics.filter(|topic| topic.single_rack_partitions > 0);
             affected.map(|topic| reassign(&topic.name, None)).collect()
         }
+        FindingId::TooFewVoters => new_voters(snapshot, usable().collect()).unwrap_or_default(),
         _ => Vec::new(),
     }
+}
+
+/// Chooses the brokers that bring the quorum to three voters, from other racks if possible. Returns `None` if that cannot work now.
+fn new_voters(snapshot: &Snapshot, usable: Vec<&cairn_proto::v1::BrokerStatus>) -> Option<Vec<Fix>> {
+    let voters = &snapshot.view.as_ref().filter(|view| view.controller >= 0)?.quorum.as_ref()?.voters;
+    let (mut chosen, mut others): (Vec<_>, Vec<_>) =
+        usable.into_iter().partition(|broker| voters.iter().any(|voter| voter.broker_id == broker.broker_id));
+    let mut fixes = Vec::new();
+    for _ in voters.len()..3 {
+        let next = *others.iter().min_by_key(|other| chosen.iter().any(|voter| voter.rack == other.rack))?;
+        others.retain(|other| other.broker_id != next.broker_id);
+        chosen.push(next);
+        fixes.push(Fix::AddVoter(next.broker_id));
+    }
+    (chosen.len() == 3).then_some(fixes)
 }
 
 /// Advises on a broker that cannot return. Moving its replicas needs a controller, leaders, and a broker that lacks them.

@@ -1,8 +1,11 @@
 //! Turns a [`Snapshot`] into findings. Every rule is a pure function. The rules for causes run first, the rules for the
 //! quorum and the partitions then report only what no cause explains, and [`explains`] removes the remaining symptoms.
 
+mod addresses;
 mod brokers;
+mod clients;
 mod configuration;
+mod connections;
 mod disks;
 mod groups;
 mod network;
@@ -11,6 +14,7 @@ mod quorum_flag;
 mod security;
 mod traffic;
 mod transactions;
+mod voters;
 
 use super::{
     finding::{Finding, FindingId, Severity},
@@ -23,6 +27,12 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     brokers::crash_loops,
     brokers::other_problems,
     disks::conditions,
+    disks::missing,
+    connections::rejected_certificates,
+    connections::exhausted,
+    addresses::conflicts,
+    voters::too_few,
+    clients::repeated_problems,
     disks::slow,
     disks::filling,
     network::cut_links,
@@ -32,6 +42,8 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     transactions::long_running,
     groups::rebalance_storms,
     groups::stalled,
+    groups::gone,
+    groups::slow,
     groups::retention_risks,
     traffic::hot_partitions,
     traffic::drop,
@@ -47,8 +59,11 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
 
 /// Returns the root causes, the most important first.
 pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
-    if snapshot.view.is_none() && snapshot.brokers.is_empty() {
-        return vec![brokers::cluster_unreachable(snapshot)];
+    if let Some(forming) = voters::forming(snapshot) {
+        return vec![forming];
+    }
+    if snapshot.is_empty() {
+        return vec![connections::no_response(snapshot)];
     }
     let mut all: Vec<Finding> = RULES.iter().flat_map(|rule| rule(snapshot)).collect();
     all.extend(partitions::quorum_lost(snapshot, &all));
@@ -75,15 +90,29 @@ pub fn repeats_needed(snapshot: &Snapshot) -> usize {
 /// Whether `symptom` is an expected consequence of `cause`.
 fn explains(cause: &Finding, symptom: &Finding) -> bool {
     use FindingId as Id;
+    let shares_broker = symptom.brokers.iter().any(|id| cause.brokers.contains(id));
     match (cause.id, symptom.id) {
         (Id::CrashLoop | Id::DiskFailed, Id::BrokerDown)
         | (Id::DiskFailed, Id::DiskFull)
+        | (Id::DirectoryMissing, Id::BrokerDown | Id::BrokerProblem)
+        | (Id::DirectoryMissing, Id::DiskFailed | Id::DiskFull | Id::DiskFilling | Id::DiskLow)
         | (Id::DiskFailed | Id::DiskFull, Id::DiskFilling | Id::DiskLow | Id::DiskSlow)
         | (Id::DiskFailed | Id::DiskFull | Id::DiskCorrupt | Id::ClockSkew, Id::BrokerProblem)
-        | (Id::DiskFilling, Id::DiskLow) => symptom.brokers.iter().any(|id| cause.brokers.contains(id)),
+        | (Id::DiskFilling, Id::DiskLow) => shares_broker,
+        // The warnings are about client addresses, and the critical findings about internal ones.
+        (
+            Id::AddressConflict | Id::ConnectionsExhausted | Id::CertificateRejected,
+            Id::AddressUnreachable,
+        ) if symptom.severity == Severity::Warning => shares_broker,
+        (Id::CertificateRejected, Id::BrokerDown | Id::LinkDown | Id::AddressUnreachable) => {
+            shares_broker && cause.severity == Severity::Critical
+        }
         // A broker that runs and cannot reach the controller is fenced. Link findings name only running brokers.
         (Id::LinkDown, Id::BrokerDown) => symptom.brokers.iter().all(|id| cause.brokers.contains(id)),
-        (Id::RebalanceStorm | Id::RetentionRisk, Id::ConsumerStalled) => cause.group == symptom.group,
+        (
+            Id::RebalanceStorm | Id::RetentionRisk,
+            Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
+        ) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
         | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)
         | (Id::QuorumLost | Id::PartitionsOffline | Id::LatencyRise, Id::TrafficDrop) => true,

@@ -1,10 +1,14 @@
 //! Everything that the doctor knows about a cluster at one moment. The rules read only this.
 
 use cairn_proto::v1::{
-    BrokerReport, BrokerStatus, OpenTransaction, PeerProbe, StatusResponse, TransactionDescription,
+    BrokerReport, BrokerStatus, HealthReport, OpenTransaction, PeerProbe, StatusResponse,
+    TransactionDescription,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
+
+/// The error of an address at which the kernel accepts a connection, and the process sends nothing.
+pub const SILENT_LISTENER: &str = "it accepts connections but does not respond";
 
 /// The responses of all brokers.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -19,6 +23,8 @@ pub struct Snapshot {
     pub responders: BTreeMap<String, u32>,
     /// The error of each gRPC or Kafka address that failed.
     pub errors: BTreeMap<String, String>,
+    /// The protocol of each advertised Kafka address that speaks another one.
+    pub wrong_listeners: BTreeMap<String, String>,
     /// The open transactions that the coordinators reported.
     pub transactions: Vec<CoordinatedTransaction>,
     /// The open transactions that the partition leaders reported, one entry per partition.
@@ -56,6 +62,8 @@ pub struct Observation {
     pub is_waiting: bool,
     /// `None` from a broker that is waiting or predates the `Diagnostics` service.
     pub report: Option<BrokerReport>,
+    /// `None` from a broker that is waiting or predates the `ObservedHealth` service.
+    pub health: Option<HealthReport>,
     /// `None` if the clock could not be read.
     pub clock: Option<ClockOffset>,
 }
@@ -115,6 +123,15 @@ impl Snapshot {
 
     pub(super) fn reports(&self) -> impl Iterator<Item = &BrokerReport> + Clone {
         self.brokers.values().filter_map(|broker| broker.report.as_ref())
+    }
+
+    pub(super) fn health_reports(&self) -> impl Iterator<Item = (u32, &HealthReport)> {
+        self.brokers.iter().filter_map(|(id, broker)| Some((*id, broker.health.as_ref()?)))
+    }
+
+    /// Whether no broker sent a status or a report.
+    pub fn is_empty(&self) -> bool {
+        self.view.is_none() && self.brokers.is_empty()
     }
 
     /// The report with the newest metadata, for the facts that every broker knows.

@@ -1,6 +1,9 @@
 //! Rules for broker processes: down, crashing repeatedly, or reporting a problem that no other rule covers.
 
-use super::partitions::impact_of;
+use super::{
+    connections::{RESUME_ADVICE, is_paused},
+    partitions::impact_of,
+};
 use crate::{
     finding::{Finding, FindingId, Severity},
     snapshot::Snapshot,
@@ -10,16 +13,7 @@ use cairn_values::format;
 
 /// This many crashes within the ten minutes that a report covers are a loop.
 const CRASHES_MIN: usize = 3;
-
-pub(super) fn cluster_unreachable(snapshot: &Snapshot) -> Finding {
-    Finding::new(FindingId::ClusterUnreachable, "no broker responds")
-        .evidence(snapshot.errors.iter().map(|(address, error)| format!("{address}: {error}")))
-        .impact("clients that use these addresses can neither produce nor consume")
-        .remedy(
-            "Start the brokers, or check --broker and the network. A broker that has just started may still be recovering.",
-            "cairn cluster health --wait 1m",
-        )
-}
+const PAUSED: &str = "accepts connections but does not respond: it is paused, blocked or still starting";
 
 pub(super) fn down(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |broker: &BrokerStatus| {
@@ -32,6 +26,7 @@ pub(super) fn down(snapshot: &Snapshot) -> Vec<Finding> {
             .impact(impact_of(snapshot, &[id]));
         Some(match is_drained(broker) {
             true => finding.remedy("Remove it from the cluster.", format!("cairn cluster decommission {id}")),
+            false if state == PAUSED => finding.remedy(RESUME_ADVICE, "cairn cluster health --wait 10m"),
             false => finding.remedy(
                 format!(
                     "Check its host and its log, and start it with its data directory. {}",
@@ -54,6 +49,7 @@ fn outage(snapshot: &Snapshot, broker: &BrokerStatus) -> Option<(&'static str, S
     if is_down(snapshot, broker) {
         return Some(match is_drained(broker) {
             true => ("is drained and not running", Severity::Warning),
+            false if is_paused(snapshot, broker) => (PAUSED, Severity::Critical),
             false => ("is down", Severity::Critical),
         });
     }

@@ -93,6 +93,21 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
+pub(super) fn missing(snapshot: &Snapshot) -> Vec<Finding> {
+    let affected = snapshot.health_reports().filter(|(_, health)| !health.missing_directories.is_empty());
+    let findings = affected.map(|(id, health)| {
+        Finding::new(FindingId::DirectoryMissing, format!("a data directory of broker {id} was deleted or is not mounted"))
+            .brokers([id])
+            .evidence(health.missing_directories.iter().map(|path| format!("{path} has no cairn.meta")))
+            .impact("its replicas there do not survive a restart, and records without another replica may be lost")
+            .remedy(
+                "If the directory was moved or unmounted, put it back and restart the broker. If it was deleted, see \"Replacing a disk\" in docs/operate/operations.md: a restarted broker copies its replicas from the others.",
+                "cairn cluster health --wait 10m",
+            )
+    });
+    findings.collect()
+}
+
 fn failure_impact(snapshot: &Snapshot, id: u32) -> String {
     let status = snapshot.brokers.get(&id).and_then(|broker| broker.status.as_ref());
     if status.is_some_and(|status| {

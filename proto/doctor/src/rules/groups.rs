@@ -1,4 +1,4 @@
-//! Rules for consumer groups: rebalance storms, stalled consumers, and unread records that retention is about to delete.
+//! Rules for consumer groups: rebalance storms, consumers that are stalled, slow or gone, and unread records that retention is about to delete.
 
 use super::{
     traffic::{RecentTraffic, recent_traffic},
@@ -9,10 +9,10 @@ use crate::{
     series::float,
     snapshot::Snapshot,
 };
-use cairn_proto::v1::{GroupPartitionReport, GroupReport, TopicReport};
+use cairn_proto::v1::{GroupPartitionReport, GroupPresence, GroupReport, TopicReport};
 use cairn_values::format::{self, counted};
 use cairn_values::text::operand;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A storm has this many 5 s intervals with a rebalance in the last minute.
 const STORM_PER_MINUTE: usize = 5;
@@ -20,6 +20,10 @@ const STORM_PER_MINUTE: usize = 5;
 const STORM_PER_TEN_MINUTES: usize = 12;
 /// At least as long as the traffic window, so that the unread records are known to be older than that window.
 const STALLED_MS_MIN: u64 = 45_000;
+/// A group without members is reported between these times. Before, its consumers may be restarting; after, it counts as unused.
+const GONE_MS: std::ops::Range<u64> = 30_000..86_400_000;
+/// A consumer is slow if it reads less than this share of what producers write.
+const SLOW_SHARE: f64 = 0.8;
 /// Unread records are at risk when they have used this share of the topic's retention.
 const RETENTION_SHARE: f64 = 0.8;
 
@@ -60,13 +64,108 @@ pub(super) fn rebalance_storms(snapshot: &Snapshot) -> Vec<Finding> {
     groups(snapshot).filter_map(finding).collect()
 }
 
-pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
-    // Consumers cannot commit while their partition of the offsets topic rejects writes.
-    let is_outage = snapshot.view.as_ref().is_some_and(|view| view.partitions_under_min_isr > 0);
-    if is_outage || !snapshot.has_all_reports() {
+/// Whether a lack of progress is the consumers' own. They cannot commit while their partition of the offsets topic rejects writes.
+fn can_judge_progress(snapshot: &Snapshot) -> bool {
+    let is_outage = snapshot.view.as_ref().is_some_and(|view| view.partitions_under_min_isr > 0)
+        || snapshot.effect().is_some_and(|effect| effect.unwritable_partitions > 0);
+    !is_outage && snapshot.has_all_reports()
+}
+
+fn presences(snapshot: &Snapshot) -> impl Iterator<Item = &GroupPresence> {
+    snapshot.health_reports().flat_map(|(_, health)| &health.groups)
+}
+
+/// Returns a test for whether a partition waits for a member that works on its other partitions.
+fn queued(snapshot: &Snapshot) -> impl Fn(&GroupReport, &GroupPartitionReport) -> bool {
+    let mut all: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+    for group in presences(snapshot) {
+        all.entry(&group.name).or_default().extend(&group.queued_partitions);
+    }
+    move |group, lag| {
+        all.get(group.name.as_str())
+            .is_some_and(|names| names.contains(&format!("{}/{}", lag.topic, lag.partition)))
+    }
+}
+
+/// Adds the group, its progress in `partitions`, and the number of records that wait there.
+fn with_progress(
+    finding: Finding,
+    group: &GroupReport,
+    partitions: &[&GroupPartitionReport],
+    traffic: &RecentTraffic<'_>,
+) -> Finding {
+    let describe = |lag: &&GroupPartitionReport| {
+        let (records, produced, consumed) = (
+            counted(unread(lag), "unread record"),
+            produced_recently(traffic, lag),
+            lag.consumed.unwrap_or(0),
+        );
+        format!(
+            "{}/{} has {records}; in the last 30 to 45 s it received {produced}, and the group read {consumed}",
+            lag.topic, lag.partition
+        )
+    };
+    let waiting = counted(partitions.iter().map(|lag| unread(lag)).sum(), "record");
+    finding.group(&group.name).evidence(partitions.iter().map(describe)).impact(format!("{waiting} waiting"))
+}
+
+pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
+    let traffic = recent_traffic(snapshot);
+    // Consumers that assign partitions to themselves are never members, so their groups have no age.
+    let ages: BTreeMap<&String, u64> =
+        presences(snapshot).filter_map(|group| Some((&group.name, group.last_member_age_ms?))).collect();
+    let is_growing =
+        |lag: &&GroupPartitionReport| lag.consumed == Some(0) && produced_recently(&traffic, lag) > 0;
+    let finding = |group: &GroupReport| {
+        let age = ages.get(&group.name).copied().filter(|age| group.members == 0 && GONE_MS.contains(age))?;
+        let growing: Vec<_> = group.lagging.iter().filter(is_growing).collect();
+        (!growing.is_empty()).then(|| {
+            let finding = Finding::new(FindingId::ConsumerGone, format!("group {:?} has no consumers, and its lag grows", group.name))
+                .evidence([format!("its last member left {} ago", format::duration(age))])
+                .remedy("Start its consumers; they continue at the committed offsets. Delete the group if it is no longer used.", describe_command(group));
+            with_progress(finding, group, &growing, &traffic)
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
+    if !can_judge_progress(snapshot) {
         return Vec::new();
     }
-    let traffic = recent_traffic(snapshot);
+    let (traffic, blocked, is_queued) =
+        (recent_traffic(snapshot), blocked_partitions(snapshot), queued(snapshot));
+    let finding = |group: &GroupReport| {
+        let is_slow = |lag: &&GroupPartitionReport| {
+            let produced = produced_recently(&traffic, lag);
+            let falls_behind =
+                lag.consumed.is_some_and(|read| read > 0 && float(read) < float(produced) * SLOW_SHARE);
+            (falls_behind || (lag.stalled_ms >= STALLED_MS_MIN && is_queued(group, lag)))
+                && unread(lag) > produced
+                && !blocked.contains(&(lag.topic.as_str(), lag.partition))
+        };
+        let slow: Vec<_> = group.lagging.iter().filter(is_slow).collect();
+        (group.members > 0 && !slow.is_empty()).then(|| {
+            let summary = format!(
+                "group {:?} is consuming, but too slowly for {}",
+                group.name,
+                counted(slow.len() as u64, "partition")
+            );
+            let finding = Finding::new(FindingId::ConsumerSlow, summary).remedy(
+                "Add consumers, up to one per partition, or shorten the work on each record.",
+                describe_command(group),
+            );
+            with_progress(finding, group, &slow, &traffic)
+        })
+    };
+    groups(snapshot).filter_map(finding).collect()
+}
+
+pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
+    if !can_judge_progress(snapshot) {
+        return Vec::new();
+    }
+    let (traffic, is_queued) = (recent_traffic(snapshot), queued(snapshot));
     // A long transaction is reported as the cause instead.
     let blocked = blocked_partitions(snapshot);
     // An idle consumer also leaves its offset unchanged, so records that arrived a moment ago do not count.
@@ -76,7 +175,8 @@ pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
             && !blocked.contains(&(lag.topic.as_str(), lag.partition))
     };
     let finding = |group: &GroupReport| {
-        let stalled: Vec<_> = group.lagging.iter().filter(is_stalled).collect();
+        let stalled: Vec<_> =
+            group.lagging.iter().filter(is_stalled).filter(|lag| !is_queued(group, lag)).collect();
         let describe = |lag: &&GroupPartitionReport| {
             let (age, records) = (format::duration(lag.stalled_ms), counted(unread(lag), "unread record"));
             format!(

@@ -13,9 +13,9 @@ pub(super) fn disrupts_replication(cause: &Finding) -> bool {
     use FindingId as Id;
     match cause.id {
         Id::CrashLoop | Id::BrokerDown | Id::DiskFailed | Id::DiskFull | Id::DiskCorrupt => true,
-        Id::LinkDown | Id::DiskSlow | Id::LinkSlow => true,
+        Id::DirectoryMissing | Id::LinkDown | Id::DiskSlow | Id::LinkSlow => true,
         // The warning is about a client address.
-        Id::AddressUnreachable => cause.severity == Severity::Critical,
+        Id::AddressUnreachable | Id::CertificateRejected => cause.severity == Severity::Critical,
         _ => false,
     }
 }
@@ -24,7 +24,7 @@ fn shortages(snapshot: &Snapshot) -> &[ReplicaShortage] {
     snapshot.newest_report().map_or(&[], |report| &report.shortages)
 }
 
-fn voters(view: &StatusResponse) -> Vec<u32> {
+pub(super) fn voters(view: &StatusResponse) -> Vec<u32> {
     view.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.broker_id).collect()
 }
 
@@ -32,8 +32,20 @@ fn count<'a>(shortages: impl IntoIterator<Item = &'a ReplicaShortage>) -> u64 {
     shortages.into_iter().map(|shortage| shortage.partitions).sum()
 }
 
-/// Describes the partitions that lack a replica because of `brokers`, and the state of the quorum if one of them votes.
+/// Describes the partitions that lack a replica because of `brokers`. Without a quorum, describes what fails in the whole cluster.
 pub(super) fn impact_of(snapshot: &Snapshot, brokers: &[u32]) -> String {
+    let effect = snapshot.effect();
+    if effect.as_ref().is_some_and(|effect| effect.stale)
+        || snapshot.view.as_ref().is_some_and(|view| view.controller < 0)
+    {
+        // The metadata cannot change, so it still lists dead brokers as leaders and in-sync replicas.
+        let failures = match effect {
+            Some(effect) => effect.summary,
+            None => Some("writes fail wherever an in-sync replica is unreachable".into()),
+        };
+        let quorum = "the metadata quorum has no leader, so no partition can fail over";
+        return failures.map_or_else(|| quorum.into(), |failures| format!("{failures}; {quorum}"));
+    }
     let involves = |shortage: &&ReplicaShortage| {
         shortage.missing.iter().chain(&shortage.leader).any(|id| brokers.contains(id))
     };
@@ -56,13 +68,6 @@ pub(super) fn impact_of(snapshot: &Snapshot, brokers: &[u32]) -> String {
     if parts.is_empty() {
         let held = snapshot.registered().iter().filter(|broker| brokers.contains(&broker.broker_id));
         parts.push(format!("{} affected", counted(held.map(|broker| broker.replicas).sum(), "replica")));
-    }
-    if snapshot
-        .view
-        .as_ref()
-        .is_some_and(|view| view.controller < 0 && voters(view).iter().any(|id| brokers.contains(id)))
-    {
-        parts.push("the metadata quorum has no leader, so no partition can fail over".into());
     }
     parts.join("; ")
 }

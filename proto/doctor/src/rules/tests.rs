@@ -1,5 +1,7 @@
 //! Tests the rules on constructed snapshots: each cause is found, its symptoms are not, and near misses give no finding.
 
+mod observed;
+
 use super::*;
 use crate::snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction};
 use cairn_proto::v1::{self, BrokerReport, BrokerStatus, HistorySample};
@@ -61,6 +63,7 @@ fn healthy() -> Snapshot {
         status: Some(status(id)),
         is_waiting: false,
         report: Some(report(id)),
+        health: None,
         clock: Some(ClockOffset { offset_ms: 90_000, error_ms: 1 }),
     };
     let voters = IDS.map(|broker_id| v1::Voter { broker_id, ..Default::default() }).into();

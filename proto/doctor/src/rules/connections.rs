@@ -1,0 +1,162 @@
+//! Names the cause of a failed connection to a running process: a certificate, a limit, or a pause.
+//!
+//! Probes and older brokers report only the text of an error, so the rules match on it. System tests produce each text.
+
+use super::partitions::impact_of;
+use crate::{
+    finding::{Finding, FindingId, Severity},
+    snapshot::{SILENT_LISTENER, Snapshot},
+};
+use cairn_proto::v1::BrokerStatus;
+
+pub(super) const RESUME_ADVICE: &str = "Its process exists, so do not start another. If it is paused, resume it (`kill -CONT PID`, `docker unpause`). \
+    If its log shows a startup or a recovery, wait. Otherwise check its host for swapping or a hung disk, and restart it.";
+const WAIT_COMMAND: &str = "cairn cluster health --wait 1m";
+
+/// What is wrong with the certificate that the other side presented.
+fn certificate_fault(error: &str) -> Option<&'static str> {
+    let (_, detail) = error.split_once("invalid peer certificate")?;
+    let has = |texts: [&str; 2]| texts.iter().any(|text| detail.contains(text));
+    Some(if has(["UnknownIssuer", "BadSignature"]) {
+        "is from another authority"
+    } else if has(["not valid for name", "NotValidForName"]) {
+        "is for another host"
+    } else if has(["expired", "Expired"]) {
+        "has expired"
+    } else {
+        "is not valid"
+    })
+}
+
+fn server_certificate(broker: &str, error: &str) -> Option<Finding> {
+    let summary = format!("the certificate of {broker} {}", certificate_fault(error)?);
+    Some(
+        Finding::new(FindingId::CertificateRejected, summary)
+            .impact("clients with the same address and CA file cannot connect to it")
+            .remedy(
+                "Check the doctor's --ca-file. If that is right, give the broker a certificate from that authority that names its advertised host. It loads new files within 10 s.",
+                WAIT_COMMAND,
+            ),
+    )
+}
+
+fn limit(broker: &str, error: &str) -> Option<Finding> {
+    let (state, remedy) = if error.contains("has no memory for another") {
+        ("has used up its memory for connections", "connection-memory-bytes-max")
+    } else if error.contains("has reached its connection limit") {
+        ("has reached its connection limit", "connections-max and limit of open files")
+    } else {
+        return None;
+    };
+    Some(
+        Finding::new(FindingId::ConnectionsExhausted, format!("{broker} {state}"))
+            .impact("it runs and replicates, but rejects new client connections")
+            .remedy(
+                format!("Stop the client that holds too many connections; `ss -tn` on the broker's host lists them. If they are intended, restart the broker with a higher {remedy}."),
+                WAIT_COMMAND,
+            ),
+    )
+}
+
+/// The one finding of a snapshot without any status.
+pub(super) fn no_response(snapshot: &Snapshot) -> Finding {
+    let has_error = |text| snapshot.errors.values().any(|error| error.contains(text));
+    let specific = snapshot.errors.iter().find_map(|(address, error)| {
+        let broker = format!("the broker at {address}");
+        server_certificate(&broker, error).or_else(|| limit(&broker, error))
+    });
+    let (id, summary, advice) = if has_error("waiting for the quorum") {
+        (
+            FindingId::QuorumLost,
+            "the brokers that run are waiting for the metadata quorum",
+            "Start the voters that the evidence names.",
+        )
+    } else if has_error(SILENT_LISTENER) {
+        (
+            FindingId::ClusterUnreachable,
+            "no broker responds: a process is paused, blocked or still starting",
+            RESUME_ADVICE,
+        )
+    } else {
+        (
+            FindingId::ClusterUnreachable,
+            "no broker responds",
+            "Start the brokers, or check --broker and the network. A broker that has just started may still be recovering.",
+        )
+    };
+    let general = Finding::new(id, summary)
+        .impact("clients that use these addresses can neither produce nor consume")
+        .remedy(advice, WAIT_COMMAND);
+    specific
+        .unwrap_or(general)
+        .evidence(snapshot.errors.iter().map(|(address, error)| format!("{address}: {error}")))
+}
+
+/// Whether the broker's host accepts connections that its process does not serve.
+pub(super) fn is_paused(snapshot: &Snapshot, broker: &BrokerStatus) -> bool {
+    match snapshot.errors.get(&broker.grpc_address) {
+        Some(error) => error == SILENT_LISTENER,
+        // A probe that cannot connect fails sooner, with another error.
+        None => snapshot
+            .probes_to(broker.broker_id)
+            .any(|(_, probe)| probe.error.starts_with("no response within")),
+    }
+}
+
+/// Applies `rule` to the doctor's own failure to reach a broker.
+fn from_here(
+    snapshot: &Snapshot,
+    broker: &BrokerStatus,
+    rule: fn(&str, &str) -> Option<Finding>,
+) -> Option<Finding> {
+    let (id, address) = (broker.broker_id, &broker.grpc_address);
+    let error = snapshot.errors.get(address)?;
+    Some(
+        rule(&format!("broker {id}"), error)?
+            .brokers([id])
+            .evidence([format!("from here to {address}: {error}")]),
+    )
+}
+
+pub(super) fn exhausted(snapshot: &Snapshot) -> Vec<Finding> {
+    snapshot.registered().iter().filter_map(|broker| from_here(snapshot, broker, limit)).collect()
+}
+
+pub(super) fn rejected_certificates(snapshot: &Snapshot) -> Vec<Finding> {
+    let finding = |broker: &BrokerStatus| {
+        // Only a warning, because clients may trust other authorities than the doctor.
+        internal_certificate(snapshot, broker.broker_id)
+            .or_else(|| Some(from_here(snapshot, broker, server_certificate)?.severity(Severity::Warning)))
+    };
+    snapshot.registered().iter().filter_map(finding).collect()
+}
+
+/// Blames a broker whose certificate all peers reject, or that alone rejects the certificates of all of its peers.
+fn internal_certificate(snapshot: &Snapshot, id: u32) -> Option<Finding> {
+    let inbound: Vec<_> = snapshot.probes_to(id).collect();
+    let outbound: Vec<_> = snapshot.probes().filter(|(from, _)| *from == id).collect();
+    let [presented, received] = [&inbound, &outbound].map(|links| {
+        let faults: Option<Vec<_>> = links.iter().map(|(_, probe)| certificate_fault(&probe.error)).collect();
+        faults?.pop()
+    });
+    let do_others_connect = snapshot.probes().any(|(_, probe)| probe.error.is_empty());
+    let (summary, links) = match (presented, received) {
+        (Some(fault), _) => (format!("the internal certificate of broker {id} {fault}"), inbound),
+        (None, Some(_)) if do_others_connect && outbound.len() > 1 => {
+            (format!("broker {id} does not trust the certificates of the other brokers"), outbound)
+        }
+        _ => return None,
+    };
+    let evidence =
+        links.iter().map(|(from, probe)| format!("from broker {from} to {}: {}", probe.address, probe.error));
+    Some(
+        Finding::new(FindingId::CertificateRejected, summary)
+            .brokers([id])
+            .evidence(evidence)
+            .impact(format!("it cannot open new connections with the other brokers; {}", impact_of(snapshot, &[id])))
+            .remedy(
+                "Give it the same internal CA file as the other brokers, and a certificate from that authority. Each run of `cairn security init` creates new authorities.",
+                WAIT_COMMAND,
+            ),
+    )
+}

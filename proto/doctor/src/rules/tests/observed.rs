@@ -1,0 +1,130 @@
+//! The rules that use the brokers' observed health, or the text of a connection's error.
+
+use super::*;
+
+const FOREIGN: &str = "the TLS handshake failed: invalid peer certificate: UnknownIssuer";
+
+impl Snapshot {
+    fn health(&mut self, id: u32) -> &mut v1::HealthReport {
+        self.brokers.get_mut(&id).unwrap().health.get_or_insert_default()
+    }
+}
+
+fn outage() -> v1::Availability {
+    let topic =
+        |name: &str| v1::TopicOutage { topic: name.into(), unwritable: vec![0, 1], unreadable: vec![1] };
+    let outages = ["__consumer_offsets", "a", "b", "c", "d"].map(topic).into();
+    v1::Availability { is_stale: true, unreachable_brokers: vec![2, 3], partitions: 12, outages }
+}
+
+#[test]
+fn impact_without_a_quorum_ignores_the_metadata() {
+    for (observed, start) in [
+        (
+            Some(outage()),
+            "writes fail in 10 of 12 partitions, and reads in 5 (affected: a, b, c, 1 more topic, consumer groups); ",
+        ),
+        (None, "writes fail wherever"),
+    ] {
+        let findings = check(&["broker-down 2", "broker-down 3"], |cluster| {
+            [2, 3].into_iter().for_each(|id| cluster.kill(id));
+            cluster.lack(Some(1), &[2], 12);
+            cluster.lose_quorum();
+            cluster.health(1).availability = observed;
+        });
+        assert!(findings[0].impact.starts_with(start), "{findings:?}");
+    }
+}
+
+#[test]
+fn isolated_broker_does_not_decide_the_effect() {
+    let mut cluster = healthy();
+    assert_eq!(cluster.effect(), None);
+    cluster.health(2).availability = Some(v1::Availability::default());
+    cluster.health(3).availability = Some(outage());
+    assert_eq!(cluster.effect(), Some(crate::Effect::default()));
+}
+
+#[test]
+fn certificate_errors_blame_the_one_broker_that_differs() {
+    for links in [&[(1, 3), (2, 3)][..], &[(3, 1), (3, 2)], &[(1, 3), (2, 3), (3, 1), (3, 2)]] {
+        check(&["certificate-rejected 3"], |cluster| {
+            cluster.cut(&[(1, 3), (2, 3), (3, 1), (3, 2)]);
+            links.iter().for_each(|(from, to)| cluster.probe(*from, *to).error = FOREIGN.into());
+        });
+    }
+}
+
+#[test]
+fn rejected_connection_is_not_an_unreachable_address() {
+    for (error, expected) in [
+        (FOREIGN, "certificate-rejected 2"),
+        ("this broker has no memory for another call", "connections-exhausted 2"),
+    ] {
+        check(&[expected], |cluster| {
+            cluster.hide(2);
+            cluster.errors.insert("host2:9095".into(), error.into());
+        });
+    }
+}
+
+#[test]
+fn voters_are_added_only_if_three_brokers_can_vote() {
+    let keep = |cluster: &mut Snapshot, count| {
+        cluster.view.as_mut().unwrap().quorum.as_mut().unwrap().voters.truncate(count)
+    };
+    let findings = check(&["too-few-voters 1 2"], |cluster| keep(cluster, 2));
+    assert_eq!(findings[0].command, "cairn cluster add-voter 3");
+    check(&[], |cluster| {
+        keep(cluster, 1);
+        cluster.view.as_mut().unwrap().brokers[2].draining = true;
+    });
+}
+
+#[test]
+fn slow_and_departed_consumers_are_not_called_stalled() {
+    let presence = v1::GroupPresence { name: "g".into(), ..Default::default() };
+    check(&["consumer-slow"], |cluster| cluster.lag(|lag| lag.consumed = Some(10_000)));
+    check(&[], |cluster| cluster.lag(|lag| lag.consumed = Some(55_000)));
+    check(&["consumer-slow"], |cluster| {
+        cluster.lag(|lag| lag.stalled_ms = 50_000);
+        cluster.health(2).groups =
+            vec![v1::GroupPresence { queued_partitions: vec!["orders/0".into()], ..presence.clone() }];
+    });
+    for (last_member_age_ms, expected) in
+        [(Some(40_000), &["consumer-gone"][..]), (Some(10_000), &[]), (Some(90_000_000), &[]), (None, &[])]
+    {
+        check(expected, |cluster| {
+            cluster.lag(|_| {});
+            cluster.report(2).groups[0].members = 0;
+            cluster.health(2).groups = vec![v1::GroupPresence { last_member_age_ms, ..presence.clone() }];
+        });
+    }
+}
+
+#[test]
+fn denial_must_repeat_and_its_command_grants_only_one_name() {
+    let deny = |seconds, seconds_since_last, name: &str| {
+        let denied = Some(v1::DeniedOperation {
+            operation: "read".into(),
+            resource_type: "group".into(),
+            resource_name: name.into(),
+            is_explicit: false,
+        });
+        let problem = v1::ClientProblem {
+            client: "User:app".into(),
+            seconds,
+            seconds_since_last,
+            denied,
+            ..Default::default()
+        };
+        move |cluster: &mut Snapshot| {
+            IDS.into_iter().for_each(|id| cluster.health(id).clients.push(problem.clone()))
+        }
+    };
+    check(&[], deny(4, 0, "g"));
+    check(&[], deny(30, 20, "g"));
+    let command = |name| check(&["client-denied"], deny(5, 0, name)).remove(0).command;
+    assert_eq!(command("-a; b"), "cairn acl allow User:app --operation read --group='-a; b'");
+    assert_eq!(command("*"), "cairn acl list");
+}
