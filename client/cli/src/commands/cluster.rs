@@ -116,9 +116,12 @@ async fn status(session: &Session) -> Result<(), Failure> {
     let mut value = status_json(&status);
     if let Some(fields) = value.as_object_mut() {
         fields.insert("feature_level".into(), feature_level::json(&level));
+        fields.insert("effect".into(), json!(snapshot.effect()));
         fields.insert("findings".into(), json!(findings));
     }
-    session.output.print(&value, || status_text(&status, &feature_level::text(&level), &findings))
+    session.output.print(&value, || {
+        doctor::effect_text(&snapshot) + &status_text(&status, &feature_level::text(&level), &findings)
+    })
 }
 
 fn status_json(status: &ClusterStatus) -> Value {
@@ -186,8 +189,9 @@ fn broker_json(broker: &BrokerStatus, status: &ClusterStatus) -> Value {
 
 fn state(broker: &BrokerStatus, status: &ClusterStatus) -> &'static str {
     // Without a quorum, an unresponsive broker cannot be fenced. A broker without an address was not queried.
-    let is_silent =
-        status.quorum_loss.is_some() && broker.version.is_empty() && !broker.grpc_address.is_empty();
+    let is_silent = (status.quorum_loss.is_some() || status.controller.is_none())
+        && broker.version.is_empty()
+        && !broker.grpc_address.is_empty();
     match broker {
         BrokerStatus { fenced: true, .. } => "fenced",
         _ if is_silent => "silent",
@@ -201,6 +205,7 @@ fn state(broker: &BrokerStatus, status: &ClusterStatus) -> &'static str {
 fn status_text(status: &ClusterStatus, level_line: &str, findings: &[Finding]) -> String {
     let controller =
         status.controller.map_or_else(|| "none".into(), |controller| format!("broker {controller}"));
+    let current = |count: u64| status.controller.map_or_else(|| "unknown".into(), |_| count.to_string());
     let mut text = status.quorum_loss.as_ref().map(loss_text).unwrap_or_default();
     let _ = write!(
         text,
@@ -210,8 +215,8 @@ fn status_text(status: &ClusterStatus, level_line: &str, findings: &[Finding]) -
         status.metadata_index,
         status.topics,
         status.partitions,
-        status.partitions_without_leader,
-        status.partitions_under_min_isr
+        current(status.partitions_without_leader),
+        current(status.partitions_under_min_isr)
     );
     text.push_str(&voters::text(&status.quorum, &voters::fenced(&status.brokers)));
     text.push('\n');
@@ -276,7 +281,7 @@ fn brokers_text(status: &ClusterStatus) -> String {
             broker.leads.to_string(),
             broker.replicas.to_string(),
             broker.version.clone(),
-            table::duration(broker.uptime_ms),
+            if broker.version.is_empty() { "-".into() } else { table::duration(broker.uptime_ms) },
         ]);
     }
     table.render()

@@ -4,11 +4,12 @@
 mod bundle;
 mod collect;
 mod fix;
+mod listeners;
 mod render;
 
 pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose};
 pub(crate) use collect::collect;
-pub(crate) use render::headline;
+pub(crate) use render::{effect_text, headline};
 
 use crate::support::{
     exit::Exit,
@@ -17,7 +18,6 @@ use crate::support::{
     interrupt::Interrupt,
     output::{self, Output, OutputFormat},
 };
-use cairn_proto::access::{NOT_AUTHENTICATED, NOT_AUTHORIZED};
 use std::{path::PathBuf, process::ExitCode};
 
 /// Printed at the end of `cairn doctor --help`.
@@ -95,8 +95,7 @@ fn explain(id: &str, output: Output) -> Result<(), Failure> {
 async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<String>>) -> Result<(), Failure> {
     let snapshot = collect::collect_with(global, args.bundle.is_some()).await;
     // A broker that rejects the doctor's login is not an outage.
-    let is_rejection =
-        |error: &&String| [NOT_AUTHENTICATED, NOT_AUTHORIZED].iter().any(|prefix| error.contains(prefix));
+    let is_rejection = |error: &&String| collect::is_rejected_login(error);
     if let Some(rejection) = snapshot.errors.values().find(is_rejection).filter(|_| snapshot.view.is_none()) {
         return Err(Failure::failed(rejection).advise("log in as a principal that may describe the cluster"));
     }
@@ -126,6 +125,7 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<Strin
             advice: crate::support::session::unreachable_advice(global).await,
             ..failure
         },
+        _ if snapshot.is_empty() => Failure { exit: Exit::Unreachable, ..failure },
         _ => failure,
     })
 }

@@ -10,7 +10,7 @@ use tokio::{
 /// The time limit for probing all addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// An `ApiVersions` v0 request: length, API key, version, the correlation id `crn?`, and a null client id.
-const REQUEST: &[u8] = b"\0\0\0\x0a\0\x12\0\0crn?\xff\xff";
+pub(crate) const REQUEST: &[u8] = b"\0\0\0\x0a\0\x12\0\0crn?\xff\xff";
 
 /// Returns advice if one of the addresses responds to the Kafka protocol.
 pub(crate) async fn advice(addresses: &[String]) -> Option<String> {

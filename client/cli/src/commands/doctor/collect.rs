@@ -1,6 +1,7 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
+use super::listeners;
 use crate::support::{global_args::GlobalArgs, values::now_ms};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Channel, Security};
@@ -10,11 +11,12 @@ use cairn_doctor::{
 };
 use cairn_proto::{
     CHECK_QUORUM_HEADER,
-    access::NOT_AUTHORIZED,
+    access::{NOT_AUTHENTICATED, NOT_AUTHORIZED},
     v1::{
-        BrokerReport, BrokerReportRequest, ErrorCode, ListOpenTransactionsRequest, ListTransactionsRequest,
-        ReadClockRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
-        diagnostics_client::DiagnosticsClient, transactions_client::TransactionsClient,
+        BrokerReport, BrokerReportRequest, ErrorCode, HealthReport, HealthReportRequest,
+        ListOpenTransactionsRequest, ListTransactionsRequest, ReadClockRequest, StatusRequest,
+        StatusResponse, cluster_client::ClusterClient, diagnostics_client::DiagnosticsClient,
+        observed_health_client::ObservedHealthClient, transactions_client::TransactionsClient,
     },
 };
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
@@ -23,7 +25,10 @@ use std::{
     error::Error,
     time::Duration,
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 use tonic::{Request, metadata::MetadataValue};
 
 /// The default time limit of each request. A broker spends up to two seconds waiting for a silent peer.
@@ -31,12 +36,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The clock is read this often, and the reading with the shortest round trip is kept.
 const CLOCK_READINGS: usize = 3;
+/// If no broker responds, each address gets this many more connections, which start `RETRY_INTERVAL` apart.
+const RETRIES: u32 = 6;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const NO_RESPONSE: &str = "no response within";
 
 /// The result of one request.
 enum Response {
     Status(String, Result<Box<StatusResponse>, String>),
     Report(String, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
-    KafkaConnect(String, Result<(), String>),
+    Health(String, Option<HealthReport>),
+    /// A success has the listener's protocol, if that is not Kafka's.
+    KafkaConnect(String, Result<Option<&'static str>, String>),
     Transactions(String, Transactions),
 }
 
@@ -49,10 +60,12 @@ struct Collector {
     contacted: BTreeSet<String>,
     /// By gRPC address.
     transactions: BTreeMap<String, Transactions>,
+    health: BTreeMap<String, HealthReport>,
     pending: FuturesUnordered<BoxFuture<'static, Response>>,
     timeout: Duration,
     include_metrics: bool,
     security: Security,
+    uses_tls: bool,
 }
 
 /// Queries the brokers that `global` names and every broker that they know. Failures are part of the snapshot.
@@ -83,17 +96,27 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         cluster_id: None,
         contacted: BTreeSet::new(),
         transactions: BTreeMap::new(),
+        health: BTreeMap::new(),
         pending: FuturesUnordered::new(),
         timeout: global.request_timeout.map_or(REQUEST_TIMEOUT, |limit| limit.0),
         include_metrics,
         security: global.security.clone(),
+        uses_tls: global.credentials.uses_tls(),
     };
     global.broker.iter().for_each(|address| collector.query(address));
-    while let Some(response) = collector.pending.next().await {
-        collector.record(response);
+    collector.finish().await;
+    if collector.snapshot.view.is_none()
+        && !collector.snapshot.errors.values().any(|error| is_rejected_login(error))
+    {
+        collector.retry(&global.broker).await;
     }
     // One broker may have responded at several addresses, and an address may belong to another cluster.
-    let Collector { mut snapshot, transactions, .. } = collector;
+    let Collector { mut snapshot, transactions, health, .. } = collector;
+    for (address, report) in health {
+        if let Some(broker) = snapshot.responders.get(&address).and_then(|id| snapshot.brokers.get_mut(id)) {
+            broker.health = Some(report);
+        }
+    }
     let by_broker: BTreeMap<u32, Transactions> = transactions
         .into_iter()
         .filter_map(|(address, found)| Some((*snapshot.responders.get(&address)?, found)))
@@ -105,18 +128,58 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
     snapshot
 }
 
+/// Whether a broker responded, and rejected the doctor's credentials or permissions.
+pub(super) fn is_rejected_login(error: &str) -> bool {
+    [NOT_AUTHENTICATED, NOT_AUTHORIZED].iter().any(|prefix| error.contains(prefix))
+}
+
 impl Collector {
+    async fn finish(&mut self) {
+        while let Some(response) = self.pending.next().await {
+            self.record(response);
+        }
+    }
+
+    /// Collects through the first new connection that works. A load balancer may have passed the earlier one to a dead broker. The
+    /// attempts overlap, so that a real outage costs only one more timeout.
+    async fn retry(&mut self, addresses: &[String]) {
+        let (mut attempts, limit) = (FuturesUnordered::new(), self.timeout);
+        for address in addresses {
+            for number in 0..RETRIES {
+                let Ok(channel) = self.security.channel(address, "cairn-cli") else { break };
+                attempts.push(async move {
+                    sleep(RETRY_INTERVAL * number).await;
+                    limited(limit, status(channel.clone())).await.map(|_| (address, channel))
+                });
+            }
+        }
+        while let Some(attempt) = attempts.next().await {
+            let Ok((address, channel)) = attempt else { continue };
+            attempts.clear();
+            // The other brokers get another chance too.
+            self.snapshot.errors.clear();
+            self.contacted = [address.clone()].into();
+            self.query_through(address, channel);
+        }
+        self.finish().await;
+    }
+
     /// Starts the requests to a gRPC address, unless it has been contacted.
     fn query(&mut self, address: &str) {
         if address.is_empty() || !self.contacted.insert(address.to_owned()) {
             return;
         }
-        let channel = match self.security.channel(address, "cairn-cli") {
-            Ok(channel) => channel,
-            Err(error) => return self.fail(address.to_owned(), root_cause(&error)),
-        };
+        match self.security.channel(address, "cairn-cli") {
+            Ok(channel) => self.query_through(address, channel),
+            Err(error) => self.fail(address.to_owned(), root_cause(&error)),
+        }
+    }
+
+    fn query_through(&mut self, address: &str, channel: Channel) {
+        let (for_health, health) = (address.to_owned(), health(channel.clone(), self.timeout));
+        self.pending.push(health.map(|found| Response::Health(for_health, found)).boxed());
         let (for_status, for_report) = (address.to_owned(), address.to_owned());
-        let status = limited(self.timeout, status(channel.clone()));
+        let status = explained_status(address.to_owned(), channel.clone(), self.timeout);
         self.pending.push(status.map(|result| Response::Status(for_status, result)).boxed());
         let (for_transactions, transactions) =
             (address.to_owned(), transactions(channel.clone(), self.timeout));
@@ -131,11 +194,14 @@ impl Collector {
             return;
         }
         let (target, address) = (address.to_owned(), address.to_owned());
-        let connect =
-            async move { TcpStream::connect(target).await.map(drop).map_err(|error| error.to_string()) };
-        self.pending.push(
-            limited(self.timeout, connect).map(|result| Response::KafkaConnect(address, result)).boxed(),
-        );
+        let (limit, uses_tls) = (self.timeout, self.uses_tls);
+        let examine = async move {
+            let connect = async { TcpStream::connect(target).await.map_err(|error| error.to_string()) };
+            let stream = limited(limit, connect).await?;
+            // A listener with TLS would log plain text as a failed handshake.
+            Ok(if uses_tls { None } else { listeners::other_protocol(stream).await })
+        };
+        self.pending.push(examine.map(|result| Response::KafkaConnect(address, result)).boxed());
     }
 
     fn record(&mut self, response: Response) {
@@ -150,7 +216,11 @@ impl Collector {
                 self.fail(address, error)
             }
             Response::Transactions(address, found) => drop(self.transactions.insert(address, found)),
-            Response::Report(_, None) | Response::KafkaConnect(_, Ok(())) => {}
+            Response::Health(address, found) => self.health.extend(found.map(|found| (address, found))),
+            Response::KafkaConnect(address, Ok(Some(protocol))) => {
+                self.snapshot.wrong_listeners.insert(address, protocol.into());
+            }
+            Response::Report(_, None) | Response::KafkaConnect(_, Ok(None)) => {}
         }
     }
 
@@ -196,6 +266,25 @@ async fn status(channel: Channel) -> Result<Box<StatusResponse>, String> {
     if status.error == i32::from(ErrorCode::None) { Ok(Box::new(status)) } else { Err(status.message) }
 }
 
+async fn explained_status(
+    address: String,
+    channel: Channel,
+    limit: Duration,
+) -> Result<Box<StatusResponse>, String> {
+    match limited(limit, status(channel)).await {
+        Err(error) if !is_rejected_login(&error) => {
+            let has_timed_out = error.starts_with(NO_RESPONSE);
+            Err(listeners::explain_failure(&address, has_timed_out).await.unwrap_or(error))
+        }
+        result => result,
+    }
+}
+
+async fn health(channel: Channel, limit: Duration) -> Option<HealthReport> {
+    let mut client = ObservedHealthClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    Some(timeout(limit, client.get_health(HealthReportRequest {})).await.ok()?.ok()?.into_inner())
+}
+
 /// Returns `None` on any error. The status request to the same address records why a broker cannot be reached.
 async fn report(
     channel: Channel,
@@ -233,7 +322,7 @@ async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOff
 }
 
 async fn limited<T>(limit: Duration, request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(format!("no response within {limit:?}")))
+    timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(format!("{NO_RESPONSE} {limit:?}")))
 }
 
 /// The innermost error, which is the informative one, such as "Connection refused".

@@ -21,6 +21,7 @@ pub(super) fn json(snapshot: &Snapshot, findings: &[Finding]) -> Value {
         "brokers": snapshot.registered().len(),
         "brokers_responding": snapshot.brokers.len(),
         "brokers_without_report": without_report(snapshot),
+        "effect": snapshot.effect(),
         "findings": findings,
     })
 }
@@ -60,8 +61,15 @@ pub(crate) fn headline(finding: &Finding) -> String {
     format!("{} {}: {}", finding.severity.name(), finding.id.name(), printable(&finding.summary))
 }
 
+/// The paragraph that says which reads and writes fail. Empty if none do.
+pub(crate) fn effect_text(snapshot: &Snapshot) -> String {
+    let summary = snapshot.effect().and_then(|effect| effect.summary);
+    summary.map(|summary| format!("outage: {}\n\n", printable(&summary))).unwrap_or_default()
+}
+
 pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
-    let mut text = findings.iter().fold(String::new(), |text, finding| text + &paragraph(finding) + "\n");
+    let mut text =
+        findings.iter().fold(effect_text(snapshot), |text, finding| text + &paragraph(finding) + "\n");
     let count =
         if findings.is_empty() { "no findings".into() } else { counted(findings.len() as u64, "finding") };
     if snapshot.view.is_some() {
@@ -100,7 +108,9 @@ pub(super) fn nagios(snapshot: &Snapshot, findings: &[Finding]) -> String {
         snapshot.brokers.len(),
     );
     if let Some(view) = &snapshot.view {
-        let (offline, degraded) = (view.partitions_without_leader, view.degraded_partitions);
+        let effect = snapshot.effect().unwrap_or_default();
+        let offline = view.partitions_without_leader.max(effect.unreadable_partitions);
+        let degraded = view.degraded_partitions.max(effect.unwritable_partitions);
         let _ = write!(text, " partitions_offline={offline};;;0 partitions_degraded={degraded};;;0");
     }
     text.push('\n');
