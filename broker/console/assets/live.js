@@ -68,7 +68,7 @@ async function refresh() {
   try {
     const page = await fetchPage(url, AbortSignal.timeout(30_000));
     if (number !== latest) return;
-    for (const region of document.querySelectorAll("[data-live]")) {
+    for (const region of document.querySelectorAll("[data-live], #stale")) {
       const fresh = page.getElementById(region.id);
       if (fresh && !isInUse(region)) replace(region, fresh);
     }

@@ -132,6 +132,9 @@ pub trait Backend: Send + Sync {
     /// The time on a monotonic clock.
     fn elapsed(&self) -> Duration;
 
+    /// Whether the hosting broker has no contact with the quorum, so that its metadata is only the last known state.
+    fn is_stale(&self) -> bool;
+
     /// Lists the brokers. Fails while the broker shuts down.
     fn topology(&self) -> Result<Topology, Status>;
 

@@ -2,10 +2,12 @@
 
 use crate::{
     caller::{Caller, GATHER_TIMEOUT, off_thread},
-    methods::{LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS},
+    methods::{GET_HEALTH, LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS},
     problem::{Problem, Result},
 };
-use cairn_doctor::{ClockOffset, CoordinatedTransaction, Finding, Snapshot, diagnose, repeats_needed};
+use cairn_doctor::{
+    ClockOffset, CoordinatedTransaction, Effect, Finding, Snapshot, diagnose, repeats_needed,
+};
 use cairn_proto::v1;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -22,6 +24,7 @@ const RECENT: Duration = Duration::from_secs(15);
 pub(crate) struct Diagnosis {
     pub(crate) time_ms: i64,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) effect: Option<Effect>,
     /// The brokers that sent no report.
     pub(crate) unexamined: Vec<u32>,
     finished: Duration,
@@ -79,7 +82,8 @@ impl Caller {
         let registered = snapshot.registered().iter().map(|broker| broker.broker_id);
         let unexamined = registered.filter(|id| !has_report(id)).collect();
         let (time_ms, finished) = (self.backend.now_ms(), self.backend.elapsed());
-        let diagnosis = Arc::new(Diagnosis { time_ms, findings, unexamined, finished });
+        let diagnosis =
+            Arc::new(Diagnosis { time_ms, findings, effect: snapshot.effect(), unexamined, finished });
         self.shared.diagnoses.latest.lock().insert(self.identity(), Arc::clone(&diagnosis));
         Ok(diagnosis)
     }
@@ -87,9 +91,10 @@ impl Caller {
     async fn collect(&self) -> Result<Snapshot> {
         let mut snapshot = Snapshot { time_ms: self.backend.now_ms(), ..Snapshot::default() };
         let brokers: Vec<u32> = self.backend.topology()?.brokers.into_keys().collect();
-        let (statuses, reports, clocks, coordinated, open) = tokio::join!(
+        let (statuses, reports, health, clocks, coordinated, open) = tokio::join!(
             self.gather(STATUS, brokers.iter().map(|id| (*id, v1::StatusRequest {})).collect()),
             self.gather(REPORT, brokers.iter().map(|id| (*id, v1::BrokerReportRequest::default())).collect()),
+            self.call_all(GET_HEALTH, v1::HealthReportRequest {}),
             join_all(brokers.iter().map(|id| self.clock_offset(*id)).collect::<Vec<_>>()),
             self.call_all(LIST_TRANSACTIONS, v1::ListTransactionsRequest {}),
             self.call_all(LIST_OPEN_TRANSACTIONS, v1::ListOpenTransactionsRequest {}),
@@ -101,6 +106,9 @@ impl Caller {
         }
         for (id, report) in reports?.responses {
             snapshot.brokers.entry(id).or_default().report = Some(report);
+        }
+        for (id, health) in health?.responses {
+            snapshot.brokers.entry(id).or_default().health = Some(health);
         }
         for (id, clock) in brokers.iter().zip(clocks) {
             snapshot.brokers.entry(*id).and_modify(|broker| broker.clock = clock);

@@ -209,6 +209,10 @@ impl Backend for Caller {
         self.services.local.broker.clock().now().0
     }
 
+    fn is_stale(&self) -> bool {
+        self.services.local.broker.is_metadata_stale()
+    }
+
     fn topology(&self) -> Result<Topology, Status> {
         let broker = &self.services.local.broker;
         let view = broker.view(&self.context).map_err(unavailable)?;

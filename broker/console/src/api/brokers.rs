@@ -25,7 +25,7 @@ use utoipa::ToSchema;
 pub(crate) struct Broker {
     pub(crate) id: u32,
     pub(crate) rack: Option<String>,
-    /// `running`, `draining`, `shutting down` or `fenced`.
+    /// `running`, `draining`, `shutting down`, `fenced`, or `unreachable` if there is no quorum to fence it.
     pub(crate) state: &'static str,
     /// `controller`, `voter` or `observer`.
     pub(crate) role: &'static str,
@@ -64,10 +64,15 @@ pub(super) struct LogLevel {
 }
 
 impl Broker {
-    pub(crate) fn new(broker: v1::BrokerStatus, cluster: &v1::StatusResponse) -> Self {
+    pub(crate) fn new(
+        broker: v1::BrokerStatus,
+        cluster: &v1::StatusResponse,
+        observed: &v1::Availability,
+    ) -> Self {
         let id = broker.broker_id;
         let state = match broker {
             v1::BrokerStatus { fenced: true, .. } => "fenced",
+            _ if observed.unreachable_brokers.contains(&id) => "unreachable",
             v1::BrokerStatus { shutting_down: true, .. } => "shutting down",
             v1::BrokerStatus { draining: true, .. } => "draining",
             _ => "running",
@@ -102,8 +107,9 @@ pub(crate) async fn list_brokers(
     caller: Caller,
     Query(query): Query<ListQuery>,
 ) -> Result<Json<Page<Broker>>> {
-    let (mut gathered, local) =
-        (caller.call_all(STATUS, v1::StatusRequest {}).await?, caller.backend.topology()?.local);
+    let (mut gathered, observed) =
+        tokio::try_join!(caller.call_all(STATUS, v1::StatusRequest {}), caller.availability())?;
+    let local = caller.backend.topology()?.local;
     let own = gathered.responses.iter().position(|(id, _)| *id == local);
     let cluster = match own {
         Some(index) => require_describe(gathered.responses.swap_remove(index).1)?,
@@ -118,7 +124,7 @@ pub(crate) async fn list_brokers(
             *listed = own;
         }
     }
-    Ok(Json(page.map(|broker| Broker::new(broker, &cluster)).missing(gathered.missing)))
+    Ok(Json(page.map(|broker| Broker::new(broker, &cluster, &observed)).missing(gathered.missing)))
 }
 
 /// Unregister a broker

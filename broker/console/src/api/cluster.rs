@@ -3,11 +3,11 @@
 use super::present;
 use crate::{
     caller::Caller,
-    methods::{ADD_VOTER, ELECT_LEADERS, REMOVE_VOTER, STATUS},
+    methods::{ADD_VOTER, ELECT_LEADERS, GET_AVAILABILITY, REMOVE_VOTER, STATUS},
     problem::{Problem, Result},
 };
 use axum::{Json, extract::Path, http::StatusCode};
-use cairn_doctor::{Severity, worst};
+use cairn_doctor::{Effect, Severity, worst};
 use cairn_proto::{access::NOT_AUTHORIZED, v1};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -27,6 +27,12 @@ pub(super) struct Cluster {
     degraded_partitions: u64,
     /// Partitions that are being reassigned.
     moving_partitions: u64,
+    /// Partitions in which writes with acks=all fail now.
+    unwritable_partitions: u64,
+    /// Partitions without a leader that responds.
+    unreadable_partitions: u64,
+    /// The broker reaches no quorum, so only the unwritable and unreadable partitions are current.
+    stale: bool,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -101,6 +107,11 @@ pub(crate) fn voters(status: &v1::StatusResponse) -> Vec<u32> {
 }
 
 impl Caller {
+    /// Returns which reads and writes fail, in the topics that the caller may see.
+    pub(crate) async fn availability(&self) -> Result<v1::Availability> {
+        self.call(GET_AVAILABILITY, v1::AvailabilityRequest {}).await
+    }
+
     /// Returns the hosting broker's view of the cluster. Fails unless the caller may describe the cluster.
     pub(crate) async fn status(&self) -> Result<v1::StatusResponse> {
         require_describe(self.call(STATUS, v1::StatusRequest {}).await?)
@@ -118,8 +129,12 @@ pub(super) fn require_describe(status: v1::StatusResponse) -> Result<v1::StatusR
 /// Describe the cluster
 #[utoipa::path(get, path = "/cluster", responses((status = 200, description = "The cluster.", body = Cluster)))]
 pub(super) async fn describe_cluster(caller: Caller) -> Result<Json<Cluster>> {
-    let status = caller.status().await?;
+    let (status, availability) = tokio::try_join!(caller.status(), caller.availability())?;
+    let Effect { unwritable_partitions, unreadable_partitions, stale, .. } = Effect::of(&availability);
     Ok(Json(Cluster {
+        unwritable_partitions,
+        unreadable_partitions,
+        stale,
         controller: present(status.controller),
         voters: voters(&status),
         feature_level: status.feature_level,

@@ -43,7 +43,7 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
 pub(super) fn state(broker: &Broker) -> Markup {
     let tone = match broker.state {
         "running" => Tone::Good,
-        "fenced" => Tone::Critical,
+        "fenced" | "unreachable" => Tone::Critical,
         _ => Tone::Warning,
     };
     badge(tone, broker.state)

@@ -4,7 +4,7 @@ use super::{
     View,
     format::{NONE, escape, group_link, known, lag_time, number, partitions, topic_link},
     forms::Action,
-    layout::{Tone, badge, figures, heading},
+    layout::{Tone, badge, figures, heading, outage_of},
     listing::{
         Column::{Number, Text},
         Listing, table,
@@ -42,7 +42,13 @@ fn state(state: &str) -> Markup {
 }
 
 pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
-    let page = list_groups(caller, listing.query()).await?;
+    let (page, observed) =
+        tokio::try_join!(list_groups(caller.clone(), listing.query()), caller.availability())?;
+    let lacks_coordinators = outage_of(&observed, "__consumer_offsets").is_some();
+    let empty = match lacks_coordinators {
+        true => "No coordinator has reported a group.",
+        false => "There are no groups yet. One appears when a consumer joins it.",
+    };
     let columns = [
         Text("Name"),
         Text("State"),
@@ -64,7 +70,10 @@ pub(super) async fn list(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Groups", "Consumer groups, and how far they are behind.", html! {}))
         (listing.search("groups", html! {}))
-        (listing.card("groups", "There are no groups yet. One appears when a consumer joins it.", &page, &columns, row))
+        div #coordinators data-live { @if lacks_coordinators {
+            p.notice.warning { "Some coordinators are not available. Their groups cannot commit, and may be missing here." }
+        } }
+        (listing.card("groups", empty, &page, &columns, row))
     };
     Ok(View::new("Groups", body))
 }

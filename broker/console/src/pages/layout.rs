@@ -5,6 +5,7 @@ use crate::{
     caller::{Caller, MissingBroker},
     problem::Problem,
 };
+use cairn_proto::v1::{Availability, TopicOutage};
 use maud::{DOCTYPE, Markup, Render, html};
 
 /// The sidebar names this many of the groups in the user's token.
@@ -66,10 +67,21 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
                 main #main {
                     p.notice.critical #connection role="alert" hidden {}
                     p.notice.warning #note role="alert" hidden {}
+                    div #stale { @if caller.is_some_and(|caller| caller.backend.is_stale()) { (stale_notice()) } }
                     (view.body)
                     p.toast #toast role="status" {}
                 }
             }
+        }
+    }
+}
+
+/// While this notice is shown, the style sheet turns everything green to grey.
+fn stale_notice() -> Markup {
+    html! {
+        p.notice.critical {
+            strong { "This page may be out of date. " }
+            "This broker has no contact with the metadata quorum, so it shows the last known state, and changes fail."
         }
     }
 }
@@ -130,6 +142,16 @@ pub(super) fn heading(title: &str, description: impl Render, actions: Markup) ->
 
 pub(super) fn badge(tone: Tone, text: impl Render) -> Markup {
     html! { span.badge.(tone.class()) { (text) } }
+}
+
+/// The state of a topic or partition in which nothing is known to be wrong.
+pub(super) fn no_known_fault(observed: &Availability) -> Markup {
+    if observed.is_stale { badge(Tone::Warning, "no failover") } else { badge(Tone::Good, "healthy") }
+}
+
+/// The partitions of a topic that fail, if any do.
+pub(super) fn outage_of<'a>(observed: &'a Availability, topic: &str) -> Option<&'a TopicOutage> {
+    observed.outages.iter().find(|outage| outage.topic == topic)
 }
 
 /// Warns that a list lacks the part of some brokers.

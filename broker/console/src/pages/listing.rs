@@ -84,7 +84,11 @@ impl Listing {
                 (missing(&page.missing_brokers))
                 div.card {
                     @if page.total == 0 {
-                        p.state { @if self.query.is_search() { "No " (noun) " match the search." } @else { (empty) } }
+                        p.state {
+                            @if !page.missing_brokers.is_empty() { "The brokers that responded have no " (noun) " to show." }
+                            @else if self.query.is_search() { "No " (noun) " match the search." }
+                            @else { (empty) }
+                        }
                     } @else {
                         (table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }))
                         (self.pager(page))

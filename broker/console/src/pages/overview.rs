@@ -16,8 +16,8 @@ use crate::{
     problem::Result,
 };
 use axum::extract::Query;
-use cairn_doctor::{Finding, Severity, worst};
-use cairn_proto::v1::StatusResponse;
+use cairn_doctor::{Effect, Finding, Severity, worst};
+use cairn_proto::v1::{Availability, StatusResponse};
 use cairn_values::format::counted;
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -31,20 +31,26 @@ pub(super) struct OverviewQuery {
 }
 
 pub(super) async fn page(caller: Caller, Query(query): Query<OverviewQuery>) -> Result<View> {
-    let (status, history) = tokio::try_join!(caller.status(), get_history(caller.clone()))?;
+    let (status, observed, history) =
+        tokio::try_join!(caller.status(), caller.availability(), get_history(caller.clone()))?;
     let diagnosis = if query.diagnose { Some(caller.diagnose().await?) } else { caller.recent_diagnosis() };
+    let effect = Effect::of(&observed);
+    // A diagnosis from before the outage began must not call the cluster healthy.
+    let is_outage = effect.stale || effect.summary.is_some();
+    let diagnosis = diagnosis.filter(|diagnosis| !is_outage || worst(&diagnosis.findings).is_some());
     let body = html! {
         (heading("Overview", html! { "Cluster " code { (status.cluster_id) } }, html! {}))
         section #health data-live="?diagnose=true" data-pending[diagnosis.is_none()] aria-label="Health" {
             @if let Some(diagnosis) = &diagnosis { (health(diagnosis)) } @else {
                 div.card.banner.neutral {
                     h2 { "Examining the brokers…" }
+                    @if let Some(summary) = &effect.summary { p { strong { "Now " (summary) "." } } }
                     p { a href="?diagnose=true" { "Wait for the findings" } }
                 }
             }
         }
-        div #activity data-live { (key_figures(&status)) (charts(&history)) }
-        section #racks data-live { h2 { "Brokers" } (racks(&status)) }
+        div #activity data-live { (key_figures(&status, &observed, &effect)) (charts(&history, &effect)) }
+        section #racks data-live { h2 { "Brokers" } (racks(&status, &observed)) }
     };
     Ok(View::new("Overview", body))
 }
@@ -58,7 +64,9 @@ fn tone(severity: Severity) -> Tone {
 }
 
 fn health(diagnosis: &Diagnosis) -> Markup {
+    let outage = diagnosis.effect.as_ref().and_then(|effect| effect.summary.as_ref());
     let (tone, title) = match worst(&diagnosis.findings) {
+        _ if outage.is_some() => (Tone::Critical, "The cluster has an outage"),
         Some(Severity::Critical) => (Tone::Critical, "Availability or redundancy is reduced"),
         Some(_) => (Tone::Warning, "The cluster needs attention"),
         None if diagnosis.unexamined.is_empty() => (Tone::Good, "The cluster is healthy"),
@@ -67,6 +75,7 @@ fn health(diagnosis: &Diagnosis) -> Markup {
     html! {
         div.card.banner.(tone.class()) {
             h2 { (title) }
+            @if let Some(summary) = outage { p { strong { "Now " (summary) "." } } }
             p {
                 (counted(diagnosis.findings.len() as u64, "finding")) " at " (time(diagnosis.time_ms, "%H:%M:%S UTC")) "."
                 @if !diagnosis.unexamined.is_empty() { " No report from broker " (list(&diagnosis.unexamined)) "." }
@@ -111,22 +120,25 @@ fn finding(finding: &Finding, is_first: bool) -> Markup {
     }
 }
 
-fn key_figures(status: &StatusResponse) -> Markup {
-    let (all, running) =
-        (status.brokers.len(), status.brokers.iter().filter(|broker| !broker.fenced).count());
+fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect) -> Markup {
+    let unfenced = status.brokers.iter().filter(|broker| !broker.fenced);
+    let running = unfenced.filter(|broker| !observed.unreachable_brokers.contains(&broker.broker_id)).count();
     let alarm = |is_raised, tone| if is_raised { tone } else { Tone::Neutral };
-    let (offline, degraded) = (status.partitions_without_leader, status.degraded_partitions);
+    let from_metadata = |count: u64| if effect.stale { "unknown".into() } else { number(count) };
+    let (all, degraded) = (status.brokers.len(), status.degraded_partitions);
+    let (unwritable, offline) = (effect.unwritable_partitions, effect.unreadable_partitions);
     figures(&[
         ("Brokers running", format!("{running} of {all}"), alarm(running < all, Tone::Critical)),
         ("Topics", number(status.topics), Tone::Neutral),
         ("Partitions", number(status.partitions), Tone::Neutral),
+        ("Unwritable", number(unwritable), alarm(unwritable > 0, Tone::Critical)),
         ("Offline", number(offline), alarm(offline > 0, Tone::Critical)),
-        ("Degraded", number(degraded), alarm(degraded > 0, Tone::Warning)),
-        ("Moving", number(status.moving_partitions), Tone::Neutral),
+        ("Degraded", from_metadata(degraded), alarm(degraded > 0, Tone::Warning)),
+        ("Moving", from_metadata(status.moving_partitions), Tone::Neutral),
     ])
 }
 
-fn charts(history: &History) -> Markup {
+fn charts(history: &History, effect: &Effect) -> Markup {
     let points = &history.points;
     html! {
         h2 { "Activity " span.muted { "up to one hour, UTC" } }
@@ -138,15 +150,20 @@ fn charts(history: &History) -> Markup {
                 &[("produce", |point| point.produce_latency_ms), ("sync", |point| point.sync_latency_ms)],
                 points,
             ))
-            (chart("Consumer lag", "records", &[("", |point| Some(float(point.lag)))], points))
+            // The brokers' sums omit the partitions and coordinators that do not respond.
+            @if effect.stale || effect.unreadable_partitions > 0 {
+                figure.card.chart { figcaption { h3 { "Consumer lag" } } p.state { "Unknown during the outage." } }
+            } @else {
+                (chart("Consumer lag", "records", &[("", |point| Some(float(point.lag)))], points))
+            }
         }
     }
 }
 
-fn racks(status: &StatusResponse) -> Markup {
+fn racks(status: &StatusResponse, observed: &Availability) -> Markup {
     let mut racks: BTreeMap<&str, Vec<Broker>> = BTreeMap::new();
     for broker in &status.brokers {
-        racks.entry(&broker.rack).or_default().push(Broker::new(broker.clone(), status));
+        racks.entry(&broker.rack).or_default().push(Broker::new(broker.clone(), status, observed));
     }
     html! {
         div.racks {

@@ -4,7 +4,7 @@ use super::{
     View,
     format::{escape, known, list, number},
     forms::{Action, Kind, field},
-    layout::{Tone, badge, figures, heading},
+    layout::{Tone, badge, figures, heading, no_known_fault, outage_of},
     listing::{
         Column::{Actions, Number, Text},
         Listing, table,
@@ -27,8 +27,11 @@ use serde_json::json;
 
 const TABS: [(&str, &str); 3] = [("", "Partitions"), ("/records", "Records"), ("/settings", "Settings")];
 /// The class, the mark and the description of a leader, an in-sync replica and any other replica.
-const ROLES: [(&str, &str, &str); 3] =
-    [("leader", "L", "leader"), ("follower", "F", "in-sync follower"), ("behind", "!", "not in sync")];
+const ROLES: [(&str, &str, &str); 3] = [
+    ("leader", "L", "leader"),
+    ("follower", "F", "in-sync follower"),
+    ("behind", "!", "not in sync or unreachable"),
+];
 
 /// The heading and the tabs of a topic's pages.
 pub(super) fn frame(name: &str, tab: &str, actions: Markup, content: Markup) -> View {
@@ -46,7 +49,8 @@ pub(super) fn frame(name: &str, tab: &str, actions: Markup, content: Markup) -> 
 
 pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing: Listing) -> Result<View> {
     let brokers: Vec<u32> = caller.backend.topology()?.brokers.into_keys().collect();
-    let topic = describe_topic(caller, Path(name.clone())).await?.0;
+    let (axum::Json(topic), observed) =
+        tokio::try_join!(describe_topic(caller.clone(), Path(name.clone())), caller.availability())?;
     let offsets =
         |partition: &Partition| Some(i128::from(partition.high_watermark? - partition.log_start_offset?));
     let size: Option<u64> = topic.partitions.iter().map(|partition| partition.size_bytes).sum();
@@ -83,10 +87,10 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
         Text("State"),
     ];
     let content = html! {
-        div #placement data-live { (totals) h2 { "Replicas on brokers" } (replica_map(&brokers, &page.items)) }
+        div #placement data-live { (totals) h2 { "Replicas on brokers" } (replica_map(&brokers, &page.items, &observed)) }
         h2 { "Partitions" }
         (listing.search("partitions", html! {}))
-        (listing.card("partitions", "The topic has no partitions.", &page, &columns, |partition| row(&name, partition)))
+        (listing.card("partitions", "The topic has no partitions.", &page, &columns, |partition| row(&name, partition, &observed)))
     };
     Ok(frame(
         &name,
@@ -100,8 +104,10 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     ))
 }
 
-fn row(topic: &str, partition: &Partition) -> Markup {
-    let index = partition.partition;
+fn row(topic: &str, partition: &Partition, observed: &v1::Availability) -> Markup {
+    let (index, outage) = (partition.partition, outage_of(observed, topic));
+    let is_offline =
+        partition.leader.is_none() || outage.is_some_and(|outage| outage.unreadable.contains(&index));
     html! {
         td { a href={ "/console/topics/" (escape(topic)) "/records?partitions=" (index) } { (index) } }
         td { (known(partition.leader, number)) }
@@ -111,17 +117,21 @@ fn row(topic: &str, partition: &Partition) -> Markup {
         td.number { (known(partition.high_watermark, number)) }
         td.number { (known(partition.size_bytes, bytes)) }
         td {
-            @if partition.leader.is_none() { (badge(Tone::Critical, "offline")) }
-            @else if partition.problems.is_empty() { (badge(Tone::Good, "healthy")) }
+            @if is_offline { (badge(Tone::Critical, "offline")) }
+            @else if outage.is_some_and(|outage| outage.unwritable.contains(&index)) { (badge(Tone::Critical, "unwritable")) }
+            @else if partition.problems.is_empty() { (no_known_fault(observed)) }
             @else { (badge(Tone::Warning, "degraded")) }
             @for problem in &partition.problems { p.muted.wide { (problem) } }
         }
     }
 }
 
-fn replica_map(brokers: &[u32], partitions: &[Partition]) -> Markup {
+fn replica_map(brokers: &[u32], partitions: &[Partition], observed: &v1::Availability) -> Markup {
     let [leader, follower, behind] = ROLES;
     let role = |broker: u32, partition: &Partition| match partition {
+        _ if observed.unreachable_brokers.contains(&broker) => {
+            partition.replicas.contains(&broker).then_some(behind)
+        }
         _ if partition.leader == Some(broker) => Some(leader),
         _ if partition.isr.contains(&broker) => Some(follower),
         _ => partition.replicas.contains(&broker).then_some(behind),

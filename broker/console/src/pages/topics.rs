@@ -4,7 +4,7 @@ use super::{
     View,
     format::{escape, number, topic_link},
     forms::{Action, Kind, field},
-    layout::{Tone, badge, heading},
+    layout::{Tone, badge, heading, no_known_fault, outage_of},
     listing::{
         Column::{Actions, Number, Text},
         Listing,
@@ -15,10 +15,12 @@ use crate::{
     caller::Caller,
     problem::Result,
 };
+use cairn_proto::v1::Availability;
 use maud::{Markup, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let page = list_topics(caller, listing.query()).await?;
+    let (page, observed) =
+        tokio::try_join!(list_topics(caller.clone(), listing.query()), caller.availability())?;
     let fields = html! {
         (field("Name", "name", Kind::Required, ""))
         div.pair {
@@ -32,21 +34,26 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Topics", "The topics that you may see.", create.dialog("Create topic", "Create a topic", fields)))
         (listing.search("topics", html! {}))
-        (listing.card("topics", "There are no topics yet. Create one to start producing.", &page, &columns, row))
+        (listing.card("topics", "There are no topics yet. Create one to start producing.", &page, &columns, |topic| row(topic, &observed)))
     };
     Ok(View::new("Topics", body))
 }
 
-fn row(topic: &TopicSummary) -> Markup {
+fn state(topic: &TopicSummary, observed: &Availability) -> Markup {
+    match (outage_of(observed, &topic.name), topic.under_replicated_partitions) {
+        (Some(outage), _) => html! {
+            (badge(Tone::Critical, format!("{} unwritable", outage.unwritable.len())))
+            @if !outage.unreadable.is_empty() { " " (badge(Tone::Critical, format!("{} offline", outage.unreadable.len()))) }
+        },
+        (None, 0) => no_known_fault(observed),
+        (None, short) => badge(Tone::Warning, format!("{short} under-replicated")),
+    }
+}
+
+fn row(topic: &TopicSummary, observed: &Availability) -> Markup {
     html! {
         td.wide { (topic_link(&topic.name)) @if topic.internal { " " (badge(Tone::Neutral, "internal")) } }
-        td {
-            @match (topic.offline_partitions, topic.under_replicated_partitions) {
-                (0, 0) => { (badge(Tone::Good, "healthy")) }
-                (0, short) => { (badge(Tone::Warning, format!("{short} under-replicated"))) }
-                (offline, _) => { (badge(Tone::Critical, format!("{offline} offline"))) }
-            }
-        }
+        td { (state(topic, observed)) }
         td.number { (number(topic.partitions)) }
         td.number { (topic.replication_factor) }
         td { div.actions { a.button href={ "/console/topics/" (escape(&topic.name)) "/records" } { "Records" } } }

@@ -57,6 +57,12 @@ fn condition(record: &PartitionRecord, unreachable: &[BrokerId], without_disk: &
 }
 
 impl Broker {
+    /// Whether this broker has no contact with the quorum. Sends no request.
+    #[doc(hidden)]
+    pub fn is_metadata_stale(&self) -> bool {
+        !self.metadata().has_quorum_contact()
+    }
+
     /// Returns the availability of the topics that the caller may see.
     #[doc(hidden)]
     pub async fn availability(&self, context: &Context) -> Result<Availability, AdmissionError> {
@@ -71,8 +77,7 @@ impl Broker {
 
     /// Sends no request while this broker has contact with the quorum.
     pub(crate) async fn observe_availability(&self) -> Result<Availability, AdmissionError> {
-        let is_stale = !self.metadata().has_quorum_contact();
-        let unreachable = if is_stale { Some(self.unreachable_peers().await) } else { None };
+        let unreachable = if self.is_metadata_stale() { Some(self.unreachable_peers().await) } else { None };
         self.assess(unreachable).await
     }
 
@@ -80,7 +85,7 @@ impl Broker {
     pub(crate) async fn check_availability(&self) -> Result<Availability, AdmissionError> {
         let roll_call = with_timeout(PROBE_TIMEOUT, self.metadata().quorum_health());
         let (roll, unreachable) = tokio::join!(roll_call, self.unreachable_peers());
-        let is_stale = !self.metadata().has_quorum_contact() || roll.is_some_and(|roll| !roll.has_quorum());
+        let is_stale = self.is_metadata_stale() || roll.is_some_and(|roll| !roll.has_quorum());
         self.assess(is_stale.then_some(unreachable)).await
     }
 
