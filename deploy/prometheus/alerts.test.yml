@@ -31,6 +31,7 @@ tests:
       - {series: 'cairn_broker_fenced{job="cairn", cairn_cluster="a", instance="b1", broker="3"}', values: 1x20}
       - {series: 'cairn_partitions_offline{job="cairn", cairn_cluster="a", instance="b1"}', values: 4x20}
       - {series: 'cairn_partitions_under_min_isr{job="cairn", cairn_cluster="a", instance="b1"}', values: 4x20}
+      - {series: 'cairn_partitions_unwritable{job="cairn", cairn_cluster="a", instance="b1"}', values: 4x20}
       - {series: 'cairn_partitions_under_replicated{job="cairn", cairn_cluster="a", instance="b1"}', values: 4x20}
     promql_expr_test:
       - expr: *firing
@@ -52,6 +53,34 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="CairnQuorumLost", cairn_cluster="a"}', value: 1}
+
+  - name: two of three brokers die, and the metadata shows no fault
+    interval: 1m
+    input_series:
+      - {series: 'cairn_quorum_contact{job="cairn", cairn_cluster="a", instance="b1"}', values: 0x5}
+      - {series: 'cairn_partitions_offline{job="cairn", cairn_cluster="a", instance="b1"}', values: 0x5}
+      - {series: 'cairn_partitions_unreadable{job="cairn", cairn_cluster="a", instance="b1"}', values: 2x5}
+      - {series: 'cairn_partitions_unwritable{job="cairn", cairn_cluster="a", instance="b1"}', values: 3x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CairnQuorumLost", cairn_cluster="a"}', value: 1}
+          - {labels: '{alertname="CairnPartitionsOffline", cairn_cluster="a"}', value: 1}
+          - {labels: '{alertname="CairnPartitionsUnderMinIsr", cairn_cluster="a"}', value: 1}
+
+  - name: one voter is too few for three brokers, but not for one
+    interval: 1m
+    input_series:
+      - {series: 'cairn_quorum_voters{job="cairn", cairn_cluster="a", instance="b1"}', values: 1x20}
+      - {series: 'cairn_brokers{job="cairn", cairn_cluster="a", instance="b1", state="live"}', values: 3x20}
+      - {series: 'cairn_quorum_voters{job="cairn", cairn_cluster="b", instance="b2"}', values: 1x20}
+      - {series: 'cairn_brokers{job="cairn", cairn_cluster="b", instance="b2", state="live"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CairnTooFewVoters", cairn_cluster="a"}', value: 1}
 
   - name: scrapes fail for one broker, then for all
     interval: 1m

@@ -106,8 +106,21 @@ groups:
           summary: "{{ $labels.instance }} cannot reach the metadata quorum"
           runbook: docs/operate/runbook.md#link-down
 
+      - alert: CairnTooFewVoters
+        expr: max by (cairn_cluster) (cairn_quorum_voters) < 3 and max by (cairn_cluster) (cairn_brokers{state="live"}) >= 3
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The metadata quorum of cluster {{ $labels.cairn_cluster }} does not survive the loss of one voter"
+          runbook: docs/operate/runbook.md#too-few-voters
+
+      # The next two rules use what the brokers observe, or the metadata of brokers that lack those gauges. If no broker has
+      # quorum contact, the one that sees the fewest failures decides.
       - alert: CairnPartitionsOffline
-        expr: max by (cairn_cluster) (cairn_partitions_offline and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
+        expr: |
+          max by (cairn_cluster) ((cairn_partitions_unreadable or cairn_partitions_offline) and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
+          or (min by (cairn_cluster) (cairn_partitions_unreadable) > 0 and max by (cairn_cluster) (cairn_quorum_contact) == 0)
         for: 30s
         labels:
           severity: critical
@@ -116,7 +129,9 @@ groups:
           runbook: docs/operate/runbook.md#partitions-offline
 
       - alert: CairnPartitionsUnderMinIsr
-        expr: max by (cairn_cluster) (cairn_partitions_under_min_isr and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
+        expr: |
+          max by (cairn_cluster) ((cairn_partitions_unwritable or cairn_partitions_under_min_isr) and on (cairn_cluster, instance) cairn_quorum_contact == 1) > 0
+          or (min by (cairn_cluster) (cairn_partitions_unwritable) > 0 and max by (cairn_cluster) (cairn_quorum_contact) == 0)
         for: 1m
         labels:
           severity: critical
