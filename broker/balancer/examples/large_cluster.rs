@@ -57,7 +57,14 @@ fn cluster(filled: u32, racks: u32) -> Cluster {
             (0..3).map(|next| random(filled / racks) * racks + (first_rack + next) % racks).collect();
         let [size, rate] = [(); 2].map(|()| u64::from(random(1024)).pow(3));
         let load = Load { size_bytes: size * 4, produced: rate >> 13, fetched: rate >> 12 };
-        Partition { id, leader: replicas.first().copied(), replicas, load, ..Partition::default() }
+        Partition {
+            id,
+            topic: id / 100,
+            leader: replicas.first().copied(),
+            replicas,
+            load,
+            ..Partition::default()
+        }
     };
     let partitions = (0..PARTITIONS).map(partition).collect();
     Cluster { brokers: (0..BROKERS).map(broker).collect(), partitions, is_measured: true }

@@ -54,6 +54,8 @@ pub struct Disk {
 pub struct Partition {
     /// A number that is unique in the cluster.
     pub id: u64,
+    /// A number that the partitions of one topic share.
+    pub topic: u64,
     /// The replicas, preferred leader first. During a reassignment, its target.
     pub replicas: Vec<u32>,
     /// The current leader.

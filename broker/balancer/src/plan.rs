@@ -1,8 +1,9 @@
 //! Computes the moves that balance a cluster: first those that spread partitions over more racks, then a greedy search for
-//! each goal in order of importance, repeated until no goal has a move left.
+//! each goal in order of importance and for the spread of each topic, repeated until no move is left.
 
 mod layout;
 mod search;
+mod topics;
 
 use crate::{Cluster, Pause, Usage, goal::Goal};
 use layout::Layout;
@@ -65,7 +66,7 @@ pub fn plan(cluster: &Cluster) -> Result<Plan, Pause> {
     search::spread_over_racks(&mut layout);
     for _ in 0..ROUNDS_MAX {
         let steps: usize = Goal::ALL.into_iter().map(|goal| search::improve(&mut layout, goal)).sum();
-        if steps == 0 {
+        if steps == 0 && topics::spread(&mut layout) == 0 {
             break;
         }
     }

@@ -4,8 +4,11 @@
 //! A rebalance executes a whole plan before it makes the next one, and makes at most [`PLANS_MAX`]. It therefore ends even
 //! if the load never stops changing.
 
-use crate::{Cluster, Move, Partition, plan, plan::is_triggered};
-use std::{collections::HashMap, time::Duration};
+use crate::{BrokerChange, Cluster, Move, Partition, plan, plan::is_triggered};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 /// The balancer starts no copy while this many reassignments are in progress, including an operator's.
 pub const COPIES_MAX: usize = 32;
@@ -67,6 +70,10 @@ pub struct Scheduler {
     plans: u32,
     /// The brokers that were up at the last healthy step.
     brokers: Vec<u32>,
+    /// The registered brokers at the last step; `None` if the cluster had no partition.
+    registered: Option<BTreeSet<u32>>,
+    /// The brokers that have joined since the last rebalance. They get their share even if it is below every trigger.
+    joined: BTreeSet<u32>,
     triggered_since: Option<Duration>,
     cooldown_until: Duration,
 }
@@ -79,7 +86,9 @@ impl Scheduler {
 
     /// Returns what to do now. `now` is the time of a monotonic clock.
     pub fn step(&mut self, cluster: &Cluster, mode: Mode, now: Duration) -> Action {
+        self.record_joined(cluster);
         if let Mode::Rebalance(rebalance) = mode {
+            self.forget_joined();
             if self.progress.rebalance != rebalance {
                 self.discard_plan();
                 self.progress = Progress { rebalance, ..Progress::default() };
@@ -105,6 +114,19 @@ impl Scheduler {
         }
     }
 
+    fn record_joined(&mut self, cluster: &Cluster) {
+        let registered: BTreeSet<u32> = cluster.brokers.iter().map(|broker| broker.id).collect();
+        if let Some(before) = &self.registered {
+            self.joined.extend(registered.difference(before));
+        }
+        self.registered = (!cluster.partitions.is_empty()).then_some(registered);
+    }
+
+    /// Forgets the new brokers that a plan covers. One that is not up yet still needs its share.
+    fn forget_joined(&mut self) {
+        self.joined.retain(|id| !self.brokers.contains(id));
+    }
+
     fn discard_plan(&mut self) {
         self.progress.planned = self.progress.planned.saturating_sub(self.queue.len() as u64);
         (self.queue, self.plans) = (Vec::new(), 0);
@@ -114,7 +136,8 @@ impl Scheduler {
         if !cluster.is_measured {
             return Action::Wait;
         }
-        if reassigning(cluster).next().is_some() || !is_triggered(cluster) {
+        let has_grown = self.brokers.iter().any(|id| self.joined.contains(id));
+        if reassigning(cluster).next().is_some() || !(has_grown || is_triggered(cluster)) {
             self.triggered_since = None;
             return Action::Wait;
         }
@@ -122,7 +145,14 @@ impl Scheduler {
             return Action::Wait;
         }
         self.triggered_since = None;
-        if plan(cluster).is_ok_and(|plan| plan.is_worthwhile) { Action::Start } else { Action::Wait }
+        let fills_new_broker = |change: &BrokerChange| {
+            self.joined.contains(&change.broker) && change.after.replicas > change.before.replicas
+        };
+        if plan(cluster).is_ok_and(|plan| plan.is_worthwhile || plan.brokers.iter().any(fills_new_broker)) {
+            return Action::Start;
+        }
+        self.forget_joined();
+        Action::Wait
     }
 
     fn rebalance(&mut self, cluster: &Cluster) -> Action {

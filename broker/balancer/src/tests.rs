@@ -3,6 +3,7 @@
 mod planner;
 mod scheduler;
 mod sizing;
+mod topics;
 
 use crate::{Broker, Cluster, Disk, Load, Move, Partition};
 use proptest::prelude::*;
@@ -42,14 +43,17 @@ fn clusters() -> impl Strategy<Value = Cluster> {
             disk: Some(Disk { total_bytes: size * 4000 * GIB, free_bytes: size * 3000 * GIB }),
             ..broker(id)
         });
-        let partitions = (0..).zip(partitions).map(|(id, (picks, (size_bytes, produced, fetched)))| {
+        let partitions = (0_u64..).zip(partitions).map(|(id, (picks, (size_bytes, produced, fetched)))| {
             let mut replicas = Vec::new();
             for pick in picks {
                 if !replicas.contains(&(pick % filled)) {
                     replicas.push(pick % filled);
                 }
             }
-            partition(id, replicas, Load { size_bytes, produced, fetched })
+            Partition {
+                topic: id.isqrt() / 2,
+                ..partition(id, replicas, Load { size_bytes, produced, fetched })
+            }
         });
         Cluster { brokers: brokers.collect(), partitions: partitions.collect(), is_measured: true }
     })

@@ -11,7 +11,7 @@ use crate::{
     Broker, Cluster, Partition, Usage,
     goal::{Goal, Share},
 };
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A broker keeps this much free after it has received its replicas, or a tenth of the space for its logs if that is more.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -35,8 +35,20 @@ pub(super) struct Step {
     pub(super) to: usize,
 }
 
+/// What a broker is for a partition. The preferred leader has both roles.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Replica,
+    Leader,
+}
+
+/// Partitions by topic.
+type Topics = BTreeMap<u64, BTreeSet<usize>>;
+
 pub(super) struct Layout<'a> {
     nodes: Vec<Node>,
+    /// An index of `partitions` by node and [`Role`].
+    topics: Vec<[Topics; 2]>,
     /// The partitions that may move, each with its planned replicas.
     partitions: Vec<(&'a Partition, Vec<usize>)>,
 }
@@ -58,7 +70,33 @@ impl<'a> Layout<'a> {
                 partitions.push((partition, replicas));
             }
         }
-        Self { nodes: nodes(&brokers, &usages), partitions }
+        let topics = vec![Default::default(); brokers.len()];
+        let mut layout = Self { nodes: nodes(&brokers, &usages), topics, partitions };
+        (0..layout.partition_count()).for_each(|partition| layout.update_index(partition, BTreeSet::insert));
+        layout
+    }
+
+    /// Calls `update` with each set of the index that the partition belongs in.
+    fn update_index(&mut self, partition: usize, update: fn(&mut BTreeSet<usize>, usize) -> bool) {
+        let (source, replicas) = &self.partitions[partition];
+        let leader = replicas.first().map(|node| (*node, Role::Leader));
+        for (node, role) in replicas.iter().map(|node| (*node, Role::Replica)).chain(leader) {
+            update(self.topics[node][role as usize].entry(source.topic).or_default(), partition);
+        }
+    }
+
+    pub(super) fn topic(&self, partition: usize) -> u64 {
+        self.partitions[partition].0.topic
+    }
+
+    /// The partitions for which the node has this role.
+    pub(super) fn topics(&self, node: usize, role: Role) -> &Topics {
+        &self.topics[node][role as usize]
+    }
+
+    /// The number of the topic's partitions for which the node has this role.
+    pub(super) fn count(&self, topic: u64, node: usize, role: Role) -> usize {
+        self.topics(node, role).get(&topic).map_or(0, BTreeSet::len)
     }
 
     pub(super) fn nodes(&self) -> &[Node] {
@@ -125,6 +163,7 @@ impl<'a> Layout<'a> {
             self.nodes[from].room += self.bytes_to_copy(partition, from);
             self.nodes[to].room -= self.bytes_to_copy(partition, to);
         }
+        self.update_index(partition, |held, partition| held.remove(&partition));
         for replica in &mut self.partitions[partition].1 {
             if *replica == from {
                 *replica = to;
@@ -132,6 +171,7 @@ impl<'a> Layout<'a> {
                 *replica = from;
             }
         }
+        self.update_index(partition, BTreeSet::insert);
     }
 
     /// The differences from the cluster's placement. The order of followers alone is not one.

@@ -1,7 +1,7 @@
 //! The greedy search. For one goal, it repeatedly takes the most loaded broker and moves its heaviest suitable replica to
 //! the least loaded broker that can take it. A sweep tries each replica once.
 
-use super::layout::{Layout, Step};
+use super::layout::{Layout, Role, Step};
 use crate::goal::Goal;
 use std::collections::BTreeSet;
 
@@ -15,6 +15,8 @@ const WEIGHT_FRACTION_MIN: f64 = 1.0 / 16.0;
 enum Sweep {
     /// Change preferred leaders, which copies nothing.
     Leaders,
+    /// Like `FittingReplicas`, but only where that also spreads the replica's topic, which saves copies later.
+    SpreadingReplicas,
     /// Move replicas, without pushing a broker beyond the opposite end of its tolerance.
     FittingReplicas,
     /// Move any replica that helps.
@@ -50,9 +52,11 @@ fn rack_step(layout: &Layout<'_>, partition: usize, racks: usize) -> Option<Step
 /// Runs the sweeps of one goal, the cheapest kind of move first. Returns the number of steps taken.
 pub(super) fn improve(layout: &mut Layout<'_>, goal: Goal) -> usize {
     let sweeps: &[Sweep] = match goal {
-        Goal::Disk => &[Sweep::FittingReplicas, Sweep::AnyReplicas],
-        Goal::Traffic => &[Sweep::Leaders, Sweep::FittingReplicas, Sweep::AnyReplicas],
-        Goal::Replicas => &[Sweep::AnyReplicas],
+        Goal::Disk => &[Sweep::SpreadingReplicas, Sweep::FittingReplicas, Sweep::AnyReplicas],
+        Goal::Traffic => {
+            &[Sweep::Leaders, Sweep::SpreadingReplicas, Sweep::FittingReplicas, Sweep::AnyReplicas]
+        }
+        Goal::Replicas => &[Sweep::SpreadingReplicas, Sweep::AnyReplicas],
         Goal::Leaders => &[Sweep::Leaders, Sweep::AnyReplicas],
     };
     sweeps.iter().map(|sweep| Search::new(layout, goal, *sweep).run()).sum()
@@ -102,6 +106,9 @@ impl<'a, 'c> Search<'a, 'c> {
         for partition in 0..self.layout.partition_count() {
             let count = if self.sweep == Sweep::Leaders { 1 } else { usize::MAX };
             for node in self.layout.replicas(partition).iter().take(count) {
+                if self.sweep == Sweep::SpreadingReplicas && self.topic_replicas(partition, *node) < 2 {
+                    continue;
+                }
                 let usage = self.layout.replica_usage(partition, *node);
                 if let Some(list) = lists.get_mut(*node).filter(|_| self.goal.of(usage) > weight_min) {
                     list.push((self.goal.of(usage), usage.disk_bytes, partition));
@@ -133,20 +140,28 @@ impl<'a, 'c> Search<'a, 'c> {
 
     /// Whether the step clearly helps this goal, and harms no more important one.
     fn helps(&self, step: Step) -> bool {
+        let count = |node| self.topic_replicas(step.partition, node);
+        if self.sweep == Sweep::SpreadingReplicas && count(step.from) <= count(step.to) + 1 {
+            return false;
+        }
+        let must_fit = matches!(self.sweep, Sweep::SpreadingReplicas | Sweep::FittingReplicas);
         let (from, to, goal) = (self.layout.node(step.from), self.layout.node(step.to), self.goal);
         let (from_after, to_after) = self.layout.usage_after(step);
         let gap = from.share.deviation(goal, from.usage) - to.share.deviation(goal, to.usage);
         let (source, target) = (from.share.deviation(goal, from_after), to.share.deviation(goal, to_after));
         // A step that mostly reverses the imbalance would be undone by a small change in load.
-        if target - source > gap / 2.0
-            || (self.sweep == Sweep::FittingReplicas && (source < -1.0 || target > 1.0))
-        {
+        if target - source > gap / 2.0 || (must_fit && (source < -1.0 || target > 1.0)) {
             return false;
         }
         let before = |goal| from.share.cost(goal, from.usage) + to.share.cost(goal, to.usage);
         let after = |goal| from.share.cost(goal, from_after) + to.share.cost(goal, to_after);
         let mut earlier = Goal::ALL.into_iter().take_while(|earlier| *earlier != goal);
         after(goal) < before(goal) && earlier.all(|earlier| after(earlier) <= before(earlier))
+    }
+
+    /// The number of replicas of the partition's topic on `node`.
+    fn topic_replicas(&self, partition: usize, node: usize) -> usize {
+        self.layout.count(self.layout.topic(partition), node, Role::Replica)
     }
 
     fn rerank(&mut self, node: usize) {

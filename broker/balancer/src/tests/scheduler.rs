@@ -180,3 +180,13 @@ fn plan_waits_for_a_measurement_and_rejected_moves_are_repeated() {
     cluster.is_measured = false;
     assert!(matches!(first, Action::Reassign(_)) && step(&cluster) == first);
 }
+
+#[test]
+fn broker_that_joins_a_small_cluster_gets_its_share_in_one_rebalance() {
+    let mut simulation = Simulation::new(grown(3, 4, 0), Mode::Watch);
+    simulation.step(0);
+    simulation.cluster.brokers.push(broker(3));
+    (0..200).for_each(|_| drop(simulation.step(8)));
+    let held = simulation.cluster.partitions.iter().filter(|partition| partition.replicas.contains(&3));
+    assert_eq!((held.count(), simulation.rebalances), (3, 1));
+}

@@ -22,11 +22,13 @@ pub(crate) fn cluster_view(image: &ClusterState, reports: Option<&LoadReports>) 
         state: broker_state(record),
         disk: reports.and_then(|reports| reports.get(id)).map(|report| report.disk),
     };
-    let records = image.topics.values().flat_map(|topic| &topic.partitions);
+    let topics = (0..).zip(image.topics.values());
+    let records =
+        topics.flat_map(|(number, topic)| topic.partitions.iter().map(move |record| (number, record)));
     let load = |record: &PartitionRecord| loads.get(&record.log.get()).copied().unwrap_or_default();
     Cluster {
         brokers: image.brokers.iter().map(broker).collect(),
-        partitions: records.map(|record| partition(record, load(record))).collect(),
+        partitions: records.map(|(topic, record)| partition(topic, record, load(record))).collect(),
         is_measured: reports.is_some(),
     }
 }
@@ -40,12 +42,13 @@ fn broker_state(record: &BrokerRecord) -> BrokerState {
     }
 }
 
-fn partition(record: &PartitionRecord, load: Load) -> Partition {
+fn partition(topic: u64, record: &PartitionRecord, load: Load) -> Partition {
     let ids = |brokers: &BrokerSet| brokers.iter().map(BrokerId::get).collect();
     let is_reassigning = !record.target.is_empty();
     let is_missing = |replica| !record.isr.contains(replica) && !record.adding.contains(replica);
     Partition {
         id: record.log.get(),
+        topic,
         replicas: ids(if is_reassigning { &record.target } else { &record.replicas }),
         leader: record.leader.map(BrokerId::get),
         adding: is_reassigning.then(|| ids(&record.adding)),

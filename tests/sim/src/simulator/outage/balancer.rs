@@ -77,8 +77,9 @@ fn view(image: &ClusterState) -> Cluster {
             disk: Some(Disk { total_bytes: 1 << 40, free_bytes: 1 << 39 }),
         }
     };
-    let partition = |record: &PartitionRecord| Partition {
+    let partition = |topic, record: &PartitionRecord| Partition {
         id: record.log.get(),
+        topic,
         replicas: ids(if record.target.is_empty() { &record.replicas } else { &record.target }),
         leader: record.leader.map(BrokerId::get),
         adding: (!record.target.is_empty()).then(|| ids(&record.adding)),
@@ -86,9 +87,12 @@ fn view(image: &ClusterState) -> Cluster {
             || !record.unfit.is_empty(),
         load: Load { size_bytes: 1 << 30, ..Load::default() },
     };
+    let topics = (0_u64..).zip(image.topics.values());
+    let numbered =
+        topics.flat_map(|(number, topic)| topic.partitions.iter().map(move |record| (number, record)));
     Cluster {
         brokers: image.brokers.iter().map(broker).collect(),
-        partitions: records(image).map(partition).collect(),
+        partitions: numbered.map(|(topic, record)| partition(topic, record)).collect(),
         is_measured: true,
     }
 }
