@@ -17,6 +17,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct CommandLine {
     program: PathBuf,
     broker: String,
+    variables: Vec<(&'static str, std::ffi::OsString)>,
 }
 
 /// The exit code and output of a finished command.
@@ -33,7 +34,14 @@ pub struct CommandOutput {
 impl CommandLine {
     /// Creates a runner for `program` that connects to `broker`.
     pub fn new(program: impl Into<PathBuf>, broker: impl Into<String>) -> Self {
-        Self { program: program.into(), broker: broker.into() }
+        Self { program: program.into(), broker: broker.into(), variables: Vec::new() }
+    }
+
+    /// Sets an environment variable for every command.
+    #[must_use]
+    pub fn with_variable(mut self, name: &'static str, value: impl AsRef<OsStr>) -> Self {
+        self.variables.push((name, value.as_ref().into()));
+        self
     }
 
     /// Builds a command with all standard streams piped, without starting it.
@@ -70,6 +78,7 @@ impl CommandLine {
             .env("CAIRN_BROKER", &self.broker)
             // An empty name selects no profile, so the command does not read the developer's profile file.
             .env("CAIRN_PROFILE", "")
+            .envs(self.variables.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());

@@ -48,8 +48,9 @@ impl Doctor {
         let output = block_in_place(|| self.cairn.run(&self.arguments))?;
         let report = output.json()?;
         let findings = report.get("findings").and_then(Value::as_array).context("no findings")?;
-        let code = match findings.first() {
-            Some(first) if first["id"] == "cluster-unreachable" => 3,
+        let code = match (report.get("cluster_id"), report.get("brokers_responding").and_then(Value::as_u64))
+        {
+            (Some(Value::Null), Some(0)) => 3,
             _ => findings.iter().any(|finding| finding["severity"] != "info").into(),
         };
         output.expect_code(code)?;
@@ -91,9 +92,34 @@ impl Doctor {
         let findings = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
         let finding = findings.into_iter().find(has_id).context("no finding")?;
         let command = finding.get("command").and_then(Value::as_str).context("no command")?;
-        block_in_place(|| self.cairn.run_in_shell(command))?.expect_code(0).context(command.to_owned())?;
+        self.run_command_of(&finding)?;
         self.wait_for(&format!("no {id} after `{command}`"), |findings| !findings.iter().any(has_id)).await?;
         Ok(command.to_owned())
+    }
+
+    /// Waits for a finding with this id and with `text` in its summary.
+    ///
+    /// # Errors
+    /// That did not happen within two minutes.
+    pub async fn finds(&self, id: &str, text: &str) -> Result<Value> {
+        let matches = |finding: &Value| {
+            finding["id"] == id && finding["summary"].as_str().is_some_and(|summary| summary.contains(text))
+        };
+        let findings =
+            self.wait_for(&format!("{id}: {text}"), |findings| findings.iter().any(matches)).await?;
+        findings.into_iter().find(matches).context("no finding")
+    }
+
+    /// Runs a finding's command in a shell exactly as printed.
+    ///
+    /// # Errors
+    /// The command failed.
+    pub fn run_command_of(&self, finding: &Value) -> Result<()> {
+        let command = finding["command"].as_str().context("no command")?;
+        block_in_place(|| self.cairn.run_in_shell(command))?
+            .expect_code(0)
+            .context(command.to_owned())
+            .map(drop)
     }
 
     async fn wait_for(&self, expected: &str, condition: impl Fn(&[Value]) -> bool) -> Result<Vec<Value>> {

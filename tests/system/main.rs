@@ -24,6 +24,7 @@ mod links;
 mod metrics;
 mod mirror;
 mod native_groups;
+mod observed_health;
 mod pause;
 mod plain_records;
 mod profiles;
