@@ -54,6 +54,11 @@ def cluster_gauge(metric: str) -> str:
     return f"max({metric} and on (instance) cairn_quorum_contact == 1)"
 
 
+def observed(state: str, without_quorum: str) -> str:
+    """Returns the query for the partitions in a state. If no broker has quorum contact, it uses the observed gauge."""
+    return cluster_gauge(f"cairn_partitions_{state}") + f" or min(cairn_partitions_{without_quorum})"
+
+
 def number(title: str, query: str, unit: str = "short", red_from: float | None = None) -> stat.Panel:
     """Returns a panel with the query's current value."""
     steps = [model.Threshold(color="text" if red_from is None else "green")]
@@ -95,8 +100,8 @@ def cluster_rows() -> Rows:
             number("Live brokers", cluster_gauge('cairn_brokers{state="live"}')),
             number("Fenced brokers", cluster_gauge('cairn_brokers{state="fenced"}'), red_from=1),
             number("Brokers without quorum contact", "sum(1 - cairn_quorum_contact)", red_from=1),
-            number("Offline partitions", cluster_gauge("cairn_partitions_offline"), red_from=1),
-            number("Partitions under min ISR", cluster_gauge("cairn_partitions_under_min_isr"), red_from=1),
+            number("Offline partitions", observed("offline", "unreadable"), red_from=1),
+            number("Partitions under min ISR", observed("under_min_isr", "unwritable"), red_from=1),
             number("Under-replicated partitions", cluster_gauge("cairn_partitions_under_replicated"), red_from=1),
         ],
         "SLOs, from the canary": [
