@@ -2,10 +2,11 @@
 
 mod checks;
 pub(crate) mod config;
-mod confirm;
+pub(crate) mod confirm;
 mod describe;
 mod elect;
 mod reassign;
+pub(crate) mod throttles;
 
 use crate::support::{
     exit::Exit,
@@ -32,11 +33,14 @@ pub(crate) enum TopicCommand {
         #[arg(short, long)]
         sizes: bool,
     },
-    /// Show the partitions, configuration and problems of topics
+    /// Show the partitions, changed settings, throttles and problems of topics
     Describe {
         /// Topic names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
+        /// Also show the settings that have their built-in default; JSON output always has them
+        #[arg(short, long)]
+        all: bool,
     },
     /// Add partitions to a topic or change its configuration; all changes apply atomically
     Alter(AlterArgs),
@@ -129,11 +133,15 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
             Ok(())
         }
         TopicCommand::List { sizes } => list(*sizes, session).await,
-        TopicCommand::Describe { names } => {
+        TopicCommand::Describe { names, all } => {
             for (index, name) in names.iter().enumerate() {
                 let description = session.describe(name, None).await?;
                 let separator = if index == 0 { "" } else { "\n" };
-                let text = || format!("{separator}{}", describe::text(&description));
+                let throttles = match session.output.is_json() {
+                    true => String::new(),
+                    false => throttles::text(&description, session).await,
+                };
+                let text = || format!("{separator}{}{throttles}", describe::text(&description, *all));
                 session.output.print(&describe::json(&description), text)?;
             }
             Ok(())

@@ -78,8 +78,8 @@ pub(super) fn size_bytes(description: &TopicDescription) -> u64 {
     description.partitions.iter().map(|partition| partition.size_bytes).sum()
 }
 
-/// The full description as text.
-pub(super) fn text(description: &TopicDescription) -> String {
+/// The description as text. Settings with their built-in default appear only with `all_settings`.
+pub(super) fn text(description: &TopicDescription, all_settings: bool) -> String {
     let summary = &description.summary;
     let mut text = format!(
         "topic {}   id {}   partitions {}   replicas {}   {}\n\n",
@@ -91,7 +91,7 @@ pub(super) fn text(description: &TopicDescription) -> String {
     );
     text.push_str(&partitions_text(&description.partitions));
     text.push('\n');
-    text.push_str(&configs_text(&description.configs));
+    text.push_str(&configs_text(&description.configs, all_settings));
     for partition in &description.partitions {
         for event in &partition.loss_events {
             let LossEvent { leader_epoch, replica, cause } = event;
@@ -110,10 +110,18 @@ pub(super) fn text(description: &TopicDescription) -> String {
     text
 }
 
-fn configs_text(configs: &[ConfigEntry]) -> String {
+fn configs_text(configs: &[ConfigEntry], all_settings: bool) -> String {
+    let shown: Vec<_> =
+        configs.iter().filter(|config| all_settings || config.source != ConfigSource::Default).collect();
+    let footer = match (shown.len(), configs.len() - shown.len()) {
+        (0, 0) => return "reading the settings needs the operation describe-configs\n".into(),
+        (0, _) => return "all settings have their defaults; --all lists them\n".into(),
+        (_, 0) => "",
+        _ => "the other settings have their defaults; --all lists them\n",
+    };
     let left = |name| (name, Align::Left);
     let mut table = Table::new(&[left("CONFIG"), left("VALUE"), left("SOURCE"), left("DEFAULT")]);
-    for config in configs {
+    for config in shown {
         table.row([
             config.name.clone(),
             with_units(&config.name, &config.value),
@@ -121,7 +129,7 @@ fn configs_text(configs: &[ConfigEntry]) -> String {
             with_units(&config.name, &config.default_value),
         ]);
     }
-    table.render()
+    table.render() + footer
 }
 
 fn partitions_text(partitions: &[PartitionDescription]) -> String {
@@ -215,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_text_shows_sources_unknowns_and_problems() {
-        let text = text(&sample());
+        let text = text(&sample(), false);
         assert!(text.starts_with("topic orders   id 1-2   partitions 2   replicas 1   4.0 KiB\n"), "{text}");
         assert!(text.contains("retention.ms  5      topic   604800000 (7d 0h)\n"), "{text}");
         assert!(text.contains("1,2       1    2        0               7    8  2.0 KiB  ok\n"), "{text}");
