@@ -49,26 +49,26 @@ pub(crate) enum AclCommand {
 }
 
 #[derive(Debug, Args)]
-struct Resources {
+pub(crate) struct Resources {
     /// A topic, or '*' for all; may be repeated
     #[arg(long, value_name = "NAME")]
-    topic: Vec<String>,
+    pub(crate) topic: Vec<String>,
     /// A consumer group, or '*' for all; may be repeated
     #[arg(long, value_name = "NAME")]
-    group: Vec<String>,
+    pub(crate) group: Vec<String>,
     /// A transactional id, or '*' for all; may be repeated
     #[arg(long, value_name = "ID")]
-    transactional_id: Vec<String>,
+    pub(crate) transactional_id: Vec<String>,
     /// The cluster
     #[arg(long)]
-    cluster: bool,
+    pub(crate) cluster: bool,
     /// The names are prefixes
     #[arg(long)]
-    prefixed: bool,
+    pub(crate) prefixed: bool,
 }
 
 impl Resources {
-    fn patterns(&self) -> Vec<Pattern> {
+    pub(crate) fn patterns(&self) -> Vec<Pattern> {
         let pattern_type = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
         let named = [
             (ResourceType::Topic, &self.topic),
@@ -148,7 +148,7 @@ impl FilterArgs {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "clap's value parsers return a result")]
-fn principal(text: &str) -> Result<String, String> {
+pub(crate) fn principal(text: &str) -> Result<String, String> {
     Ok(match text.split_once(':') {
         Some((prefix, name)) if prefix.eq_ignore_ascii_case("user") => format!("User:{name}"),
         Some((prefix, name)) if prefix.eq_ignore_ascii_case("group") => format!("Group:{name}"),

@@ -6,7 +6,7 @@
 mod health_check;
 mod metrics;
 mod placement;
-mod probe;
+pub(crate) mod probe;
 mod topic;
 
 use crate::support::{

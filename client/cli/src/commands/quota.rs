@@ -20,7 +20,7 @@ Each broker applies a quota on its own. Rates are per second.
 ";
 
 /// Stands for every user, client id or address without a quota of its own.
-const DEFAULT: &str = "<default>";
+pub(crate) const DEFAULT: &str = "<default>";
 
 /// Subcommands of `quota`.
 #[derive(Debug, Subcommand)]
@@ -53,17 +53,17 @@ pub(crate) enum QuotaCommand {
 pub(crate) struct EntityArgs {
     /// A user name, or '<default>' for each user without a quota
     #[arg(long, value_name = "NAME")]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// A client id, or '<default>'; may be combined with --user
     #[arg(long, value_name = "ID")]
-    client_id: Option<String>,
+    pub(crate) client_id: Option<String>,
     /// An IP address, or '<default>'
     #[arg(long, conflicts_with_all = ["user", "client_id"])]
-    ip: Option<String>,
+    pub(crate) ip: Option<String>,
 }
 
 impl EntityArgs {
-    fn entity(&self) -> Result<QuotaEntity, Failure> {
+    pub(crate) fn entity(&self) -> Result<QuotaEntity, Failure> {
         let user = self.user.as_deref().map(|name| name.strip_prefix("User:").unwrap_or(name));
         let parts = [("user", user), ("client-id", self.client_id.as_deref()), ("ip", self.ip.as_deref())];
         let name = |name: &str| EntityName::from((name != DEFAULT).then(|| name.to_owned()));
@@ -74,7 +74,7 @@ impl EntityArgs {
     }
 }
 
-fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
+pub(crate) fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
     let (name, value) = crate::support::values::key_value(text)?;
     let (key, value) = (
         name.parse::<QuotaKey>().map_err(|unknown| unknown.to_string())?,

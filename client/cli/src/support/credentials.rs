@@ -3,7 +3,7 @@
 
 mod files;
 
-pub(crate) use files::{read, read_secret};
+pub(crate) use files::{FILE_BYTES_MAX, read, read_secret};
 
 use crate::support::failure::Failure;
 use cairn_client::Security;

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 /// The name of the canary's topic. It is fixed, so that the canary never writes to or reassigns an application's topic.
-pub(super) const TOPIC: &str = "cairn-canary";
+pub(crate) const TOPIC: &str = "cairn-canary";
 
 /// A new consumer starts this many records before the end, so that it also receives the probes that are in flight.
 const REWIND_RECORDS: u64 = 100;

@@ -22,6 +22,22 @@ pub(crate) fn plain_value(key: &str, value: &str) -> Result<String, Failure> {
     converted.map_err(|error| Failure::failed(format!("invalid value '{value}' for {key}: {error}")))
 }
 
+/// Writes the value in the largest unit that [`plain_value`] converts back to it, as `7d`.
+pub(crate) fn with_exact_unit(key: &str, value: &str) -> String {
+    let units: &[(u64, &str)] = match key.rsplit('.').next() {
+        Some("ms") => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")],
+        Some("bytes") => {
+            &[(1 << 30, "GiB"), (1_000_000_000, "GB"), (1 << 20, "MiB"), (1_000_000, "MB"), (1 << 10, "KiB")]
+        }
+        _ => &[],
+    };
+    let Ok(number @ 1..) = value.parse::<u64>() else { return value.to_owned() };
+    let mut forms = units.iter().map(|(size, unit)| format!("{}{unit}", number / size));
+    forms
+        .find(|form| plain_value(key, form).is_ok_and(|plain| plain == value))
+        .unwrap_or_else(|| value.to_owned())
+}
+
 /// Appends the value in larger units where that helps, as `604800000 (7d 0h)`.
 pub(crate) fn with_units(key: &str, value: &str) -> String {
     let readable = match (key.rsplit('.').next(), value.parse::<i64>().map(u64::try_from)) {

@@ -1,4 +1,4 @@
-//! Asks a user at a terminal for confirmation before `topic delete` deletes a topic that is in use.
+//! Asks a user at a terminal for confirmation before a command deletes a topic that is in use.
 //!
 //! Brokers do not report who is connected to a topic, so this module infers it: producers from the log, and consumers from group
 //! membership. It does not see an idle producer, or a consumer outside a group.
@@ -15,7 +15,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Succeeds if none of the topics is in use, or if the user confirms.
-pub(super) async fn deletion(names: &[String], session: &Session) -> Result<(), Failure> {
+pub(crate) async fn deletion(names: &[String], session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let producers = names.iter().map(|name| with_timeout(has_producers(name, session)));
     let (producers, groups) =

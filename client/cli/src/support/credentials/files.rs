@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const FILE_BYTES_MAX: u64 = 4 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Standard input and pipes can be read only once.
 fn is_rereadable(path: &Path) -> bool {

@@ -1,0 +1,180 @@
+//! Parses a declaration file. Does no I/O.
+
+use super::{
+    document::{AclEntry, Document, QuotaEntry, TopicEntry, UserEntry},
+    state::{PasswordSource, State, Topic, User},
+};
+use crate::{
+    commands::{acl, quota, topic::config::plain_value},
+    support::credentials::FILE_BYTES_MAX,
+};
+use cairn_client::{Acl, Operation, Permission, QuotaEntity, QuotaKey};
+use serde_json::{Map, Value};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
+
+/// Returns what the file declares, or its first problem.
+pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
+    let Document { topics, users, acls, quotas } = document(bytes)?;
+    let state = State {
+        topics: topics.map(|entries| section("topics", entries, topic)).transpose()?,
+        users: users.map(|entries| section("users", entries, user)).transpose()?,
+        acls: acls.map(acl_section).transpose()?,
+        quotas: quotas.map(|entries| section("quotas", entries, limits)).transpose()?,
+    };
+    if state.sections().is_empty() {
+        return Err("it declares no topics, users, acls or quotas".into());
+    }
+    Ok(state)
+}
+
+fn document(bytes: &[u8]) -> Result<Document, String> {
+    // The reader stops at this size, and the start of a file may be valid on its own.
+    if bytes.len() as u64 >= FILE_BYTES_MAX {
+        return Err(format!("it must be smaller than {FILE_BYTES_MAX} bytes"));
+    }
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("it is not UTF-8 text; save it as UTF-8")?.trim_start_matches('\u{feff}');
+    if text.trim_start().starts_with('{') {
+        return serde_json::from_str(text).map_err(|error| error.to_string());
+    }
+    toml::from_str(text).map_err(|error| {
+        if text
+            .lines()
+            .any(|line| ["---", "topics:", "users:", "acls:", "quotas:"].contains(&line.trim_end()))
+        {
+            return "it looks like YAML; write TOML or JSON".into();
+        }
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+    })
+}
+
+fn section<Entry, Key: Ord + Display, Item>(
+    name: &str,
+    entries: Vec<Entry>,
+    convert: impl Fn(Entry) -> Result<(Key, Item), String>,
+) -> Result<BTreeMap<Key, Item>, String> {
+    let mut items = BTreeMap::new();
+    for (number, entry) in (1_usize..).zip(entries) {
+        let inserted = convert(entry).and_then(|(key, item)| insert_once(&mut items, key, item));
+        inserted.map_err(|problem| format!("entry {number} of {name}: {problem}"))?;
+    }
+    Ok(items)
+}
+
+fn insert_once<Key: Ord + Display, Item>(
+    items: &mut BTreeMap<Key, Item>,
+    key: Key,
+    item: Item,
+) -> Result<(), String> {
+    if items.contains_key(&key) {
+        return Err(format!("{key} appears twice"));
+    }
+    items.insert(key, item);
+    Ok(())
+}
+
+fn topic(entry: TopicEntry) -> Result<(String, Topic), String> {
+    let TopicEntry { name, partitions, replication_factor, config: settings } = entry;
+    if [partitions, replication_factor].contains(&Some(0)) {
+        return Err("partitions and replication-factor must be at least 1".into());
+    }
+    let mut config = BTreeMap::new();
+    flatten("", settings, &mut config)?;
+    Ok((name, Topic { partitions, replication_factor, config }))
+}
+
+/// TOML reads an unquoted `retention.ms` as the key `ms` in a table `retention`.
+fn flatten(
+    prefix: &str,
+    settings: Map<String, Value>,
+    config: &mut BTreeMap<String, String>,
+) -> Result<(), String> {
+    for (name, value) in settings {
+        let name = format!("{prefix}{name}");
+        match value {
+            Value::Object(nested) if !nested.is_empty() => flatten(&format!("{name}."), nested, config)?,
+            value => {
+                let value = plain_value(&name, &text(&name, &value)?).map_err(|failure| failure.message)?;
+                insert_once(config, name, value)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn text(name: &str, value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text.trim().to_owned()),
+        // Template engines write whole numbers as `2.0` or `6.048e8`.
+        Value::Number(number) if number.is_f64() => Ok(number.as_f64().unwrap_or_default().to_string()),
+        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
+        Value::Array(items) => {
+            Ok(items.iter().map(|item| text(name, item)).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        Value::Null | Value::Object(_) => {
+            Err(format!("{name} needs a string, a number, a boolean or a list"))
+        }
+    }
+}
+
+fn user(entry: UserEntry) -> Result<(String, User), String> {
+    let password = match (entry.password_file, entry.password_env) {
+        (Some(_), Some(_)) => return Err("set only one of password-file and password-env".into()),
+        (file, variable) => file.map(PasswordSource::File).or(variable.map(PasswordSource::Variable)),
+    };
+    Ok((entry.name, User { password, is_super_user: false }))
+}
+
+fn acl_section(entries: Vec<AclEntry>) -> Result<BTreeSet<Acl>, String> {
+    let mut acls = BTreeSet::new();
+    for (number, entry) in (1_usize..).zip(entries) {
+        acls.extend(expand(entry).map_err(|problem| format!("entry {number} of acls: {problem}"))?);
+    }
+    Ok(acls)
+}
+
+fn expand(entry: AclEntry) -> Result<Vec<Acl>, String> {
+    let AclEntry { principal, allow, deny, topics, groups, transactional_ids, cluster, prefixed, host } =
+        entry;
+    let patterns = acl::Resources {
+        topic: topics,
+        group: groups,
+        transactional_id: transactional_ids,
+        cluster,
+        prefixed,
+    }
+    .patterns();
+    let (principal, host) = (acl::principal(&principal)?, host.as_deref().unwrap_or("*"));
+    let mut acls = Vec::new();
+    for (permission, names) in [(Permission::Allow, allow), (Permission::Deny, deny)] {
+        for name in names {
+            let operation = name.parse::<Operation>().map_err(|unknown| format!("{name:?}: {unknown}"))?;
+            acls.extend(
+                patterns
+                    .iter()
+                    .map(|pattern| Acl::new(permission, &principal, operation, pattern.clone()).host(host)),
+            );
+        }
+    }
+    if acls.is_empty() {
+        return Err("it needs allow or deny, and one of topics, groups, transactional-ids and cluster".into());
+    }
+    acls.iter().try_for_each(Acl::check)?;
+    Ok(acls)
+}
+
+fn limits(entry: QuotaEntry) -> Result<(QuotaEntity, BTreeMap<QuotaKey, f64>), String> {
+    let QuotaEntry { user, client_id, ip, limits } = entry;
+    let entity = quota::EntityArgs { user, client_id, ip }.entity().map_err(|failure| failure.message)?;
+    let mut values = BTreeMap::new();
+    for (name, value) in limits {
+        let (key, value) = quota::quota(&format!("{name}={}", text(&name, &value)?))
+            .map_err(|problem| format!("{name}: {problem}"))?;
+        insert_once(&mut values, key, value)?;
+    }
+    Ok((entity, values))
+}
