@@ -3,6 +3,7 @@
 use crate::{
     commands::{
         acl::{self, AclCommand},
+        apply::{self, ApplyArgs, ExportArgs},
         bench::BenchCommand,
         canary::CanaryArgs,
         chaos::ChaosArgs,
@@ -88,6 +89,11 @@ pub(crate) enum Command {
     /// Limit the bytes, request time and connections of clients
     #[command(subcommand, arg_required_else_help = true, alias = "quotas", after_help = quota::EXAMPLES)]
     Quota(QuotaCommand),
+    /// Make topics, users, ACLs and quotas match a file, and show the difference
+    #[command(after_help = apply::EXAMPLES)]
+    Apply(ApplyArgs),
+    /// Print the topics, users, ACLs and quotas as a file for `cairn apply`
+    Export(ExportArgs),
     /// Generate the certificates and the first user of a secure cluster
     #[command(subcommand, arg_required_else_help = true)]
     Security(SecurityCommand),
@@ -106,6 +112,8 @@ pub(crate) enum Command {
     /// Save the addresses, timeouts and logins of clusters under names, and switch between them
     #[command(subcommand, arg_required_else_help = true, alias = "profiles", after_help = profile::EXAMPLES)]
     Profile(ProfileCommand),
+    /// Print the version of this program
+    Version,
     /// Print a completion script for a shell
     Completions {
         /// Shell to generate the script for

@@ -2,6 +2,7 @@
 //! to a `Session`.
 
 pub(crate) mod acl;
+pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod canary;
 pub(crate) mod chaos;

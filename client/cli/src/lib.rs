@@ -12,7 +12,7 @@ use cairn_values::text::is_control;
 use clap::CommandFactory;
 use command_line::{Command, CommandLine};
 use commands::{
-    acl, bench, canary, chaos,
+    acl, apply, bench, canary, chaos,
     cluster::{self, ClusterCommand},
     consume, doctor, group, mirror, produce, profile, quota, security, topic, transaction, user, verify,
 };
@@ -78,6 +78,10 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(args, output),
         Command::Cluster(ClusterCommand::DeclareLost(args)) => cluster::declare_lost::run(args, output),
         Command::Completions { shell } => completions(*shell),
+        Command::Version => {
+            let version = env!("CARGO_PKG_VERSION");
+            output.print(&serde_json::json!({ "version": version }), || format!("cairn {version}\n"))
+        }
         Command::Security(command) => security::run(command, output),
         Command::Profile(command) => profile::run(command, &line.options),
         Command::Cluster(ClusterCommand::Up(_)) => with_runtime(line),
@@ -162,12 +166,15 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::User(command) => session.unless_interrupted(Box::pin(user::run(command, session))).await,
         Command::Acl(command) => session.unless_interrupted(Box::pin(acl::run(command, session))).await,
         Command::Quota(command) => session.unless_interrupted(Box::pin(quota::run(command, session))).await,
+        Command::Apply(args) => session.unless_interrupted(Box::pin(apply::run(args, session))).await,
+        Command::Export(args) => session.unless_interrupted(Box::pin(apply::run_export(args, session))).await,
         Command::Bench(command) => bench::run(command, session).await,
         Command::Verify(args) => match &args.running {
             Some(verify::Running::Cluster(args)) => verify::cluster::run(args, session).await,
             None => Ok(()),
         },
         Command::Completions { .. }
+        | Command::Version
         | Command::Profile(_)
         | Command::Security(_)
         | Command::Doctor(_)

@@ -1,0 +1,186 @@
+//! `cairn apply` makes topics, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
+
+mod current;
+mod difference;
+mod document;
+mod export;
+mod parse;
+mod plan;
+mod state;
+
+use crate::{
+    commands::topic::confirm,
+    support::{credentials, failure::Failure, output::print_text, session::Session, table::counted},
+};
+use cairn_client::Change;
+use cairn_values::text::{printable, printable_json};
+use clap::Args;
+use plan::{Options, Plan, Step};
+use serde_json::json;
+use state::{PasswordSource, Section};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+/// Printed at the end of `cairn apply --help`.
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  cairn export > cluster.toml                       start from what the cluster has
+  cairn apply -f cluster.toml --dry-run --prune     show every difference
+  cairn apply -f cluster.toml                       create and update, but delete nothing
+";
+
+/// Arguments of `apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// TOML or JSON file, or - for standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Check and show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// In the sections that the file has, delete what it lacks, including topics with their records
+    #[arg(long)]
+    prune: bool,
+    /// Also set the passwords of users that exist
+    #[arg(long)]
+    update_passwords: bool,
+    /// Do not ask for confirmation; otherwise the command asks in a terminal before it deletes a topic that is in use
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Arguments of `export`.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// Comma-separated sections to print
+    #[arg(
+        long,
+        value_enum,
+        ignore_case = true,
+        value_name = "SECTIONS",
+        value_delimiter = ',',
+        default_value = "topics,users,acls,quotas"
+    )]
+    only: Vec<Section>,
+}
+
+/// Prints the cluster's state as a declaration.
+pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(), Failure> {
+    let document =
+        export::document(current::read(&session.client.admin(), &args.only, state::is_managed_topic).await?);
+    let text = toml::to_string(&document)
+        .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
+    // TOML has JSON's escapes. Replacing a control character would change a name.
+    session.output.print(&document, || text.lines().map(|line| printable_json(line) + "\n").collect())
+}
+
+/// Plans the changes, has the broker validate all of them, and then makes them.
+pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failure> {
+    let plan = prepare(args, session).await?;
+    validate(&plan, session).await?;
+    let differences: Vec<_> = plan.steps.iter().flat_map(|step| &step.differences).collect();
+    if !session.output.is_json() {
+        print_text(&differences.iter().map(ToString::to_string).collect::<String>())?;
+    }
+    let notes = if args.dry_run {
+        BTreeSet::new()
+    } else {
+        Box::pin(execute(&plan.steps, args.yes, session)).await?
+    };
+    let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept });
+    session.output.print_with_notes(value, &notes, || {
+        let changes = counted(differences.len() as u64, "change");
+        let summary = match (differences.is_empty(), args.dry_run) {
+            (true, _) => "nothing to change".to_owned(),
+            (false, true) => format!("dry run: would make {changes}"),
+            (false, false) => format!("made {changes}"),
+        };
+        match plan.kept.len() as u64 {
+            0 => format!("{summary}\n"),
+            kept => format!(
+                "{summary}; kept {} that the file lacks, which --prune --dry-run lists\n",
+                counted(kept, "item")
+            ),
+        }
+    })
+}
+
+async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
+    let invalid = |problem| Failure::usage(format!("invalid file {}: {problem}", args.file.display()));
+    let declared = parse::parse(&credentials::read(&args.file)?).map_err(invalid)?;
+    let is_declared = |name: &str| declared.topics.as_ref().is_some_and(|topics| topics.contains_key(name));
+    let current = current::read(&session.client.admin(), &declared.sections(), is_declared).await?;
+    let options = Options {
+        prune: args.prune,
+        update_passwords: args.update_passwords,
+        caller: session.global.credentials.username.as_deref(),
+        password: &|source| read_password(source, &args.file),
+    };
+    Ok(plan::plan(&declared, &current, &options))
+}
+
+fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, String> {
+    match source {
+        PasswordSource::File(path) => {
+            let directory = declaration.parent().unwrap_or(Path::new(""));
+            credentials::read_secret(&directory.join(path)).map_err(|failure| failure.message)
+        }
+        PasswordSource::Variable(name) => {
+            std::env::var(name).map_err(|_secret| format!("the variable {name} is not set, or is not UTF-8"))
+        }
+    }
+}
+
+/// Fails with the planner's problems and the broker's rejections, if there are any.
+async fn validate(plan: &Plan, session: &Session) -> Result<(), Failure> {
+    let changes: Vec<Change> = plan.steps.iter().map(|step| step.change.clone()).collect();
+    let rejected = session.client.admin().validate_changes(&changes).await?;
+    let rejected = rejected.iter().map(|(index, reason)| {
+        format!("{}: {reason}", plan.steps.get(*index).map(subject).unwrap_or_default())
+    });
+    let problems: Vec<String> = plan.problems.iter().cloned().chain(rejected).collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<String> = problems.iter().map(|problem| printable(problem)).collect();
+    let message = format!("found {}; nothing was changed", counted(problems.len() as u64, "problem"));
+    Err(Failure::failed(message).advise(lines.join("\n")).detail("problems", problems))
+}
+
+fn subject(step: &Step) -> String {
+    match step.differences.as_slice() {
+        [only] => format!("{} {}", only.kind, only.name),
+        _ => "new ACLs".into(),
+    }
+}
+
+/// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
+async fn execute(steps: &[Step], is_confirmed: bool, session: &Session) -> Result<BTreeSet<String>, Failure> {
+    let deleted_topic = |step: &Step| match &step.change {
+        Change::DeleteTopic(name) => Some(name.clone()),
+        _ => None,
+    };
+    let deleted: Vec<String> = steps.iter().filter_map(deleted_topic).collect();
+    if !deleted.is_empty() && !is_confirmed && confirm::is_interactive() {
+        Box::pin(confirm::deletion(&deleted, session)).await?;
+    }
+    let (admin, mut notes, mut made) = (session.client.admin(), BTreeSet::new(), 0);
+    for step in steps {
+        notes.extend(Box::pin(admin.make_change(&step.change)).await.map_err(|error| {
+            let cause = Failure::from(error);
+            Failure::new(cause.exit, format!("{}: {}", subject(step), cause.message))
+                .advise(format!(
+                    "stopped after {}; run the command again to make the rest",
+                    counted(made, "change")
+                ))
+                .detail("changes_made", made)
+        })?);
+        made += step.differences.len() as u64;
+    }
+    Ok(notes)
+}
+
+#[cfg(test)]
+mod tests;

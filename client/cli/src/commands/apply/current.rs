@@ -1,0 +1,74 @@
+//! Reads a cluster's topics, users, ACLs and quotas.
+
+use super::state::{Section, State, Topic, Topics, User, is_managed_acl};
+use crate::support::failure::Failure;
+use cairn_client::{AclFilter, Admin, AdminError, ConfigSource, Quota, TopicDescription};
+use futures_util::{StreamExt as _, stream};
+
+const DESCRIPTIONS_IN_FLIGHT: usize = 16;
+
+/// Reads only these sections, so that the caller needs no permissions for the others. Topics that do not `need_details`
+/// are only listed.
+pub(super) async fn read(
+    admin: &Admin,
+    sections: &[Section],
+    need_details: impl Fn(&str) -> bool,
+) -> Result<State, Failure> {
+    let mut state = State::default();
+    if sections.contains(&Section::Topics) {
+        state.topics = Some(topics(admin, need_details).await?);
+    }
+    if sections.contains(&Section::Users) {
+        let users = admin.list_users().await?.into_iter();
+        state.users = Some(
+            users
+                .map(|user| (user.name, User { password: None, is_super_user: user.is_super_user }))
+                .collect(),
+        );
+    }
+    if sections.contains(&Section::Acls) {
+        state.acls = Some(
+            admin.list_acls(AclFilter::default()).await?.acls.into_iter().filter(is_managed_acl).collect(),
+        );
+    }
+    if sections.contains(&Section::Quotas) {
+        let quotas = state.quotas.insert(Default::default());
+        for Quota { entity, values, .. } in admin.list_quotas().await? {
+            // A newer broker may have quotas that a file cannot name. They stay as they are.
+            let known = values.into_iter().filter_map(|(name, value)| Some((name.parse().ok()?, value)));
+            quotas.insert(entity, known.collect());
+        }
+    }
+    Ok(state)
+}
+
+async fn topics(admin: &Admin, need_details: impl Fn(&str) -> bool) -> Result<Topics, Failure> {
+    let names =
+        admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name);
+    let (detailed, listed): (Vec<String>, Vec<String>) = names.partition(|name| need_details(name));
+    let mut topics: Topics = listed.into_iter().map(|name| (name, Topic::default())).collect();
+    let mut descriptions =
+        stream::iter(&detailed).map(|name| admin.describe_topic(name)).buffered(DESCRIPTIONS_IN_FLIGHT);
+    while let Some(description) = descriptions.next().await {
+        let TopicDescription { summary, configs, .. } = match description {
+            // The topic was deleted after it was listed.
+            Err(AdminError::UnknownTopic { .. }) => continue,
+            description => description?,
+        };
+        // The broker omits the settings for a caller that may not read them.
+        if configs.is_empty() {
+            return Err(Failure::failed(format!(
+                "reading the settings of topic '{}' needs the operation describe-configs",
+                summary.name
+            )));
+        }
+        let own = configs.into_iter().filter(|entry| entry.source == ConfigSource::Topic);
+        let topic = Topic {
+            partitions: Some(summary.partitions),
+            replication_factor: Some(summary.replication_factor),
+            config: own.map(|entry| (entry.name, entry.value)).collect(),
+        };
+        topics.insert(summary.name, topic);
+    }
+    Ok(topics)
+}
