@@ -67,7 +67,7 @@ fn invalid_command_lines_are_usage_errors() {
         "produce t --compression zip",
         "consume t --from yesterday",
         "consume t --group g --partition 0",
-        "consume t --group g --exit-at-end",
+        "consume t --group g --until 5",
         "consume t --instance-id one",
         "consume t --group g --session-timeout 0",
         "group",

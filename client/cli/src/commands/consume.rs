@@ -3,6 +3,7 @@
 
 mod args;
 mod buffer;
+mod group_end;
 mod grouped;
 mod limit;
 mod render;
@@ -24,7 +25,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Failure> {
     let selection = session.unless_interrupted(select(args, session)).await?;
     if let Some(group) = &args.group {
-        return grouped::run(args, group, &selection, session).await;
+        return Box::pin(grouped::run(args, group, &selection, session)).await;
     }
     let mut consumer = session.client.consumer().from(start_at(args.from)).isolation(args.isolation());
     for (topic, partitions) in &selection {

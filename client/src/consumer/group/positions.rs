@@ -64,6 +64,12 @@ impl GroupConsumer {
         self.consumer.end_offset(topic, partition)
     }
 
+    /// Returns this member's id, as in [`GroupMember`](crate::GroupMember). It changes when the member rejoins.
+    #[must_use]
+    pub fn member_id(&self) -> String {
+        self.shared.state.lock().membership.member_id().to_owned()
+    }
+
     /// Returns the currently assigned partitions.
     #[must_use]
     pub fn assignment(&self) -> Vec<GroupPartition> {

@@ -42,7 +42,7 @@ pub(crate) struct ConsumeArgs {
     pub(super) partition: Option<u32>,
     /// Join this consumer group: share the partitions with its members, resume from its committed offsets, and commit
     /// printed records
-    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "exit_at_end", "until"])]
+    #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "until"])]
     pub(super) group: Option<String>,
     /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
     #[arg(long, value_name = "ID", requires = "group")]

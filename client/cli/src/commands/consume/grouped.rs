@@ -4,6 +4,7 @@
 use super::{
     args::{ConsumeArgs, Selection},
     buffer::{BUFFER_BYTES, flush, ready_now},
+    group_end::GroupEnd,
     render::Renderer,
 };
 use crate::support::{closed_pipe, failure::Failure, session::Session};
@@ -14,6 +15,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How often flushed records are committed while records keep arriving.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an idle member checks whether it has reached the end.
+const END_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints records until a stop condition is met, then leaves the group.
 pub(super) async fn run(
@@ -22,6 +25,13 @@ pub(super) async fn run(
     selection: &Selection,
     session: &Session,
 ) -> Result<(), Failure> {
+    let end = match args.exit_at_end {
+        true => {
+            let end = Box::pin(GroupEnd::look_up(session, group, selection, args.isolation()));
+            Some(session.unless_interrupted(end).await?)
+        }
+        false => None,
+    };
     let topics = selection.keys().map(|topic| &**topic);
     let mut consumer =
         session.client.consumer().group(group).topics(topics).manual_commit().isolation(args.isolation());
@@ -40,6 +50,7 @@ pub(super) async fn run(
         consumer,
         renderer: args.renderer(session.output),
         left: args.count,
+        end,
         buffer: Vec::with_capacity(2 * BUFFER_BYTES),
         printed: BTreeMap::new(),
         since_commit: Stopwatch::start(),
@@ -63,18 +74,20 @@ pub(super) async fn run(
     written.and(printed).and(committed).and(closed)
 }
 
-struct Printer {
+struct Printer<'a> {
     consumer: GroupConsumer,
     renderer: Renderer,
     /// The number of records left to print; `None` means no limit.
     left: Option<u64>,
+    /// `None` means follow indefinitely.
+    end: Option<GroupEnd<'a>>,
     buffer: Vec<u8>,
     /// For each partition, the uncommitted offset after the last buffered or flushed record.
     printed: BTreeMap<(Arc<str>, u32), i64>,
     since_commit: Stopwatch,
 }
 
-impl Printer {
+impl Printer<'_> {
     /// Flushes the buffer. If that fails, discards the uncommitted offsets.
     fn flush(&mut self) -> Result<(), Failure> {
         let written = flush(&mut self.buffer);
@@ -96,6 +109,11 @@ impl Printer {
                 Some(event) => event,
                 None => {
                     self.flush()?;
+                    if let Some(end) = &self.end
+                        && Box::pin(end.is_reached(&self.consumer)).await?
+                    {
+                        break;
+                    }
                     match self.next_or_commit().await? {
                         Some(event) => event,
                         None => continue,
@@ -113,6 +131,13 @@ impl Printer {
                         !partitions.iter().any(|lost| lost.topic == *topic && lost.partition == *partition)
                     });
                 }
+                // Commit the start too. Otherwise each run with `--from end` would skip the records since the last one.
+                GroupEvent::Assigned(partitions) if self.end.is_some() => {
+                    for assigned in partitions {
+                        let start = self.consumer.position(&assigned.topic, assigned.partition);
+                        self.printed.extend(start.map(|start| ((assigned.topic, assigned.partition), start)));
+                    }
+                }
                 GroupEvent::Assigned(_) => {}
             }
             if self.buffer.len() >= BUFFER_BYTES {
@@ -128,12 +153,13 @@ impl Printer {
         Ok(())
     }
 
-    /// Returns the next event, or commits and returns `None` if the commit interval expires first.
+    /// Returns the next event, or commits and returns `None` if a commit or a check of the end is due first.
     async fn next_or_commit(&mut self) -> Result<Option<Option<Result<GroupEvent, ConsumeError>>>, Failure> {
-        if self.printed.is_empty() {
-            return Ok(Some(self.consumer.next_event().await));
-        }
-        let wait = COMMIT_INTERVAL.saturating_sub(self.since_commit.elapsed());
+        let wait = match self.end {
+            Some(_) => END_CHECK_INTERVAL,
+            None if self.printed.is_empty() => return Ok(Some(self.consumer.next_event().await)),
+            None => COMMIT_INTERVAL.saturating_sub(self.since_commit.elapsed()),
+        };
         match tokio::time::timeout(wait, self.consumer.next_event()).await {
             Ok(event) => Ok(Some(event)),
             Err(_elapsed) => {
@@ -144,16 +170,22 @@ impl Printer {
     }
 
     /// Moves the offsets to commit past the transaction markers and aborted records that follow the printed records. Every
-    /// record that the consumer has returned must have been printed.
+    /// record that the consumer has returned before the end must have been printed.
     fn skip_markers(&mut self) {
-        for ((topic, partition), offset) in &mut self.printed {
-            *offset = self.consumer.position(topic, *partition).unwrap_or(*offset);
+        for (partition, offset) in &mut self.printed {
+            let position = self.consumer.position(&partition.0, partition.1).unwrap_or(*offset);
+            *offset =
+                self.end.as_ref().map_or(position, |end| position.min(end.offset(partition).max(*offset)));
         }
     }
 
     fn print_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+        let partition = (Arc::clone(&record.topic), record.partition);
+        if self.end.as_ref().is_some_and(|end| record.offset >= end.offset(&partition)) {
+            return Ok(self.consumer.pause(&record.topic, record.partition)?);
+        }
         self.renderer.render(record, &mut self.buffer)?;
-        self.printed.insert((Arc::clone(&record.topic), record.partition), record.offset.saturating_add(1));
+        self.printed.insert(partition, record.offset.saturating_add(1));
         if let Some(left) = &mut self.left {
             *left = left.saturating_sub(1);
         }

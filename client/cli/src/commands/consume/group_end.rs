@@ -1,0 +1,66 @@
+//! Decides when `consume --group --exit-at-end` has read its partitions up to their ends at startup.
+
+use super::{args::Selection, limit::Partition};
+use crate::support::{failure::Failure, session::Session};
+use cairn_client::{GroupConsumer, Isolation, OffsetAt};
+use std::{collections::BTreeMap, sync::Arc};
+
+pub(super) struct GroupEnd<'a> {
+    session: &'a Session,
+    group: &'a str,
+    /// The exclusive end offsets of all selected partitions, because the group may assign any of them later.
+    ends: BTreeMap<Partition, i64>,
+}
+
+impl<'a> GroupEnd<'a> {
+    pub(super) async fn look_up(
+        session: &'a Session,
+        group: &'a str,
+        selection: &Selection,
+        isolation: Isolation,
+    ) -> Result<Self, Failure> {
+        let (admin, mut ends) = (session.client.admin(), BTreeMap::new());
+        for (topic, partitions) in selection {
+            let found = match isolation {
+                Isolation::ReadCommitted => admin.last_stable_offsets(topic, partitions).await?,
+                _ => admin.list_offsets(topic, partitions, OffsetAt::Latest).await?,
+            };
+            ends.extend(
+                found.iter().map(|end| ((Arc::clone(topic), end.partition), end.offset.unwrap_or(0))),
+            );
+        }
+        Ok(Self { session, group, ends })
+    }
+
+    /// The first offset that must not be printed. A partition that was added after startup ends at 0.
+    pub(super) fn offset(&self, partition: &Partition) -> i64 {
+        self.ends.get(partition).copied().unwrap_or(0)
+    }
+
+    pub(super) async fn is_reached(&self, consumer: &GroupConsumer) -> Result<bool, Failure> {
+        let is_read = |partition: &Partition| {
+            consumer.position(&partition.0, partition.1) >= Some(self.offset(partition))
+        };
+        if self.ends.keys().all(is_read) {
+            return Ok(true);
+        }
+        if !consumer.assignment().into_iter().all(|assigned| is_read(&(assigned.topic, assigned.partition))) {
+            return Ok(false);
+        }
+        // An assignment arrives in parts, and only the coordinator knows whether it is complete.
+        let group = self.session.client.admin().describe_group(self.group).await?;
+        let id = consumer.member_id();
+        let Some(member) = group.members.iter().find(|member| member.member_id == id) else {
+            return Ok(false);
+        };
+        let is_reached = group.summary.state == "Stable"
+            && member.partitions.iter().all(|(topic, number)| is_read(&(topic.as_str().into(), *number)));
+        if is_reached && group.members.len() > 1 {
+            let (own, all) = (member.partitions.len(), self.ends.len());
+            self.session.output.print_note(&format!(
+                "note: read {own} of {all} partitions; other members of the group have the rest"
+            ));
+        }
+        Ok(is_reached)
+    }
+}
