@@ -6,6 +6,7 @@
 
 pub(crate) mod broker;
 pub(crate) mod data;
+mod demo;
 pub(crate) mod ports;
 mod secure;
 
@@ -51,6 +52,9 @@ pub(crate) struct UpArgs {
     /// Use TLS, passwords and ACLs, and write client settings for the superuser admin
     #[arg(long)]
     secure: bool,
+    /// Add sample topics with live producers and consumer groups
+    #[arg(long)]
+    demo: bool,
     /// Ignored. It replaces the global option, whose alias `--brokers` is the number of brokers in this command.
     #[arg(id = "broker", long = "broker", hide = true)]
     _broker: Vec<String>,
@@ -73,7 +77,7 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
         brokers.push(Broker::start(&program, &ports, number, data.path(), flag.as_deref().as_slice())?);
     }
     let outcome = tokio::select! {
-        outcome = supervise(&mut brokers, &ports, &data, secured.as_ref(), output) => outcome,
+        outcome = Box::pin(serve(&mut brokers, &ports, &data, secured.as_ref(), args.demo, output)) => outcome,
         () = stop.next() => Ok(()),
     };
     brokers.iter_mut().for_each(Broker::request_stop);
@@ -116,24 +120,55 @@ impl StopSignals {
     }
 }
 
-async fn supervise(
+async fn serve(
     brokers: &mut [Broker],
     ports: &Ports,
     data: &DataDirectory,
     secured: Option<&Secured>,
+    has_demo: bool,
     output: Output,
 ) -> Result<(), Failure> {
     wait_until_ready(brokers, ports, secured).await?;
-    let addresses: Vec<_> = brokers.iter().map(Broker::json).collect();
-    let mut summary = json!({ "brokers": addresses, "data_dir": data.path().display().to_string() });
+    let mut demo_client = None;
+    if has_demo {
+        let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
+        let security = secured.map(|secured| secured.admin.clone()).unwrap_or_default();
+        let client = Client::builder(addresses).client_id("cairn-demo").security(security).build().await?;
+        demo::create_topics(&client).await?;
+        demo_client = Some(client);
+    }
+    let addresses: Vec<_> = brokers.iter_mut().map(Broker::json).collect();
+    let mut summary = json!({
+        "brokers": addresses,
+        "console_url": console_url(ports, secured),
+        "data_dir": data.path().display().to_string(),
+    });
     if let Some((fields, secured)) = summary.as_object_mut().zip(secured) {
         fields.insert("security_dir".into(), secured.directory.display().to_string().into());
     }
-    output.print(&summary, || ready_text(brokers, ports, data, secured))?;
+    output.print(&summary, || ready_text(brokers, ports, data, secured, has_demo))?;
+    let Some(client) = demo_client else { return supervise(brokers, output).await };
+    tokio::select! {
+        outcome = supervise(brokers, output) => outcome,
+        never = demo::run(&client) => match never {},
+    }
+}
+
+/// Restarts the brokers that exit.
+async fn supervise(brokers: &mut [Broker], output: Output) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         for broker in brokers.iter_mut() {
-            let Some(exit) = broker.poll_exit()? else { continue };
+            let was_down = broker.process_id().is_none();
+            let Some(exit) = broker.poll_exit()? else {
+                if was_down
+                    && !output.is_json()
+                    && let Some(pid) = broker.process_id()
+                {
+                    print_text(&format!("broker {} restarted with pid {pid}\n", broker.number))?;
+                }
+                continue;
+            };
             if broker.early_exits >= EARLY_EXITS_MAX {
                 return Err(Failure::failed(format!("broker {} repeatedly {exit}", broker.number))
                     .advise(broker.log_tail()));
@@ -211,27 +246,45 @@ async fn is_ready(mut connection: impl AsyncRead + AsyncWrite + Unpin) -> std::i
     Ok(status.ends_with(b" 200"))
 }
 
-fn ready_text(brokers: &[Broker], ports: &Ports, data: &DataDirectory, secured: Option<&Secured>) -> String {
+fn console_url(ports: &Ports, secured: Option<&Secured>) -> String {
+    format!("{}://{}/console/", if secured.is_some() { "https" } else { "http" }, ports.http(1))
+}
+
+fn ready_text(
+    brokers: &mut [Broker],
+    ports: &Ports,
+    data: &DataDirectory,
+    secured: Option<&Secured>,
+    has_demo: bool,
+) -> String {
     let count = table::counted(brokers.len() as u64, "broker");
     let mut text = format!("a cluster of {count} is ready\n");
-    for Broker { number, .. } in brokers {
-        let (grpc, kafka, http) = (ports.grpc(*number), ports.kafka(*number), ports.http(*number));
+    for broker in brokers.iter_mut() {
+        let (number, pid) = (broker.number, broker.process_id().map_or("-".into(), |pid| pid.to_string()));
+        let (grpc, kafka, http) = (ports.grpc(number), ports.kafka(number), ports.http(number));
         // Writing into a String cannot fail.
-        let _ = writeln!(text, "  broker {number}  grpc {grpc}  kafka {kafka}  http {http}");
+        let _ = writeln!(text, "  broker {number}  grpc {grpc}  kafka {kafka}  http {http}  pid {pid}");
     }
+    let _ = writeln!(text, "  console {}", console_url(ports, secured));
     let kept = if data.is_kept() { "kept" } else { "removed on exit" };
     let _ = writeln!(text, "  data and logs in {} ({kept})", data.path().display());
     let all: Vec<_> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
     let variable = match secured.map(|secured| secured.directory.join("clients")) {
         Some(clients) => {
+            let _ = writeln!(
+                text,
+                "  password of the user admin in {}",
+                clients.join("admin.password").display()
+            );
             let _ = writeln!(text, "  settings for Kafka clients in {}", clients.display());
             format!("CAIRN_PROFILES_FILE={}", shell_word(clients.join("profiles.toml").display()))
         }
         None => format!("CAIRN_BROKER={}", shell_word(all.join(","))),
     };
+    let commands = if has_demo { demo::suggestions() } else { "  cairn topic create hello\n".into() };
     let _ = writeln!(
         text,
-        "next, in another terminal:\n  export {variable}\n  cairn topic create hello\n  cairn verify cluster\n\
+        "next, in another terminal:\n  export {variable}\n{commands}  cairn verify cluster\n\
          press Ctrl-C to stop all brokers"
     );
     text

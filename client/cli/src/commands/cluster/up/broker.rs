@@ -169,9 +169,13 @@ impl Broker {
         }
     }
 
-    /// The broker's ID and addresses as JSON.
-    pub(crate) fn json(&self) -> Value {
-        self.addresses.clone()
+    /// The broker's ID, addresses and process ID as JSON.
+    pub(crate) fn json(&mut self) -> Value {
+        let mut value = self.addresses.clone();
+        if let Some(fields) = value.as_object_mut() {
+            fields.insert("pid".into(), self.process_id().into());
+        }
+        value
     }
 
     /// The last lines of the broker's log, for an error message.
