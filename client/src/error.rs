@@ -99,7 +99,7 @@ pub enum ProduceError {
     },
     /// The record was sent, but the producer cannot determine whether it was appended. Sending it again may create a
     /// duplicate.
-    #[error("outcome unknown: {reason}; the record may have been appended. Read the partition to find out")]
+    #[error("{}; the record may have been appended. Read the partition to find out", crate::error_text::unknown_outcome(.reason))]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,
@@ -339,7 +339,7 @@ impl GroupError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     /// The topic does not exist.
-    #[error("topic {topic:?} does not exist: {reason}")]
+    #[error("{}", crate::error_text::unknown_topic(.topic, .reason))]
     UnknownTopic {
         /// The topic name.
         topic: String,
@@ -376,7 +376,7 @@ pub enum AdminError {
     #[error("{0}")]
     Unreachable(String),
     /// The request was sent but got no response. It may have taken effect.
-    #[error("outcome unknown: {reason}; the change may have been made. Check before you retry")]
+    #[error("{}", crate::error_text::unknown_change(.reason))]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,

@@ -45,6 +45,7 @@ mod connection;
 mod consumer;
 mod coordinator;
 mod error;
+mod error_text;
 mod hedge;
 mod partitioner;
 mod payload;

@@ -51,7 +51,11 @@ pub fn parse(text: &str) -> Result<EnvFilter, String> {
     if !text.contains(MUTED_TARGET) {
         directives.push(format!("{MUTED_TARGET}=off"));
     }
-    EnvFilter::try_new(expand(directives).join(",")).map_err(|error| format!("{error}: {LEVELS}"))
+    EnvFilter::try_new(expand(directives).join(",")).map_err(|error| {
+        // The library's message for an unknown level has its own list of levels.
+        let error = error.to_string();
+        format!("{}: {LEVELS}", error.split(": expected one of").next().unwrap_or_default())
+    })
 }
 
 fn names_target(directive: &str) -> bool {

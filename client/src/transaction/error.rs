@@ -27,7 +27,7 @@ pub enum TransactionError {
     /// The commit was requested, but its result is not known. It cannot be aborted any more. Call
     /// [`retry_commit`](crate::TransactionalProducer::retry_commit); until that gets a result, new transactions fail with
     /// this error too.
-    #[error("outcome unknown: {reason}; the transaction may have committed. Call `retry_commit`")]
+    #[error("{}; the transaction may have committed. Call `retry_commit`", crate::error_text::unknown_outcome(.reason))]
     OutcomeUnknown {
         /// Why the outcome is unknown.
         reason: String,

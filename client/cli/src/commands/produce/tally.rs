@@ -107,7 +107,12 @@ impl Tally {
     /// Returns the earliest error and the advice for it.
     fn cause(&self, topic: &str, stop: &StopReason) -> (Failure, String) {
         let at_line = |line: u64, failure: Failure| {
-            let message = format!("line {line}: {}", failure.message);
+            // The advice says this for all lines together.
+            let cause = failure
+                .message
+                .trim_end_matches("; the record was not appended")
+                .trim_end_matches("; the record may have been appended. Read the partition to find out");
+            let message = format!("line {line}: {cause}");
             Failure { message, ..failure }
         };
         let failure = match (&self.first_failed, &self.first_unknown) {

@@ -86,3 +86,11 @@ fn cause_sets_the_exit_code_unless_an_outcome_is_unknown() {
     let stop = StopReason::NotSent { number: 2, error: missing() };
     assert_eq!(tally(vec![unknown()]).failure("t", &stop).unwrap().exit, Exit::OutcomeUnknown);
 }
+
+#[test]
+fn only_the_advice_says_whether_lines_are_in_the_log() {
+    for outcome in [timed_out(), unknown()] {
+        let failure = tally(vec![outcome]).failure("t", &StopReason::End).unwrap();
+        assert!(!failure.message.contains("appended"), "{}", failure.message);
+    }
+}
