@@ -1,6 +1,9 @@
 //! End-to-end tests of the command line against a real broker. They cover what scripts rely on: bytes, exit codes and
 //! JSON.
 
+mod apply;
+mod daily_use;
+mod demo;
 mod input_forms;
 mod records;
 mod several;

@@ -48,3 +48,6 @@ fn fixture() -> anyhow::Result<cairn_tests::fixture::Fixture> {
         env!("CARGO_BIN_EXE_test-cairn"),
     )
 }
+
+/// Held while `cairn cluster up` runs. Two that start together would choose the same ports.
+static CLUSTER_UP_PORTS: std::sync::Mutex<()> = std::sync::Mutex::new(());

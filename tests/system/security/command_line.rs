@@ -122,6 +122,7 @@ fn cluster_up_secure_serves_only_clients_that_log_in() -> Result<()> {
     ] {
         std::os::unix::fs::symlink(program, fixture.path().join(name))?;
     }
+    let _ports = crate::CLUSTER_UP_PORTS.lock();
     let mut up = cairn("")
         .command(["cluster", "up", "--secure", "--output", "json"])
         .env("PATH", fixture.path())

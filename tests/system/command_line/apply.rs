@@ -1,0 +1,75 @@
+//! `cairn apply` and `cairn export`.
+
+use super::{run_with_input, start_broker, text};
+use anyhow::{Context as _, Result, ensure};
+use cairn_tests::fixture::stop_cleanly;
+use std::fs;
+
+#[test]
+fn manuals_example_is_applied_exported_and_pruned() -> Result<()> {
+    let (fixture, broker, cairn) = start_broker()?;
+    let manual = include_str!("../../../docs/operate/apply.md");
+    let example = manual.split("```").find_map(|block| block.strip_prefix("toml")).context("an example")?;
+    let file = fixture.path().join("cluster.toml");
+    fs::write(&file, example)?;
+    fs::write(fixture.path().join("shop.password"), "secret\n")?;
+    for command in [
+        "acl mode audit",
+        "topic create old orders -c segment.ms=1h",
+        "user create old",
+        "acl allow shop --operation write --topic orders --prefixed",
+        "quota set --user shop consumer_byte_rate=5",
+    ] {
+        text(&cairn, command)?;
+    }
+    let apply = |options: &[&str]| -> Result<String> {
+        let command = ["apply", "-f", file.to_str().context("UTF-8")?];
+        Ok(cairn.run(command.iter().chain(options))?.expect_code(0)?.text()?.to_owned())
+    };
+    let before = text(&cairn, "export")?;
+    let preview = apply(&["--dry-run", "--prune"])?;
+    ensure!(
+        preview.contains("~ topic orders\n    partitions: 1 -> 6\n") && preview.contains("- topic old\n"),
+        "{preview}"
+    );
+    assert_eq!(text(&cairn, "export")?, before);
+
+    ensure!(!apply(&[])?.contains("secret"));
+    ensure!(apply(&[])?.starts_with("nothing to change; kept 5 items"));
+    ensure!(apply(&["--prune"])?.ends_with("made 5 changes\n"));
+    assert_eq!(apply(&["--prune"])?, "nothing to change\n");
+    for export in ["export", "export --output json", "export --only acls"] {
+        let applied = run_with_input(&cairn, "apply -f - --prune", text(&cairn, export)?)?.expect_code(0)?;
+        assert_eq!(applied.text()?, "nothing to change\n");
+    }
+    stop_cleanly(broker)
+}
+
+#[test]
+fn all_problems_are_reported_and_nothing_changes() -> Result<()> {
+    let (_fixture, broker, cairn) = start_broker()?;
+    text(&cairn, "topic create shrunk misconfigured protected -p 2 -c deletion.protection=true")?;
+    let before = text(&cairn, "export")?;
+    let file = "topics = [{name = 'a.b'}, {name = 'a_b'}, {name = 'shrunk', partitions = 1},
+            {name = 'misconfigured', replication-factor = 2, config = {cleanup.policy = 'never'}}]
+        users = [{name = 'new'}]
+        acls = [{principal = 'new', allow = ['read'], topics = ['a.b']}]
+        quotas = [{user = 'new', limits = {connection_creation_rate = 1}}]";
+    let errors = run_with_input(&cairn, "apply -f - --prune", file)?.expect_code(1)?.errors;
+    for expected in [
+        "8 problems",
+        "topic a_b:",
+        "only be added",
+        "cairn topic reassign",
+        "\"never\"",
+        "topic protected:",
+        "password-file",
+        "ACLs are off",
+        "applies to an address",
+    ] {
+        ensure!(errors.contains(expected), "{expected}: {errors}");
+    }
+    run_with_input(&cairn, "apply -f - --prune", "topic = []")?.expect_code(2)?;
+    assert_eq!(text(&cairn, "export")?, before);
+    stop_cleanly(broker)
+}

@@ -1,0 +1,37 @@
+//! `cairn cluster up --demo`.
+
+use super::text;
+use anyhow::{Context as _, Result, ensure};
+use cairn_tests::command_line::{CommandLine, finish};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::{
+    io::{BufRead as _, BufReader},
+    time::Duration,
+};
+
+#[test]
+fn demo_turns_orders_into_payments() -> Result<()> {
+    let fixture = crate::fixture()?;
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_test-cairn-broker"), fixture.path().join("cairn-broker"))?;
+    let cairn = |address: &str| CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address);
+    let _ports = crate::CLUSTER_UP_PORTS.lock();
+    let arguments = "cluster up --demo --brokers 1 --output json".split(' ');
+    let mut up = cairn("127.0.0.1:1").command(arguments).env("PATH", fixture.path()).spawn()?;
+    let mut check = || {
+        let line =
+            BufReader::new(up.stdout.as_mut().context("piped")?).lines().next().context("a line")??;
+        let ready: Value = serde_json::from_str(&line)?;
+        let field = |pointer: &str| ready.pointer(pointer).and_then(Value::as_str).context(line.clone());
+        ensure!(field("/console_url")? == format!("http://{}/console/", field("/brokers/0/http_address")?));
+        let lock = std::fs::read_to_string(format!("{}/broker-1/lock", field("/data_dir")?))?;
+        ensure!(ready["brokers"][0]["pid"] == lock.trim().parse::<u32>()?, "{ready}");
+        let payment = text(&cairn(field("/brokers/0/grpc_address")?), "consume demo.payments -n 1")?;
+        ensure!(payment.contains("order-"), "{payment}");
+        Ok(())
+    };
+    let checked: Result<()> = check();
+    kill_process(Pid::from_child(&up), Signal::TERM)?;
+    finish(up, b"", Duration::from_secs(60))?.expect_code(0)?;
+    checked
+}

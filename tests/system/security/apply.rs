@@ -1,0 +1,48 @@
+//! The permissions in a validation, and the users of `cairn apply`.
+
+use super::{Secured, TOPIC, USER, command_line::as_admin};
+use anyhow::{Context as _, Result};
+use cairn_client::{Acl, Change, NewTopic, Operation, Pattern, QuotaEntity, QuotaKey, TopicAlteration};
+
+#[tokio::test]
+async fn validation_follows_the_permissions_after_each_change() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let admin = secured.user_client().await?.admin();
+    let own = |operation, pattern| Acl::allow(format!("User:{USER}"), operation, pattern);
+    let changes = [
+        Change::CreateTopic(NewTopic::named("early")),
+        Change::AlterTopic(TopicAlteration::of(TOPIC).partitions(2)),
+        Change::AlterQuotas(QuotaEntity::user(USER), vec![(QuotaKey::ConnectionsMax, 1.0)], Vec::new()),
+        Change::CreateAcls(vec![own(Operation::Create, Pattern::topic("*"))]),
+        Change::CreateTopic(NewTopic::named("late")),
+        Change::CreateUser("new".into(), "password".into()),
+        Change::DeleteAcl(own(Operation::Alter, Pattern::cluster())),
+        Change::DeleteUser("new".into()),
+    ];
+    let denied = admin.validate_changes(&changes).await?;
+    assert_eq!(denied.values().filter(|reason| reason.starts_with("not authorized")).count(), changes.len());
+    let last = secured.admin.validate_changes(&[Change::DeleteUser("admin".into())]).await?;
+    assert!(last[&0].contains("last administrator"), "{last:?}");
+    secured.grant(&[(Operation::Alter, Pattern::cluster())]).await?;
+    assert_eq!(admin.validate_changes(&changes).await?.into_keys().collect::<Vec<_>>(), [0, 1, 2, 7]);
+    assert_eq!(secured.admin.list_users().await?.len(), 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn existing_password_changes_only_on_request() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let file = secured.fixture.path().join("users.toml");
+    std::fs::write(&file, format!("users = [{{name = '{USER}', password-file = 'password'}}]"))?;
+    std::fs::write(file.with_file_name("password"), "rotated")?;
+    let path = file.to_str().context("UTF-8")?;
+    let apply = |option| {
+        as_admin(&secured.files, secured.broker.grpc_address(), &["apply", "-f", path, option])?
+            .expect_code(0)
+    };
+    assert_eq!(apply("--prune")?.text()?, "nothing to change\n");
+    secured.user_client().await?;
+    apply("--update-passwords")?;
+    secured.connect(secured.files.login(USER, "rotated")?).await?;
+    Ok(())
+}
