@@ -18,7 +18,7 @@ No key is required. Each key can be set in three ways, and the first one that ap
 | TOML file or pipe named by `--config` | `data-dir = \"/var/lib/cairn\"` |
 
 `cairn-broker --print-config` prints the value of every key. Changes take effect at the next startup. `--help` lists the common keys and
-`--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC` shows them.
+`--help-all` adds the tuning keys. Topics have their own settings, under Kafka's names: `cairn topic describe TOPIC --all` shows them.
 
 Some defaults [follow the machine](../operate/memory.md#defaults-by-machine). This page shows them for two cores and 1 GiB.
 

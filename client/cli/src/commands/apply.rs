@@ -10,7 +10,7 @@ mod state;
 
 use crate::{
     commands::topic::confirm,
-    support::{credentials, failure::Failure, output::print_text, session::Session, table::counted},
+    support::{credentials, failure::Failure, output::print_text, prompt, session::Session, table::counted},
 };
 use cairn_client::Change;
 use cairn_values::text::{printable, printable_json};
@@ -163,7 +163,7 @@ async fn execute(steps: &[Step], is_confirmed: bool, session: &Session) -> Resul
         _ => None,
     };
     let deleted: Vec<String> = steps.iter().filter_map(deleted_topic).collect();
-    if !deleted.is_empty() && !is_confirmed && confirm::is_interactive() {
+    if !deleted.is_empty() && !is_confirmed && prompt::is_interactive() {
         Box::pin(confirm::deletion(&deleted, session)).await?;
     }
     let (admin, mut notes, mut made) = (session.client.admin(), BTreeSet::new(), 0);
