@@ -1,6 +1,6 @@
 //! Runs `cairn doctor` until it reports what a test expects, and provides the steady load that it examines.
 
-use crate::command_line::CommandLine;
+use crate::{command_line::CommandLine, process::BrokerProcess};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, Record};
 use serde_json::Value;
@@ -18,19 +18,40 @@ use tokio::{
 
 /// Twice the time in which a slow fault should be found, for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The doctor runs at most this often within its timeout.
+const POLLS_MAX: u32 = 240;
+/// The start of the command that waits for the result of the advised action.
+const WAIT_COMMAND: &str = "cairn cluster health --wait ";
+/// The start of the command that confirms a fault by failing to connect.
+const CONNECT_COMMAND: &str = "nc ";
 
 /// The doctor of one cluster.
 #[derive(Clone, Debug)]
 pub struct Doctor {
     cairn: CommandLine,
     arguments: Vec<String>,
+    timeout: Duration,
+    /// The process in whose network namespace advised commands run.
+    host: Option<u32>,
 }
 
 impl Doctor {
     /// Creates a doctor that runs through `cairn`.
     pub fn new(cairn: CommandLine) -> Self {
-        Self { cairn, arguments: ["doctor", "--output", "json"].map(Into::into).into() }
+        let arguments = ["doctor", "--output", "json"].map(Into::into).into();
+        Self { cairn, arguments, timeout: TIMEOUT, host: None }
+    }
+
+    /// Replaces the timeout of two minutes, for a finding that lasts longer than its fault.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Runs advised commands on this broker's host. Needs a sandbox.
+    #[must_use]
+    pub fn on_host_of(self, broker: &BrokerProcess) -> Self {
+        Self { host: Some(broker.id()), ..self }
     }
 
     /// Leaves out the findings with this id.
@@ -82,19 +103,39 @@ impl Doctor {
         self.wait_for("no finding", <[Value]>::is_empty).await.map(drop)
     }
 
-    /// Waits for a finding with this id, runs its command in a shell exactly as printed, and waits until the finding has
-    /// cleared. Returns the command.
+    /// Like [`Self::resolve`], for a finding whose command is the whole remedy.
     ///
     /// # Errors
-    /// The command failed, or the finding did not appear or clear within two minutes.
-    pub async fn follow_advice(&self, id: &str) -> Result<String> {
+    /// As [`Self::resolve`].
+    pub async fn follow_advice(&self, id: &str) -> Result<()> {
+        self.resolve(id, async { Ok(()) }).await
+    }
+
+    /// Waits for a finding with this id, runs its command exactly as printed, performs the advised `action`, and waits until the
+    /// finding has cleared. A command that waits for a healthy cluster runs after the action. Nest calls for concurrent faults.
+    ///
+    /// Pass the id as a literal: `every_finding_has_a_test_of_its_advice` searches the tests for these calls.
+    ///
+    /// # Errors
+    /// The command or the action failed, or the finding did not appear or clear in time.
+    pub async fn resolve(&self, id: &str, action: impl Future<Output = Result<()>>) -> Result<()> {
         let has_id = |finding: &Value| finding["id"] == id;
-        let findings = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
-        let finding = findings.into_iter().find(has_id).context("no finding")?;
-        let command = finding.get("command").and_then(Value::as_str).context("no command")?;
-        self.run_command_of(&finding)?;
-        self.wait_for(&format!("no {id} after `{command}`"), |findings| !findings.iter().any(has_id)).await?;
-        Ok(command.to_owned())
+        let before = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
+        let finding = before.iter().find(|finding| has_id(finding)).context("no finding")?;
+        if finding["command"].as_str().is_some_and(|command| command.starts_with(WAIT_COMMAND)) {
+            action.await?;
+            self.run_command_of(finding)?;
+        } else {
+            self.run_command_of(finding)?;
+            action.await?;
+        }
+        // A new critical finding, such as a broker that is down, may only hide this one.
+        let is_new_fault = |found: &Value| {
+            found["severity"] == "critical" && before.iter().all(|earlier| earlier["id"] != found["id"])
+        };
+        let is_clear =
+            |findings: &[Value]| !findings.iter().any(|found| has_id(found) || is_new_fault(found));
+        self.wait_for(&format!("{id} to clear"), is_clear).await.map(drop)
     }
 
     /// Waits for a finding with this id and with `text` in its summary.
@@ -113,11 +154,12 @@ impl Doctor {
     /// Runs a finding's command in a shell exactly as printed.
     ///
     /// # Errors
-    /// The command failed.
+    /// The command failed, or a connection test succeeded although the finding says that it fails.
     pub fn run_command_of(&self, finding: &Value) -> Result<()> {
         let command = finding["command"].as_str().context("no command")?;
-        block_in_place(|| self.cairn.run_in_shell(command))?
-            .expect_code(0)
+        let prefix = self.host.map(|process| format!("nsenter -t {process} -n -- ")).unwrap_or_default();
+        block_in_place(|| self.cairn.run_in_shell(&(prefix + command)))?
+            .expect_code(command.starts_with(CONNECT_COMMAND).into())
             .context(command.to_owned())
             .map(drop)
     }
@@ -129,8 +171,12 @@ impl Doctor {
             if condition(&findings) {
                 return Ok(findings);
             }
-            ensure!(started.elapsed() < TIMEOUT, "expected {expected}, found {:#}", Value::from(findings));
-            sleep(POLL_INTERVAL).await;
+            ensure!(
+                started.elapsed() < self.timeout,
+                "expected {expected}, found {:#}",
+                Value::from(findings)
+            );
+            sleep(self.timeout / POLLS_MAX).await;
         }
     }
 }
