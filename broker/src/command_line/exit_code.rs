@@ -16,7 +16,7 @@ pub enum Exit {
     DataDirectory = 3,
     /// The metadata journal failed.
     Metadata = 4,
-    /// A listener's address is in use, does not exist or does not resolve.
+    /// A listener's address is in use or does not exist, or the lookup of its name failed temporarily.
     Listener = 5,
     /// Another process runs as this broker, the cluster has removed it, or the cluster was recovered without it.
     Replaced = 6,
@@ -30,7 +30,7 @@ Exit codes:
   2  wrong flag, environment variable or configuration file
   3  the data directory cannot be used: in use, damaged, of a newer version or another cluster, or not Cairn's
   4  the metadata journal failed; acknowledged data is safe, but check the disk before restarting
-  5  a listener could not be bound, or its host name did not resolve
+  5  a listener could not be bound, or the lookup of its host name failed temporarily
   6  another process runs with the same --broker-id, the broker was removed from the cluster, or the cluster was recovered without it
 
 Every flag is also an environment variable (--listen-grpc: CAIRN_LISTEN_GRPC) and a key of the TOML file (listen-grpc).

@@ -221,14 +221,19 @@ fn kafka_address(target: &ListenAddress, local: SocketAddr) -> String {
 }
 
 async fn resolve(key: &'static str, address: &str, advertised: String) -> Result<ListenAddress, StartError> {
-    let resolved = lookup_host(address).await;
-    // The name server may be down, or may not have the name yet. Supervisors retry a bind error, unlike a configuration error.
-    let resolved = resolved.map_err(|error| StartError::Bind {
-        listener: key,
-        address: address.to_owned(),
-        detail: format!("the name does not resolve ({error}); check the name and the name server"),
-    })?;
+    let resolved = lookup_host(address).await.map_err(|error| lookup_error(key, address, &error))?;
     Ok(ListenAddress { key, address: address.to_owned(), advertised, resolved: resolved.collect() })
+}
+
+/// An unknown name is a configuration error. A temporary failure is a bind error, which supervisors retry.
+fn lookup_error(key: &'static str, address: &str, error: &io::Error) -> StartError {
+    // The standard library keeps the code of `EAI_SYSTEM`, but only the text of `EAI_AGAIN`: glibc's or musl's.
+    let text = error.to_string();
+    if error.raw_os_error().is_some() || text.contains("Temporary failure") || text.contains("Try again") {
+        let detail = format!("{text}; check the name server, and start the broker again");
+        return StartError::Bind { listener: key, address: address.to_owned(), detail };
+    }
+    StartError::Address(format!("{key} is {address}, which does not resolve: {text}"))
 }
 
 /// Whether the host of `HOST:PORT` is `0.0.0.0` or `[::]`, in any spelling.
@@ -344,11 +349,12 @@ mod tests {
         }
     }
 
-    /// The null byte fails the lookup before it reaches a name server.
-    #[tokio::test]
-    async fn failed_lookup_is_not_a_configuration_error() {
-        let result = resolve("listen-kafka", "a\0b:1", String::new()).await;
-        assert!(matches!(result, Err(StartError::Bind { .. })), "{result:?}");
+    /// `.ci/extended systemd` checks the same with the real resolver.
+    #[test]
+    fn only_a_permanent_lookup_failure_is_a_configuration_error() {
+        let error = |text: &str| lookup_error("listen-kafka", "a:1", &io::Error::other(text));
+        assert!(matches!(error("Temporary failure in name resolution"), StartError::Bind { .. }));
+        assert!(matches!(error("Name or service not known"), StartError::Address(_)));
     }
 
     /// The second address is reserved for documentation, so no machine has it.
