@@ -48,7 +48,8 @@ fn decommission_if_exists_accepts_only_an_absent_broker() -> Result<()> {
     for (id, code) in [("4", 0), ("1", 1)] {
         fixture.cairn(&broker).run(["cluster", "decommission", id, "--if-exists"])?.expect_code(code)?;
     }
-    Ok(())
+    let hook = fixture.cairn(&broker).with_variable("CAIRN_DECOMMISSION_IF_EXISTS", "true");
+    hook.run(["cluster", "decommission", "4"])?.expect_code(0).map(drop)
 }
 
 #[test]

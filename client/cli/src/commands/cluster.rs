@@ -53,7 +53,7 @@ pub(crate) enum ClusterCommand {
         #[arg(value_name = "BROKER")]
         number: u32,
         /// Succeed if the broker never joined the cluster
-        #[arg(long)]
+        #[arg(long, env = "CAIRN_DECOMMISSION_IF_EXISTS")]
         if_exists: bool,
     },
     /// Move all replicas off a broker so that it can be removed

@@ -1,6 +1,6 @@
 {{/*
 A hook that runs `cairn` commands in order, as the administrator. The image has no shell, so each command is a container.
-Takes root, name, hook, retries, and steps. A step has args, and may have a secret to mount at /etc/cairn/user.
+Takes root, name, hook, retries, and steps. A step has args, and may have env and a secret to mount at /etc/cairn/user.
 An optional configMap is mounted at /etc/cairn/apply.
 */}}
 {{- define "cairn.job" -}}
@@ -42,6 +42,9 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - {name: CAIRN_BROKER, value: {{ include "cairn.bootstrap" $root }}}
+            {{- range $name, $value := $step.env }}
+            - {name: {{ $name }}, value: {{ quote $value }}}
+            {{- end }}
             {{- if $adminSecret }}
             - {name: CAIRN_CA_FILE, value: /etc/cairn/admin/ca.pem}
             - {name: CAIRN_USERNAME, value: admin}
