@@ -82,9 +82,11 @@ async fn consume_exits_at_markers_aborted_records_and_open_transactions() -> Res
     assert_eq!(scenario.client.admin().describe_group("g").await?.offsets[0].offset, 4);
 
     let _open = written(&mut producer, &["open"]).await?;
-    let output = scenario.cairn("consume out -e", 0)?;
-    assert_eq!(output.text()?, "committed\n");
-    assert!(output.errors.contains("holds back out/0 from offset 4"), "{}", output.errors);
+    for command in ["consume out -e", "consume out -e --group other"] {
+        let output = scenario.cairn(command, 0)?;
+        assert_eq!(output.text()?, "committed\n");
+        assert!(output.errors.contains("holds back out/0 from offset 4"), "{}", output.errors);
+    }
     let output = scenario.cairn("consume out -e --isolation read-uncommitted", 0)?;
     assert_eq!(output.text()?, "committed\naborted\nopen\n");
     scenario.cairn("group reset-offsets g --topic out --to end", 0)?;

@@ -107,9 +107,7 @@ async fn ends(
             ends.push(((Arc::clone(topic), *partition), end.min(readable)));
             let high_watermark = consumer.high_watermark(topic, *partition).unwrap_or_default();
             if until == Position::End && readable < high_watermark {
-                session.output.print_note(&format!(
-                    "note: an open transaction holds back {topic}/{partition} from offset {readable}; see: cairn transaction list --partitions"
-                ));
+                note_open_transaction(session, topic, *partition, readable);
             }
         }
     }
@@ -120,6 +118,12 @@ async fn ends(
         return Err(position::time_as_offset("--until", &probable));
     }
     Ok(ends)
+}
+
+fn note_open_transaction(session: &Session, topic: &str, partition: u32, offset: i64) {
+    session.output.print_note(&format!(
+        "note: an open transaction holds back {topic}/{partition} from offset {offset}; see: cairn transaction list --partitions"
+    ));
 }
 
 fn start_at(start: Position) -> StartAt {

@@ -1,6 +1,6 @@
 //! Decides when `consume --group --exit-at-end` has read its partitions up to their ends at startup.
 
-use super::{args::Selection, limit::Partition};
+use super::{args::Selection, limit::Partition, note_open_transaction};
 use crate::support::{failure::Failure, session::Session};
 use cairn_client::{GroupConsumer, Isolation, OffsetAt};
 use std::{collections::BTreeMap, sync::Arc};
@@ -21,13 +21,19 @@ impl<'a> GroupEnd<'a> {
     ) -> Result<Self, Failure> {
         let (admin, mut ends) = (session.client.admin(), BTreeMap::new());
         for (topic, partitions) in selection {
-            let found = match isolation {
-                Isolation::ReadCommitted => admin.last_stable_offsets(topic, partitions).await?,
-                _ => admin.list_offsets(topic, partitions, OffsetAt::Latest).await?,
+            // The high watermarks come first, so that new records cannot look like an open transaction.
+            let high_watermarks = admin.list_offsets(topic, partitions, OffsetAt::Latest).await?;
+            let readable = match isolation {
+                Isolation::ReadCommitted => &admin.last_stable_offsets(topic, partitions).await?,
+                _ => &high_watermarks,
             };
-            ends.extend(
-                found.iter().map(|end| ((Arc::clone(topic), end.partition), end.offset.unwrap_or(0))),
-            );
+            for (end, high_watermark) in readable.iter().zip(&high_watermarks) {
+                let offset = end.offset.unwrap_or(0);
+                if end.offset < high_watermark.offset {
+                    note_open_transaction(session, topic, end.partition, offset);
+                }
+                ends.insert((Arc::clone(topic), end.partition), offset);
+            }
         }
         Ok(Self { session, group, ends })
     }
