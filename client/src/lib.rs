@@ -74,7 +74,7 @@ pub use admin::{
     TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
 pub use admin::{
-    BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates,
+    BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,
 };
 pub use any_error::Error;
 pub use cairn_access::{

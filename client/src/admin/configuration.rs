@@ -34,6 +34,16 @@ pub enum Change {
     AlterQuotas(QuotaEntity, Vec<(QuotaKey, f64)>, Vec<QuotaKey>),
 }
 
+/// The result of [`Admin::validate_changes`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Validation {
+    /// The reasons for the first 100 rejections, by the index of their change.
+    pub rejected: BTreeMap<usize, String>,
+    /// Whether [`Admin::list_topics`] omits topics that this client may not describe. Internal topics do not count.
+    pub has_hidden_topics: bool,
+}
+
 /// The limits on one broker's throttled replicas. `None` is unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -47,23 +57,23 @@ pub struct ThrottleRates {
 }
 
 impl Admin {
-    /// Checks whether the cluster would accept these changes from this client, in this order. Changes nothing. Returns the
-    /// reasons for the first 100 rejections, by the index of their change.
+    /// Checks whether the cluster would accept these changes from this client, in this order. Changes nothing. Only a
+    /// broker that reaches the quorum responds, and later requests try that broker first.
     ///
     /// # Errors
     /// A topic appears twice, the changes exceed 1 MiB, the broker predates this call, or see [`AdminError`].
-    pub async fn validate_changes(&self, changes: &[Change]) -> Result<BTreeMap<usize, String>, AdminError> {
+    pub async fn validate_changes(&self, changes: &[Change]) -> Result<Validation, AdminError> {
         let changes = changes.iter().cloned().map(proposed).collect::<Result<_, _>>()?;
         let request = v1::ValidateChangesRequest { changes };
-        let core = &self.handle.core;
-        let call = core.request_any(true, |channel| {
+        let call = self.request_with_quorum(true, |channel| {
             let request = request.clone();
             async move { ConfigurationClient::new(channel).validate_changes(request).await.map_err(explain) }
         });
-        let reply = core.stop.run_until_cancelled(Box::pin(call)).await.ok_or(AdminError::Closed)?;
-        let reply = reply.map_err(|error| call_error(&error))?;
+        let reply = call.await?;
         check_code("", reply.error, reply.message)?;
-        Ok(reply.rejected.into_iter().map(|change| (change.index as usize, change.message)).collect())
+        let rejected =
+            reply.rejected.into_iter().map(|change| (change.index as usize, change.message)).collect();
+        Ok(Validation { rejected, has_hidden_topics: reply.has_hidden_topics })
     }
 
     /// Makes one change, and returns the broker's notes for the operator.

@@ -19,7 +19,7 @@ mod transactions;
 mod types;
 
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
-pub use configuration::{Change, ThrottleRates};
+pub use configuration::{Change, ThrottleRates, Validation};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;

@@ -2,7 +2,10 @@
 
 use super::{run_with_input, start_broker, text};
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::fixture::stop_cleanly;
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    fixture::stop_cleanly,
+};
 use std::fs;
 
 #[test]
@@ -36,12 +39,35 @@ fn manuals_example_is_applied_exported_and_pruned() -> Result<()> {
 
     ensure!(!apply(&[])?.contains("secret"));
     ensure!(apply(&[])?.starts_with("nothing to change; kept 5 items"));
-    ensure!(apply(&["--prune"])?.ends_with("made 5 changes\n"));
+    ensure!(apply(&["--prune", "--allow-data-loss", "old"])?.ends_with("made 5 changes\n"));
     assert_eq!(apply(&["--prune"])?, "nothing to change\n");
     for export in ["export", "export --output json", "export --only acls"] {
         let applied = run_with_input(&cairn, "apply -f - --prune", text(&cairn, export)?)?.expect_code(0)?;
         assert_eq!(applied.text()?, "nothing to change\n");
     }
+    stop_cleanly(broker)
+}
+
+#[test]
+fn wrong_or_truncated_file_deletes_no_records() -> Result<()> {
+    let (_fixture, broker, cairn) = start_broker()?;
+    let empty = text(&cairn, "export")?;
+    text(&cairn, "topic create a b -c retention.ms=-1")?;
+    text(&cairn, "user create u")?;
+    let before = text(&cairn, "export")?;
+    let (truncated, _) = before.rsplit_once("[[topics]]").context("a topic")?;
+    let apply = |file: &str| run_with_input(&cairn, "apply -f - --prune --allow-data-loss b", file);
+    for (file, code, expected) in [
+        (&*empty, 0, ""),
+        (truncated, 2, "truncated"),
+        ("topics = []\nusers = []", 1, "--allow-data-loss=a,b"),
+        ("topics = [{name = 'a'}]", 1, "--allow-data-loss=a,b"),
+    ] {
+        let errors = apply(file)?.expect_code(code)?.errors;
+        ensure!(errors.contains(expected), "{file}: {errors}");
+        assert_eq!(text(&cairn, "export")?, before);
+    }
+    run_with_input(&cairn, "apply -f -", empty + "[[topics]]\nname = 'appended'")?.expect_code(0)?;
     stop_cleanly(broker)
 }
 
@@ -72,4 +98,15 @@ fn all_problems_are_reported_and_nothing_changes() -> Result<()> {
     run_with_input(&cairn, "apply -f - --prune", "topic = []")?.expect_code(2)?;
     assert_eq!(text(&cairn, "export")?, before);
     stop_cleanly(broker)
+}
+
+#[test]
+fn broker_without_a_quorum_is_not_trusted() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let mut cluster = Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
+    let cairn = fixture.cairn(cluster.broker(1)?);
+    [2, 3].into_iter().try_for_each(|id| cluster.kill(id))?;
+    let errors = run_with_input(&cairn, "apply -f - --dry-run", "topics = []")?.expect_code(1)?.errors;
+    ensure!(errors.contains("quorum has no leader"), "{errors}");
+    text(&cairn, "export --allow-incomplete").map(drop)
 }

@@ -1,6 +1,6 @@
 //! The permissions in a validation, and the users of `cairn apply`.
 
-use super::{Secured, TOPIC, USER, command_line::as_admin};
+use super::{PASSWORD, Secured, TOPIC, USER, cairn, command_line::as_admin};
 use anyhow::{Context as _, Result};
 use cairn_client::{Acl, Change, NewTopic, Operation, Pattern, QuotaEntity, QuotaKey, TopicAlteration};
 
@@ -19,12 +19,15 @@ async fn validation_follows_the_permissions_after_each_change() -> Result<()> {
         Change::DeleteAcl(own(Operation::Alter, Pattern::cluster())),
         Change::DeleteUser("new".into()),
     ];
-    let denied = admin.validate_changes(&changes).await?;
+    let denied = admin.validate_changes(&changes).await?.rejected;
     assert_eq!(denied.values().filter(|reason| reason.starts_with("not authorized")).count(), changes.len());
-    let last = secured.admin.validate_changes(&[Change::DeleteUser("admin".into())]).await?;
+    let last = secured.admin.validate_changes(&[Change::DeleteUser("admin".into())]).await?.rejected;
     assert!(last[&0].contains("last administrator"), "{last:?}");
     secured.grant(&[(Operation::Alter, Pattern::cluster())]).await?;
-    assert_eq!(admin.validate_changes(&changes).await?.into_keys().collect::<Vec<_>>(), [0, 1, 2, 7]);
+    assert_eq!(
+        admin.validate_changes(&changes).await?.rejected.into_keys().collect::<Vec<_>>(),
+        [0, 1, 2, 7]
+    );
     assert_eq!(secured.admin.list_users().await?.len(), 2);
     Ok(())
 }
@@ -44,5 +47,25 @@ async fn existing_password_changes_only_on_request() -> Result<()> {
     secured.user_client().await?;
     apply("--update-passwords")?;
     secured.connect(secured.files.login(USER, "rotated")?).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn partial_view_is_neither_pruned_nor_exported() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    secured.grant(&[(Operation::All, Pattern::topic("own"))]).await?;
+    let user = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+        .with_variable("CAIRN_USERNAME", USER)
+        .with_variable("CAIRN_PASSWORD", PASSWORD);
+    let file = secured.fixture.path().join("own.toml");
+    std::fs::write(&file, "topics = [{name = 'own'}]")?;
+    let path = file.to_str().context("UTF-8")?;
+    user.run(["apply", "-f", path])?.expect_code(0)?;
+    for command in [&["apply", "-f", path, "--prune"][..], &["export", "--only=topics"]] {
+        let errors = user.run(command)?.expect_code(1)?.errors;
+        assert!(errors.contains("may not describe") && !errors.contains(TOPIC), "{errors}");
+    }
+    assert!(user.run(["export", "--only=topics", "--allow-incomplete"])?.text()?.contains("own"));
     Ok(())
 }

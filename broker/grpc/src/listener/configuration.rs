@@ -31,26 +31,30 @@ impl Services {
     ) -> Result<Response<v1::ValidateChangesResponse>, Status> {
         let context = self.call_context(&request);
         let mut response = v1::ValidateChangesResponse::default();
-        match self.rejected_changes(&context, request.into_inner().changes).await {
-            Ok(rejected) => response.rejected = rejected,
+        match self.validation(&context, request.into_inner().changes).await {
+            Ok(validation) => response = validation,
             Err(failure) => (response.error, response.message) = failure,
         }
         Ok(Response::new(response))
     }
 
-    async fn rejected_changes(
+    async fn validation(
         &self,
         context: &Context,
         changes: Vec<v1::ProposedChange>,
-    ) -> Result<Vec<v1::RejectedChange>, CodeAndMessage> {
+    ) -> Result<v1::ValidateChangesResponse, CodeAndMessage> {
         let changes = changes.into_iter().map(proposed_change).collect::<Result<_, _>>()?;
-        let rejected =
+        let validation =
             self.broker.validate_changes(context, changes).await.map_err(|error| error.code_and_message())?;
         let convert = |(index, error): (usize, SecurityError)| {
             let (error, message) = error.code_and_message();
             v1::RejectedChange { index: saturating_u32(index), error, message }
         };
-        Ok(rejected.into_iter().map(convert).collect())
+        Ok(v1::ValidateChangesResponse {
+            rejected: validation.rejected.into_iter().map(convert).collect(),
+            has_hidden_topics: validation.has_hidden_topics,
+            ..Default::default()
+        })
     }
 
     async fn describe_throttles(

@@ -4,14 +4,26 @@
 use super::security::{
     SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
 };
-use crate::{Access, AdmissionError, Broker, Context, NewTopic, TopicChange, TopicError};
+use crate::{Access, AdmissionError, Broker, Context, NewTopic, TopicChange, TopicError, with_timeout};
 use cairn_access::{Credential, Mechanism, Operation};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, Topic};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Bounds the response.
 const REJECTIONS_MAX: usize = 100;
+/// How long a validation waits for an election.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The result of a validation.
+#[derive(Debug)]
+pub struct Validation {
+    /// The index and the error of each change that the cluster would reject.
+    pub rejected: Vec<(usize, SecurityError)>,
+    /// Whether the caller's list of topics lacks any that are not internal.
+    pub has_hidden_topics: bool,
+}
 
 /// A change to validate. It has no `Debug` output, because it may hold a password.
 pub enum ProposedChange {
@@ -40,25 +52,36 @@ impl ProposedChange {
 }
 
 impl Broker {
-    /// Returns the index and the error of each change that the cluster would reject.
+    /// Validates the changes. Fails without a quorum, because this broker's metadata may then be stale.
     #[doc(hidden)]
     pub async fn validate_changes(
         &self,
         context: &Context,
         changes: Vec<ProposedChange>,
-    ) -> Result<Vec<(usize, SecurityError)>, SecurityError> {
-        self.admission().admit(context, Access::Authenticated)?;
+    ) -> Result<Validation, SecurityError> {
+        let timeout = self.admission().admit(context, Access::Authenticated)?;
         self.check_item_count(changes.len())?;
         // With each topic named once, the cluster's partition limit bounds the work.
         let mut topics = BTreeSet::new();
         if !changes.iter().filter_map(ProposedChange::topic).all(|name| topics.insert(name)) {
             return Err(SecurityError::Invalid("the request names a topic twice".into()));
         }
+        let quorum = async {
+            while self.is_metadata_stale() || !self.metadata().quorum_health().await.has_quorum() {
+                tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
+            }
+        };
+        with_timeout(QUORUM_TIMEOUT.min(timeout / 2), quorum)
+            .await
+            .ok_or(TopicError::Propose(ProposeError::NoLeader))?;
         let image = ClusterState::clone(&self.metadata().image());
         let mut trial = Trial { broker: self.clone(), context: context.clone(), image };
-        let validate = move || -> Vec<_> {
+        let validate = move || {
+            let has_hidden_topics = trial.has_hidden_topics();
             let rejection = |(index, change)| Some((index, trial.apply(change).err()?));
-            changes.into_iter().enumerate().filter_map(rejection).take(REJECTIONS_MAX).collect()
+            let rejected =
+                changes.into_iter().enumerate().filter_map(rejection).take(REJECTIONS_MAX).collect();
+            Validation { rejected, has_hidden_topics }
         };
         Ok(tokio::task::spawn_blocking(validate).await.map_err(|_cancelled| AdmissionError::ShuttingDown)?)
     }
@@ -72,6 +95,14 @@ struct Trial {
 }
 
 impl Trial {
+    fn has_hidden_topics(&self) -> bool {
+        let permissions = self.broker.security().permissions(&self.context.principal);
+        self.image
+            .topics
+            .values()
+            .any(|topic| !topic.internal && !permissions.may_describe_topic(&topic.name))
+    }
+
     fn apply(&mut self, change: ProposedChange) -> Result<(), SecurityError> {
         let command = self.command(change)?;
         let applied = self.image.apply(self.image.index.next(), &command);

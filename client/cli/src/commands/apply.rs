@@ -7,13 +7,13 @@ mod export;
 mod parse;
 mod plan;
 mod state;
+mod unique_keys;
 
-use crate::{
-    commands::topic::confirm,
-    support::{credentials, failure::Failure, output::print_text, prompt, session::Session, table::counted},
+use crate::support::{
+    credentials, failure::Failure, output::print_text, prompt, session::Session, table::counted,
 };
 use cairn_client::Change;
-use cairn_values::text::{printable, printable_json};
+use cairn_values::text::{printable, shell_word};
 use clap::Args;
 use plan::{Options, Plan, Step};
 use serde_json::json;
@@ -29,6 +29,8 @@ Examples:
   cairn export > cluster.toml                       start from what the cluster has
   cairn apply -f cluster.toml --dry-run --prune     show every difference
   cairn apply -f cluster.toml                       create and update, but delete nothing
+  cairn apply -f cluster.toml --prune --allow-data-loss old
+                                                    also delete what the file lacks, including the topic old
 ";
 
 /// Arguments of `apply`.
@@ -40,15 +42,15 @@ pub(crate) struct ApplyArgs {
     /// Check and show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// In the sections that the file has, delete what it lacks, including topics with their records
+    /// In the sections that the file has, delete what it lacks; deleting a topic needs a confirmation
     #[arg(long)]
     prune: bool,
     /// Also set the passwords of users that exist
     #[arg(long)]
     update_passwords: bool,
-    /// Do not ask for confirmation; otherwise the command asks in a terminal before it deletes a topic that is in use
-    #[arg(short, long)]
-    yes: bool,
+    /// Comma-separated topics that --prune may delete, or whose retention it may reset, without a prompt
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "prune")]
+    allow_data_loss: Vec<String>,
 }
 
 /// Arguments of `export`.
@@ -64,16 +66,24 @@ pub(crate) struct ExportArgs {
         default_value = "topics,users,acls,quotas"
     )]
     only: Vec<Section>,
+    /// Print what a broker returns, even if it has no quorum or hides topics from this user
+    #[arg(long)]
+    allow_incomplete: bool,
 }
 
 /// Prints the cluster's state as a declaration.
 pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(), Failure> {
-    let document =
-        export::document(current::read(&session.client.admin(), &args.only, state::is_managed_topic).await?);
-    let text = toml::to_string(&document)
+    let admin = session.client.admin();
+    if !args.allow_incomplete {
+        let checked = current::check_view(&admin, args.only.contains(&Section::Topics)).await;
+        checked.map_err(|failure| {
+            failure.advise("to export what the broker returns anyway, add --allow-incomplete")
+        })?;
+    }
+    let document = export::document(current::read(&admin, &args.only, state::is_managed_topic).await?);
+    let text = export::toml_text(&document)
         .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
-    // TOML has JSON's escapes. Replacing a control character would change a name.
-    session.output.print(&document, || text.lines().map(|line| printable_json(line) + "\n").collect())
+    session.output.print(&document, || text)
 }
 
 /// Plans the changes, has the broker validate all of them, and then makes them.
@@ -84,12 +94,17 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
     if !session.output.is_json() {
         print_text(&differences.iter().map(ToString::to_string).collect::<String>())?;
     }
+    let is_confirmed = plan.data_loss.iter().all(|topic| args.allow_data_loss.contains(topic));
     let notes = if args.dry_run {
-        BTreeSet::new()
+        let note = || format!("{}; {}", loss_warning(&plan), loss_advice(&plan));
+        BTreeSet::from_iter((!is_confirmed).then(note))
     } else {
-        Box::pin(execute(&plan.steps, args.yes, session)).await?
+        if !is_confirmed {
+            confirm_data_loss(&plan).await?;
+        }
+        Box::pin(execute(&plan.steps, session)).await?
     };
-    let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept });
+    let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept, "data_loss": plan.data_loss });
     session.output.print_with_notes(value, &notes, || {
         let changes = counted(differences.len() as u64, "change");
         let summary = match (differences.is_empty(), args.dry_run) {
@@ -107,11 +122,37 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
     })
 }
 
+fn loss_warning(plan: &Plan) -> String {
+    format!("pruning can permanently delete the records of {}", counted(plan.data_loss.len() as u64, "topic"))
+}
+
+fn loss_advice(plan: &Plan) -> String {
+    format!(
+        "if the file is complete and meant for this cluster, add --allow-data-loss={}",
+        shell_word(plan.data_loss.join(","))
+    )
+}
+
+/// No option confirms for all topics, because a script would keep it and one day apply a wrong or truncated file.
+async fn confirm_data_loss(plan: &Plan) -> Result<(), Failure> {
+    let (warning, names) = (loss_warning(plan), printable(&plan.data_loss.join(", ")));
+    if prompt::is_interactive()
+        && prompt::confirm(format!("warning: {warning}: {names}\nContinue? [y/N] ")).await
+    {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("{warning}; nothing was changed"))
+        .advise(loss_advice(plan))
+        .detail("data_loss", plan.data_loss.clone()))
+}
+
 async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
     let invalid = |problem| Failure::usage(format!("invalid file {}: {problem}", args.file.display()));
     let declared = parse::parse(&credentials::read(&args.file)?).map_err(invalid)?;
     let is_declared = |name: &str| declared.topics.as_ref().is_some_and(|topics| topics.contains_key(name));
-    let current = current::read(&session.client.admin(), &declared.sections(), is_declared).await?;
+    let admin = session.client.admin();
+    current::check_view(&admin, args.prune && declared.topics.is_some()).await?;
+    let current = current::read(&admin, &declared.sections(), is_declared).await?;
     let options = Options {
         prune: args.prune,
         update_passwords: args.update_passwords,
@@ -136,7 +177,7 @@ fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, 
 /// Fails with the planner's problems and the broker's rejections, if there are any.
 async fn validate(plan: &Plan, session: &Session) -> Result<(), Failure> {
     let changes: Vec<Change> = plan.steps.iter().map(|step| step.change.clone()).collect();
-    let rejected = session.client.admin().validate_changes(&changes).await?;
+    let rejected = session.client.admin().validate_changes(&changes).await?.rejected;
     let rejected = rejected.iter().map(|(index, reason)| {
         format!("{}: {reason}", plan.steps.get(*index).map(subject).unwrap_or_default())
     });
@@ -157,15 +198,7 @@ fn subject(step: &Step) -> String {
 }
 
 /// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
-async fn execute(steps: &[Step], is_confirmed: bool, session: &Session) -> Result<BTreeSet<String>, Failure> {
-    let deleted_topic = |step: &Step| match &step.change {
-        Change::DeleteTopic(name) => Some(name.clone()),
-        _ => None,
-    };
-    let deleted: Vec<String> = steps.iter().filter_map(deleted_topic).collect();
-    if !deleted.is_empty() && !is_confirmed && prompt::is_interactive() {
-        Box::pin(confirm::deletion(&deleted, session)).await?;
-    }
+async fn execute(steps: &[Step], session: &Session) -> Result<BTreeSet<String>, Failure> {
     let (admin, mut notes, mut made) = (session.client.admin(), BTreeSet::new(), 0);
     for step in steps {
         notes.extend(Box::pin(admin.make_change(&step.change)).await.map_err(|error| {

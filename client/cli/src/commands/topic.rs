@@ -2,7 +2,7 @@
 
 mod checks;
 pub(crate) mod config;
-pub(crate) mod confirm;
+mod confirm;
 mod describe;
 mod elect;
 mod reassign;

@@ -7,6 +7,15 @@ use futures_util::{StreamExt as _, stream};
 
 const DESCRIPTIONS_IN_FLIGHT: usize = 16;
 
+/// Moves the client to a broker that reaches the quorum. A broker that is cut off would return stale metadata.
+pub(super) async fn check_view(admin: &Admin, needs_all_topics: bool) -> Result<(), Failure> {
+    if admin.validate_changes(&[]).await?.has_hidden_topics && needs_all_topics {
+        return Err(Failure::failed("the cluster has topics that this user may not describe")
+            .advise("omit --prune, or log in as a user with the operation describe on all topics"));
+    }
+    Ok(())
+}
+
 /// Reads only these sections, so that the caller needs no permissions for the others. Topics that do not `need_details`
 /// are only listed.
 pub(super) async fn read(

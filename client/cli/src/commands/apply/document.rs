@@ -4,7 +4,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::path::PathBuf;
 
-#[derive(Debug, Deserialize, Serialize)]
+/// The first and last lines of an exported TOML file. They reveal a truncation, after which TOML is often still valid.
+pub(super) const EXPORT_START: &str = "# start of cairn export";
+pub(super) const EXPORT_END: &str = "# end of cairn export";
+
+/// An export omits empty sections: `topics = []` would prune everything, and TOML allows no `[[topics]]` after it.
+#[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Document {
     #[serde(skip_serializing_if = "is_default")]

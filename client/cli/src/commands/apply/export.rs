@@ -1,25 +1,35 @@
 //! Converts a cluster's state to a declaration. Does no I/O.
 
 use super::{
-    document::{AclEntry, Document, QuotaEntry, TopicEntry, UserEntry},
+    document::{AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, TopicEntry, UserEntry},
     state::{State, Topic, is_managed_setting, is_managed_topic},
 };
 use crate::commands::{quota, topic::config::with_exact_unit};
 use cairn_client::{Acl, EntityName, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType};
+use cairn_values::text::printable_json;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns a declaration that, when applied to the same cluster, changes nothing.
 pub(super) fn document(state: State) -> Document {
     let user = |name| UserEntry { name, ..UserEntry::default() };
+    let topics = state.topics.into_iter().flatten().filter(|(name, _)| is_managed_topic(name));
     Document {
-        topics: state
-            .topics
-            .map(|topics| topics.into_iter().filter(|(name, _)| is_managed_topic(name)).map(topic).collect()),
-        users: state.users.map(|users| users.into_keys().map(user).collect()),
-        acls: state.acls.map(acl_entries),
-        quotas: state.quotas.map(|quotas| quotas.into_iter().map(limits).collect()),
+        topics: section(topics.map(topic).collect()),
+        users: section(state.users.unwrap_or_default().into_keys().map(user).collect()),
+        acls: section(acl_entries(state.acls.unwrap_or_default())),
+        quotas: section(state.quotas.into_iter().flatten().map(limits).collect()),
     }
+}
+
+pub(super) fn toml_text(document: &Document) -> Result<String, toml::ser::Error> {
+    // TOML has JSON's escapes. Replacing a control character would change a name.
+    let body: String = toml::to_string(document)?.lines().map(|line| printable_json(line) + "\n").collect();
+    Ok(format!("{EXPORT_START}\n{body}{EXPORT_END}\n"))
+}
+
+fn section<Entry>(entries: Vec<Entry>) -> Option<Vec<Entry>> {
+    (!entries.is_empty()).then_some(entries)
 }
 
 fn topic((name, Topic { partitions, replication_factor, config }): (String, Topic)) -> TopicEntry {

@@ -1,8 +1,9 @@
 //! Parses a declaration file. Does no I/O.
 
 use super::{
-    document::{AclEntry, Document, QuotaEntry, TopicEntry, UserEntry},
+    document::{AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, TopicEntry, UserEntry},
     state::{PasswordSource, State, Topic, User},
+    unique_keys::UniqueKeys,
 };
 use crate::{
     commands::{acl, quota, topic::config::plain_value},
@@ -18,16 +19,12 @@ use std::{
 /// Returns what the file declares, or its first problem.
 pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
     let Document { topics, users, acls, quotas } = document(bytes)?;
-    let state = State {
+    Ok(State {
         topics: topics.map(|entries| section("topics", entries, topic)).transpose()?,
         users: users.map(|entries| section("users", entries, user)).transpose()?,
         acls: acls.map(acl_section).transpose()?,
         quotas: quotas.map(|entries| section("quotas", entries, limits)).transpose()?,
-    };
-    if state.sections().is_empty() {
-        return Err("it declares no topics, users, acls or quotas".into());
-    }
-    Ok(state)
+    })
 }
 
 fn document(bytes: &[u8]) -> Result<Document, String> {
@@ -38,8 +35,22 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("it is not UTF-8 text; save it as UTF-8")?.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('{') {
-        return serde_json::from_str(text).map_err(|error| error.to_string());
+        return serde_json::from_str(text)
+            .and_then(|UniqueKeys| serde_json::from_str(text))
+            .map_err(|error| error.to_string());
     }
+    let [has_start, has_end] = [EXPORT_START, EXPORT_END].map(|marker| text.contains(marker));
+    if has_start && !has_end {
+        return Err(format!("it looks truncated: it has the line '{EXPORT_START}', but not '{EXPORT_END}'"));
+    }
+    let document = toml_document(text)?;
+    if !has_start && document == Document::default() {
+        return Err("it declares no topics, users, acls or quotas".into());
+    }
+    Ok(document)
+}
+
+fn toml_document(text: &str) -> Result<Document, String> {
     toml::from_str(text).map_err(|error| {
         if text
             .lines()

@@ -13,6 +13,16 @@ use cairn_client::{Acl, Change, NewTopic, Permission, ResourceType, TopicAlterat
 use cairn_values::text::operand_with;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The settings whose defaults may keep fewer records than a topic's own values do.
+const RETENTION_SETTINGS: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "deletion.protection",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
 pub(super) struct Options<'a> {
     pub(super) prune: bool,
     pub(super) update_passwords: bool,
@@ -33,6 +43,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// What the file lacks, and only pruning would delete.
     pub(super) kept: Vec<String>,
+    /// The topics that pruning deletes, or whose retention it resets.
+    pub(super) data_loss: Vec<String>,
     /// Why the cluster cannot match the file.
     pub(super) problems: Vec<String>,
 }
@@ -53,6 +65,7 @@ pub(super) fn plan(declared: &State, current: &State, options: &Options<'_>) -> 
         planner.quotas(declared, current);
     }
     planner.plan.steps.sort_by_key(|step| phase(&step.change, options.caller));
+    planner.plan.data_loss.dedup();
     planner.plan
 }
 
@@ -105,6 +118,9 @@ impl Planner<'_> {
         }
         for name in current.keys().filter(|name| !declared.contains_key(*name) && is_managed_topic(name)) {
             self.delete("topic", name, Change::DeleteTopic(name.clone()));
+            if self.options.prune {
+                self.plan.data_loss.push(name.clone());
+            }
         }
     }
 
@@ -149,11 +165,15 @@ impl Planner<'_> {
         // A reset counts as a deletion, because the default retention may be shorter.
         for (key, value) in &current.config {
             if !declared.config.contains_key(key)
+                && is_managed_topic(name)
                 && is_managed_setting(key)
                 && self.prunes(format!("{key} of topic {name}"))
             {
                 alteration = alteration.reset_config(key);
                 difference.field(key, Some(value), None);
+                if RETENTION_SETTINGS.contains(&key.as_str()) {
+                    self.plan.data_loss.push(name.to_owned());
+                }
             }
         }
         if !difference.fields.is_empty() {

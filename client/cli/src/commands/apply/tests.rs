@@ -40,6 +40,8 @@ fn invalid_file_names_its_problem() {
         ("[[topics]]\nname = 't'\npartition = 1", "line 3: unknown field"),
         ("topics = [{name = 't'}, {name = 't'}]", "entry 2 of topics: t appears twice"),
         ("topics = [{name = 't', config = {a.b = 1, 'a.b' = 2}}]", "a.b appears twice"),
+        (r#"{"topics": [{"name": "t", "config": {"a": {"b": 1, "b": 2}}}]}"#, "twice at line 1"),
+        (r#"{"quotas": [{"user": "a", "limits": {"b": 1, "b": 2}}]}"#, "twice at line 1"),
         ("acls = [{principal = 'a', deny = ['read']}]", "one of topics"),
         ("quotas = [{user = 'a', limits = {producer_byte_rate = '1M'}}]", "ambiguous"),
     ] {
@@ -55,10 +57,17 @@ fn only_pruning_deletes_and_only_in_declared_sections() {
         topics = [{name = 'old'}, {name = 'cairn-canary'}, {name = 'cairn-mirror-edge'},
             {name = 't', config = {retention.ms = -1, leader.replication.throttled.replicas = '*'}}]";
     let kept = planned("topics = [{name = 't'}]", current, false);
-    assert!(kept.steps.is_empty());
+    assert!(kept.steps.is_empty() && kept.data_loss.is_empty());
     assert_eq!(kept.kept, ["retention.ms of topic t", "topic old"]);
     let pruned = planned("topics = [{name = 't'}]", current, true);
     assert_eq!(text(&pruned), "~ topic t\n    retention.ms: -1 -> (not set)\n- topic old\n");
+    assert_eq!(pruned.data_loss, ["t", "old"]);
+}
+
+#[test]
+fn declared_state_topic_of_a_mirror_keeps_its_settings() {
+    let current = "topics = [{name = 'cairn-mirror-edge', config = {cleanup.policy = 'compact'}}]";
+    assert!(planned("topics = [{name = 'cairn-mirror-edge'}]", current, true).steps.is_empty());
 }
 
 #[test]
@@ -79,15 +88,17 @@ fn caller_can_log_in_until_the_end() {
 }
 
 #[test]
-fn export_is_read_back_unchanged() {
+fn export_is_read_back_unchanged_unless_truncated() {
     let original = state(
-        "users = []
+        "users = [{name = 'u'}]
         topics = [{name = 't', partitions = 2, config = {retention.ms = '36h', retention.bytes = 1025}}]
         acls = [{principal = 'Group:g', allow = ['read'], deny = ['all'], groups = ['a'], prefixed = true, host = '::1'},
             {principal = '*', allow = ['describe'], transactional-ids = ['x'], cluster = true}]
         quotas = [{user = '<default>', client-id = 'c', limits = {request_percentage = 0.5, producer_byte_rate = '1MiB'}}]",
     );
     let document = export::document(original.clone());
-    assert_eq!(state(&toml::to_string(&document).unwrap()), original);
+    let file = export::toml_text(&document).unwrap();
+    assert_eq!(state(&file), original);
+    assert!((0..file.trim_end().len()).all(|length| parse(&file.as_bytes()[..length]).is_err()));
     assert_eq!(state(&serde_json::to_string(&document).unwrap()), original);
 }
