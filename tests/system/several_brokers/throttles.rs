@@ -1,6 +1,6 @@
 //! Replication throttles, set as Kafka's reassignment tool sets them.
 
-use super::{eventually, fixture, kafka::connect, start_three};
+use super::{cairn, eventually, fixture, kafka::connect, start_three};
 use anyhow::{Result, ensure};
 use cairn_client::{Client, NewTopic, Record};
 use cairn_proto::kafka::{
@@ -9,8 +9,9 @@ use cairn_proto::kafka::{
     },
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
 };
-use cairn_tests::cluster::Cluster;
+use cairn_tests::{cluster::Cluster, doctor::Doctor};
 use std::time::{Duration, Instant};
+use tokio::task::block_in_place;
 
 async fn set_rate(cluster: &Cluster, broker: usize, end: &str, rate: Option<&str>) -> Result<()> {
     let configs = vec![AlterableConfig {
@@ -77,5 +78,26 @@ async fn throttle_slows_new_replicas_but_not_producers() -> Result<()> {
     tokio::time::sleep(Duration::from_secs(1)).await;
     wait_for_isr(&client, &[1, 2]).await?;
     set_rate(&cluster, 1, "leader", None).await?;
+    wait_for_isr(&client, &[1, 2, 3]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_and_doctor_name_the_throttle_that_pauses_a_catch_up() -> Result<()> {
+    let fixture = fixture()?;
+    let mut cluster = start_three(&fixture)?;
+    let (client, cairn) = (cluster.client().await?, cairn(&cluster, 1)?);
+    let topic =
+        NewTopic::named("t").replication_factor(3).config("follower.replication.throttled.replicas", "0:3");
+    client.admin().create_topic(topic).await?;
+    set_rate(&cluster, 3, "follower", Some("0")).await?;
+    block_in_place(|| cluster.stop(3))?;
+    client.producer().build().await?.send(Record::to("t").value("missed")).await?.await?;
+    let _third = cluster.command_of(3)?.launch_at(&cluster.addresses()[2])?;
+    eventually("the health check names the throttle", async || {
+        let output = block_in_place(|| cairn.run(["cluster", "health"]))?;
+        Ok(output.text()?.contains("broker 3 cannot catch up (t/0). A replication throttle").then_some(()))
+    })
+    .await?;
+    Doctor::new(cairn).follow_advice("partitions-degraded").await?;
     wait_for_isr(&client, &[1, 2, 3]).await
 }

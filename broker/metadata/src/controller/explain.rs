@@ -3,7 +3,9 @@
 
 use crate::{
     BrokerRecord, BrokerSet, ClusterState, DiskCondition, Durability, LossCause, PartitionRecord,
-    RecoveryState, apply::reconcile::has_min_isr,
+    RecoveryState,
+    apply::reconcile::has_min_isr,
+    throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS},
 };
 use cairn_base::ids::{BrokerId, TopicPartition};
 use std::fmt;
@@ -53,6 +55,8 @@ pub enum Reason {
         in_sync: usize,
         /// The effective `min.insync.replicas`.
         min_isr: u32,
+        /// Whether a throttle with a rate of 0 stops a running replica from catching up.
+        is_paused: bool,
     },
     /// A replica's broker is down.
     #[error("the replica on broker {broker} is behind: the broker is not running")]
@@ -67,10 +71,12 @@ pub enum Reason {
         broker: BrokerId,
     },
     /// A replica is copying what it lacks.
-    #[error("the replica on broker {broker} is catching up")]
+    #[error("the replica on broker {broker} {}", if *is_paused { "cannot catch up" } else { "is catching up" })]
     CatchingUp {
         /// The affected broker.
         broker: BrokerId,
+        /// Whether a throttle with a rate of 0 stops the copy.
+        is_paused: bool,
     },
     /// A replica has unreadable records.
     #[error("the replica on broker {broker} is damaged")]
@@ -93,6 +99,8 @@ pub enum Reason {
     Reassigning {
         /// The target replicas.
         to: BrokerSet,
+        /// Whether a throttle with a rate of 0 stops the copy to a target replica.
+        is_paused: bool,
     },
     /// A broker is being drained, and no other broker can take its replica.
     #[error("broker {broker} is being emptied, and no other broker can take its replica")]
@@ -130,6 +138,12 @@ impl Reason {
                     .map_or("one of its brokers".into(), |best| format!("broker {best}, which has the most data"));
                 format!("Make sure that all of its brokers run with all their disks mounted. If it still has no leader, elect {best}, and accept the possible data loss.")
             }
+            // The doctor recognizes this advice by the name of the setting.
+            Self::UnderMinIsr { is_paused: true, .. }
+            | Self::CatchingUp { is_paused: true, .. }
+            | Self::Reassigning { is_paused: true, .. } => format!(
+                "A replication throttle of 0 bytes per second pauses the copy. Raise the rate, or clear the topic's {LEADER_REPLICAS} and {FOLLOWER_REPLICAS}."
+            ),
             Self::UnderMinIsr { .. } => {
                 "Start the missing brokers, or wait until they have caught up.".into()
             }
@@ -168,16 +182,22 @@ impl Reason {
 pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
     let Some(record) = state.partition(id) else { return Vec::new() };
     let mut reasons = Vec::new();
+    let any_paused = |brokers: &BrokerSet| brokers.iter().any(|broker| is_paused(state, id, record, broker));
     if record.leader.is_none() {
         reasons.push(explain_no_leader(record));
     } else if !has_min_isr(record) {
-        reasons.push(Reason::UnderMinIsr { in_sync: record.isr.len(), min_isr: record.min_isr });
+        reasons.push(Reason::UnderMinIsr {
+            in_sync: record.isr.len(),
+            min_isr: record.min_isr,
+            is_paused: any_paused(&record.replicas),
+        });
     }
     for broker in record.replicas.iter() {
-        reasons.extend(explain_replica(state, record, broker));
+        reasons.extend(explain_replica(state, id, record, broker));
     }
     if !record.target.is_empty() {
-        reasons.push(Reason::Reassigning { to: record.target.clone() });
+        reasons
+            .push(Reason::Reassigning { to: record.target.clone(), is_paused: any_paused(&record.target) });
     }
     if let Some(broker) = record.target_replicas().iter().find(|broker| is_draining(state, *broker))
         && !state.has_drain_target(record)
@@ -193,6 +213,22 @@ fn too_few_replicas(state: &ClusterState, id: TopicPartition, record: &Partition
     let wanted = topic.replication_factor;
     let has_fewer = u32::try_from(replicas).is_ok_and(|replicas| replicas < wanted);
     (has_fewer && topic.lacks_replicas()).then_some(Reason::TooFewReplicas { replicas, wanted })
+}
+
+/// Whether a running follower is outside the ISR, and its own throttle or its leader's has a rate of 0.
+fn is_paused(state: &ClusterState, id: TopicPartition, record: &PartitionRecord, follower: BrokerId) -> bool {
+    let Some((leader, topic)) = record.leader.zip(state.topic(id.topic)) else { return false };
+    let pauses = |broker: BrokerId, rate: &str, setting: &str| {
+        // A stored list has no spaces. Parsing it for each partition would be slow in a large topic.
+        let selects = |list: &String| {
+            list == "*" || format!(",{list},").contains(&format!(",{}:{broker},", id.partition))
+        };
+        state.throttles.rate(broker, rate) == Some(0) && topic.configs.get(setting).is_some_and(selects)
+    };
+    !record.isr.contains(follower)
+        && state.broker(follower).is_some_and(BrokerRecord::is_live)
+        && (pauses(leader, LEADER_RATE, LEADER_REPLICAS)
+            || pauses(follower, FOLLOWER_RATE, FOLLOWER_REPLICAS))
 }
 
 fn is_draining(state: &ClusterState, broker: BrokerId) -> bool {
@@ -236,7 +272,12 @@ fn has_enough_candidates(record: &PartitionRecord) -> bool {
     candidates.iter().filter(|broker| !is_suspect(*broker)).count() >= needed
 }
 
-fn explain_replica(state: &ClusterState, record: &PartitionRecord, broker: BrokerId) -> Option<Reason> {
+fn explain_replica(
+    state: &ClusterState,
+    id: TopicPartition,
+    record: &PartitionRecord,
+    broker: BrokerId,
+) -> Option<Reason> {
     if record.unfit.contains(broker) {
         let mut others = record.isr.union(&record.elr).without(broker);
         others = others.filter(|other| !record.unfit.contains(other));
@@ -255,7 +296,9 @@ fn explain_replica(state: &ClusterState, record: &PartitionRecord, broker: Broke
         Some(registered) if registered.is_live() && record.isr.contains(broker) => None,
         // A replica being added is not a problem: the original replicas still exist.
         Some(registered) if registered.is_live() && record.adding.contains(broker) => None,
-        Some(registered) if registered.is_live() => Some(Reason::CatchingUp { broker }),
+        Some(registered) if registered.is_live() => {
+            Some(Reason::CatchingUp { broker, is_paused: is_paused(state, id, record, broker) })
+        }
         _ => Some(Reason::BrokerDown { broker }),
     }
 }

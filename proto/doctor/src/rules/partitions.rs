@@ -6,7 +6,10 @@ use crate::{
 };
 use cairn_proto::v1::{ReplicaShortage, StatusResponse};
 use cairn_values::format::counted;
-use cairn_values::text::operand;
+use cairn_values::text::{operand, operand_with};
+
+const LEADER_THROTTLE: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_THROTTLE: &str = "follower.replication.throttled.replicas";
 
 /// Whether this cause can keep the replicas on its brokers out of sync.
 pub(super) fn disrupts_replication(cause: &Finding) -> bool {
@@ -117,8 +120,8 @@ pub(super) fn unexplained(snapshot: &Snapshot, causes: &[Finding]) -> Vec<Findin
         .iter()
         .filter(|shortage| !is_explained(shortage))
         .partition(|shortage| shortage.leader.is_none());
-    let mut findings: Vec<Finding> =
-        offline_finding(&offline).into_iter().chain(degraded_finding(&degraded)).collect();
+    let degraded = degraded_finding(&degraded).map(|finding| with_throttle_remedy(snapshot, finding));
+    let mut findings: Vec<Finding> = offline_finding(&offline).into_iter().chain(degraded).collect();
     if findings.is_empty() && blamed.is_empty() {
         findings.extend(snapshot.view.as_ref().and_then(from_status));
     }
@@ -176,6 +179,14 @@ fn degraded_finding(degraded: &[&ReplicaShortage]) -> Option<Finding> {
                 describe_command(first),
             ),
     )
+}
+
+/// Replaces the advice to wait if a throttle pauses a copy, which only the text in the status reveals.
+fn with_throttle_remedy(snapshot: &Snapshot, finding: Finding) -> Finding {
+    let mut degraded = snapshot.view.iter().flat_map(|view| &view.degraded);
+    let Some(paused) = degraded.find(|found| found.advice.contains(LEADER_THROTTLE)) else { return finding };
+    let options = format!("--config {LEADER_THROTTLE}= --config {FOLLOWER_THROTTLE}=");
+    finding.remedy(&paused.advice, format!("cairn topic alter {}", operand_with(&paused.topic, &options)))
 }
 
 /// Reports what only the status shows: a blocked drain, a topic with too few replicas, or any degraded partition in a

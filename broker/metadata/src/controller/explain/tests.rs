@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     Command,
-    testing::{Cluster, partition, set},
+    testing::{Cluster, map, partition, set},
 };
 
 fn explanations(cluster: &Cluster) -> Vec<String> {
@@ -42,6 +42,26 @@ fn missing_brokers_are_named_with_advice() {
         no_leader.contains("on brokers 2, 3, which are not running. Start one of the brokers 2, 3."),
         "{no_leader}"
     );
+}
+
+#[test]
+fn zero_throttle_is_named_only_if_it_selects_the_copy() {
+    for (setting, list, name, rate, is_paused) in [
+        (LEADER_REPLICAS, "1:1,0:1", LEADER_RATE, "0", true),
+        (FOLLOWER_REPLICAS, "*", FOLLOWER_RATE, "0", true),
+        (FOLLOWER_REPLICAS, "*", FOLLOWER_RATE, "1", false),
+        (FOLLOWER_REPLICAS, "*", LEADER_RATE, "0", false),
+        (FOLLOWER_REPLICAS, "0:1,10:3,0:33", FOLLOWER_RATE, "0", false),
+    ] {
+        let mut cluster = Cluster::with_brokers(3);
+        cluster.state.feature_level = cairn_base::levels::FeatureLevel(3);
+        cluster.create_on(1, &[(setting, list)], &[1, 2, 3]);
+        [2, 3].into_iter().for_each(|broker| cluster.fence(broker));
+        cluster.unfence(3);
+        std::sync::Arc::make_mut(&mut cluster.state.throttles).defaults = map(&[(name, rate)]);
+        let named: Vec<bool> = explanations(&cluster).iter().map(|line| line.contains("throttle")).collect();
+        assert_eq!(named, [is_paused, false, is_paused], "{list} with {name}={rate}");
+    }
 }
 
 #[test]
@@ -89,7 +109,7 @@ fn adding_replica_is_reported_only_if_its_broker_is_down() {
     cluster
         .apply(Command::ReassignPartition { partition: partition(1, 0), partition_epoch, replicas })
         .expect("current");
-    let reassigning = Reason::Reassigning { to: set(&[2, 3, 4]) };
+    let reassigning = Reason::Reassigning { to: set(&[2, 3, 4]), is_paused: false };
     assert_eq!(explain(&cluster.state, partition(1, 0)), std::slice::from_ref(&reassigning));
     cluster.fence(4);
     let down = Reason::BrokerDown { broker: BrokerId(4) };
