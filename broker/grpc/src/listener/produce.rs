@@ -236,6 +236,7 @@ impl Replier {
                 self.send(reply);
             }
             Err(error) => {
+                self.broker.record_invalid_batch(&self.context, partition.topic, &error);
                 let hinted = with_leader_hint(&self.broker, &self.context, partition, &error);
                 self.send_error(error.code().as_str_name(), hinted, error.records().to_vec());
             }

@@ -26,7 +26,7 @@ use cairn_proto::{
 use cairn_replication::{
     Acks, ProduceError, ProduceRequest, Produced, TransactionRejection, TransactionalWriter,
 };
-use cairn_service::{Access, Broker, Context, PendingBatches, Principal, TopicAccessError};
+use cairn_service::{Access, Broker, Context, PendingBatches, TopicAccessError};
 use std::{sync::Arc, time::Duration};
 
 /// The first version that allows zstd (KIP-110).
@@ -47,7 +47,7 @@ pub(crate) struct PendingProduce {
     deadline: Monotonic,
     /// How long a quota pauses the client, from `received_at` on.
     throttle: Duration,
-    principal: Principal,
+    context: Context,
     batches: PendingBatches,
     topics: Vec<PendingTopic>,
 }
@@ -113,7 +113,7 @@ pub(crate) fn start(
         received_at,
         deadline: deadline(broker, request.timeout_ms),
         throttle: Duration::ZERO,
-        principal: context.principal.clone(),
+        context: context.clone(),
         batches,
         topics,
     })
@@ -141,7 +141,7 @@ impl PendingProduce {
     pub(crate) fn reply(self, broker: &Broker) -> Result<Option<Frame>, DispatchError> {
         let mut outcomes = self.batches.take().into_iter();
         let mut first_error = None;
-        let mut hints = LeaderHints::new(self.principal.listener_name());
+        let mut hints = LeaderHints::new(self.context.principal.listener_name());
         let mut encode = |(index, outcome): (i32, Result<TopicPartition, ApiError>)| {
             let response = match outcome {
                 Ok(partition) => match outcomes.next().flatten() {
@@ -151,6 +151,7 @@ impl PendingProduce {
                         not_appended(index, ErrorCode::TRANSACTION_ABORTABLE, &error)
                     }
                     Some(Err(error)) => {
+                        broker.record_invalid_batch(&self.context, partition.topic, &error);
                         let (code, current_leader) = hints.code_and_hint(broker, partition, &error);
                         PartitionProduceResponse { current_leader, ..not_appended(index, code, &error) }
                     }

@@ -34,7 +34,6 @@ pub struct BatchPermits {
 #[derive(Debug)]
 pub struct ProduceSession {
     broker: Broker,
-    context: Context,
     bytes: Arc<Semaphore>,
     slots: Arc<Semaphore>,
     /// The stream's transactional id, if it has one.
@@ -51,7 +50,6 @@ impl Broker {
         let limits = self.limits();
         Ok(ProduceSession {
             broker: self.clone(),
-            context: context.clone(),
             bytes: Arc::new(Semaphore::new(limits.produce_stream_bytes_max)),
             slots: Arc::new(Semaphore::new(limits.produce_stream_requests_max)),
             writer: None,
@@ -71,8 +69,11 @@ impl Broker {
         Ok(ProduceSession { writer: Some(writer), ..self.produce(context)? })
     }
 
-    /// Records a failure for the doctor, if the batch itself is at fault.
-    fn record_invalid_batch(&self, context: &Context, topic: TopicId, error: &ProduceError) {
+    /// Records a failure for the doctor, if the batch itself is at fault. The listeners call this, so that a batch need not
+    /// carry its caller through the append path.
+    #[doc(hidden)]
+    #[cold]
+    pub fn record_invalid_batch(&self, context: &Context, topic: TopicId, error: &ProduceError) {
         let fault = match error {
             ProduceError::Corrupt(_) => "was corrupt",
             ProduceError::Invalid(_) => "had invalid records",
@@ -91,7 +92,6 @@ impl Broker {
     /// Hands a client's batch to its partition, and records the produce metrics. `done` is called exactly once.
     fn append(
         &self,
-        context: &Context,
         request: ProduceRequest,
         writer: Option<TransactionalWriter>,
         admitted: Monotonic,
@@ -99,13 +99,10 @@ impl Broker {
     ) {
         self.metrics().produce_requests.inc();
         self.metrics().produce_bytes.inc_by(u64::try_from(request.batch.len()).unwrap_or(u64::MAX));
-        let (broker, context, topic) = (self.clone(), context.clone(), request.partition.topic);
+        let broker = self.clone();
         let done = move |outcome: Result<Produced, ProduceError>| {
             if let Some(histogram) = &broker.metrics().produce_seconds {
                 histogram.observe(broker.clock().now().since(admitted).as_secs_f64());
-            }
-            if let Err(error) = &outcome {
-                broker.record_invalid_batch(&context, topic, error);
             }
             broker.maintenance().wake();
             done(outcome);
@@ -167,7 +164,7 @@ impl ProduceSession {
             drop(stream_permit);
             done(outcome);
         };
-        self.broker.append(&self.context, request, self.writer.clone(), self.broker.clock().now(), complete);
+        self.broker.append(request, self.writer.clone(), self.broker.clock().now(), complete);
     }
 
     /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.

@@ -56,7 +56,7 @@ impl Broker {
         let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete }));
         for (index, request) in requests.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
-            self.append(context, request, writer.cloned(), admitted, move |outcome| {
+            self.append(request, writer.cloned(), admitted, move |outcome| {
                 record_outcome(&shared, index, outcome)
             });
         }

@@ -104,7 +104,9 @@ impl Call<'_> {
         let mut pending = self.broker().produce_batches(&self.context, vec![request])?;
         sent.store(true, Ordering::Relaxed);
         pending.wait(self.time_left()).await;
-        let produced = pending.take().pop().flatten().ok_or_else(|| outcome_unknown("timed out"))??;
+        let outcome = pending.take().pop().flatten().ok_or_else(|| outcome_unknown("timed out"))?;
+        let produced = outcome
+            .inspect_err(|error| self.broker().record_invalid_batch(&self.context, partition.topic, error))?;
         Ok(Appended { base_offset: produced.base_offset.get(), append_time_ms: produced.append_time_ms })
     }
 
