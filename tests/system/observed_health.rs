@@ -1,5 +1,5 @@
 //! An outage looks like one everywhere, and the doctor names real causes. Each test of a finding injects the fault, takes the advised
-//! steps, runs the advised command as printed, and waits until there is no finding.
+//! steps, runs the advised command as printed, and waits until the finding clears.
 
 mod causes;
 mod clients;
@@ -13,7 +13,6 @@ use cairn_tests::{
     doctor::Doctor,
     fixture::Fixture,
 };
-use serde_json::Value;
 use std::path::Path;
 use tokio::task::block_in_place;
 
@@ -59,9 +58,4 @@ fn secure(fixture: &Fixture, brokers: u8, files: &Path) -> Result<(Cluster, Comm
         cluster.set_command(id, command)?;
     }
     Ok((cluster, admin))
-}
-
-async fn clears(doctor: &Doctor, finding: &Value) -> Result<()> {
-    doctor.run_command_of(finding)?;
-    doctor.finds_nothing().await
 }

@@ -33,7 +33,10 @@ impl Effect {
         let summary = (unwritable > 0).then(|| {
             let reads = if unreadable > 0 { format!(", and reads in {unreadable}") } else { String::new() };
             let all = counted(observed.partitions, "partition");
-            format!("writes fail in {unwritable} of {all}{reads} (affected: {})", affected(observed))
+            // A leader that is cut off serves its records, but does not look up offsets.
+            let is_cut_off = observed.is_stale && unreadable < unwritable;
+            let lookups = if is_cut_off { "; new consumers may fail in all of them" } else { "" };
+            format!("writes fail in {unwritable} of {all}{reads} (affected: {}){lookups}", affected(observed))
         });
         Self {
             summary,

@@ -1,6 +1,6 @@
 //! Faults of brokers that resemble other faults.
 
-use super::{cairn, clears, init_security, options, secure, start};
+use super::{cairn, init_security, options, secure, start};
 use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_tests::{cluster::Cluster, command_line::CommandLine, doctor::Doctor};
@@ -12,18 +12,18 @@ use tokio::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn missing_directory_is_not_called_a_full_disk() -> Result<()> {
-    let (fixture, mut options) = (fixture()?, options(1));
+async fn deleted_directory_is_not_called_a_full_disk() -> Result<()> {
+    let (fixture, mut options) = (fixture()?, options(3));
     options.expected_warnings.push("No such file or directory".into());
     let (mut cluster, doctor) = start(&fixture, &options).await?;
-    let (data, moved) = (cluster.data(1)?, fixture.path().join("moved"));
-    fs::rename(&data, &moved)?;
-    let findings = doctor.names_first("directory-missing", &[1]).await?;
+    // The rename keeps the broker from creating files during the deletion.
+    let moved = fixture.path().join("moved");
+    fs::rename(cluster.data(3)?, &moved)?;
+    fs::remove_dir_all(moved)?;
+    let findings = doctor.names_first("directory-missing", &[3]).await?;
     ensure!(findings.iter().all(|finding| finding["id"] != "disk-full"), "{findings:?}");
-    fs::rename(&moved, &data)?;
-    cluster.kill(1)?;
-    block_in_place(|| cluster.start_one(1))?;
-    clears(&doctor, &findings[0]).await
+    let restart = async { cluster.kill(3).and_then(|()| block_in_place(|| cluster.start_one(3))) };
+    doctor.resolve("directory-missing", restart).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,8 +33,7 @@ async fn paused_broker_is_to_be_resumed() -> Result<()> {
     cluster.pause(2, true)?;
     let finding = doctor.finds("broker-down", "broker 2 accepts connections but does not respond").await?;
     ensure!(finding["advice"].to_string().contains("kill -CONT"), "{finding}");
-    cluster.pause(2, false)?;
-    clears(&doctor, &finding).await
+    doctor.resolve("broker-down", async { cluster.pause(2, false) }).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,9 +52,8 @@ async fn shared_address_and_wrong_listener_are_named() -> Result<()> {
     };
     for (address, summary) in faults {
         restart(usual.clone().argument("--advertise-kafka").argument(address))?;
-        let finding = doctor.finds("address-conflict", summary).await?;
-        restart(usual.clone())?;
-        clears(&doctor, &finding).await?;
+        doctor.finds("address-conflict", summary).await?;
+        doctor.resolve("address-conflict", async { restart(usual.clone()) }).await?;
     }
     Ok(())
 }
@@ -65,8 +63,7 @@ async fn form(cluster: &mut Cluster, doctor: &Doctor) -> Result<cairn_tests::pro
     let first = cluster.command_of(1)?.launch_at(&cluster.addresses()[0])?;
     let finding = doctor.finds("cluster-forming", "waits for all of its voters").await?;
     ensure!(finding["evidence"].to_string().contains("cannot be reached"), "{finding}");
-    block_in_place(|| cluster.start_some(&[2, 3]))?;
-    clears(doctor, &finding).await?;
+    doctor.resolve("cluster-forming", async { block_in_place(|| cluster.start_some(&[2, 3])) }).await?;
     Ok(first)
 }
 
@@ -100,18 +97,16 @@ async fn secure_cluster_names_missing_voters_and_wrong_certificates() -> Result<
 
     let in_use = files.join("broker-3");
     copy_files(&in_use, &saved)?;
+    block_in_place(|| cluster.stop(3))?;
     for (wrong, summary) in [
         (files.join("broker-2"), "the certificate of broker 3 is for another host"),
         (foreign.join("broker-3"), "the internal certificate of broker 3 is from another authority"),
     ] {
-        block_in_place(|| cluster.stop(3))?;
         copy_files(&wrong, &in_use)?;
         let third = cluster.command_of(3)?.launch_at(&cluster.addresses()[2])?;
-        let finding = doctor.finds("certificate-rejected", summary).await?;
+        doctor.finds("certificate-rejected", summary).await?;
+        doctor.resolve("certificate-rejected", async { copy_files(&saved, &in_use) }).await?;
         third.kill()?;
-        copy_files(&saved, &in_use)?;
-        block_in_place(|| cluster.start_one(3))?;
-        clears(&doctor, &finding).await?;
     }
     Ok(())
 }
@@ -135,8 +130,11 @@ async fn full_connection_memory_is_named() -> Result<()> {
     })
     .await?;
     ensure!(finding["advice"].to_string().contains("connection-memory-bytes-max"), "{finding}");
-    drop(connections);
-    clears(&doctor, &finding).await
+    let disconnect = async {
+        connections.lock().clear();
+        Ok(())
+    };
+    doctor.resolve("connections-exhausted", disconnect).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

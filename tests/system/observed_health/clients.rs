@@ -2,14 +2,13 @@
 
 use super::{TOPIC, options, secure, start};
 use crate::fixture;
-use anyhow::Result;
-use cairn_client::{Client, NewTopic, OffsetReset, Record, Security, Tls};
-use cairn_proto::v1::{HealthReportRequest, observed_health_client::ObservedHealthClient};
-use cairn_tests::{
-    doctor::{Doctor, SteadyLoad},
-    waiting::eventually,
-    wire,
+use anyhow::{Result, ensure};
+use cairn_client::{Channel, Client, NewTopic, OffsetReset, Record, Security, Tls};
+use cairn_proto::v1::{
+    AvailabilityRequest, HealthReportRequest, observed_health_client::ObservedHealthClient,
 };
+use cairn_tests::doctor::{Doctor, SteadyLoad};
+use futures_util::TryFutureExt as _;
 use std::{fs, time::Duration};
 use tokio::{
     task::{JoinSet, block_in_place},
@@ -17,20 +16,25 @@ use tokio::{
 };
 
 const PAUSE: Duration = Duration::from_millis(200);
+const MISPLACED_PASSWORD: &str = "password-in-the-user-field";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn departed_and_slow_consumers_are_told_apart() -> Result<()> {
     let fixture = fixture()?;
-    let (cluster, doctor) = start(&fixture, &options(1)).await?;
+    let (mut cluster, doctor) = start(&fixture, &options(1)).await?;
     let client = cluster.client().await?;
     let member = |group: &str| {
         client.consumer().group(group).topics([TOPIC]).offset_reset(OffsetReset::Earliest).build()
     };
-    let _load = SteadyLoad::start(&client, TOPIC, 1, 100).await?;
-    for group in ["billing", "search"] {
+    for group in ["billing", "search", "never-joined"] {
         client.admin().set_group_offsets(group, [(TOPIC.to_owned(), 0, 0)]).await?;
     }
-    let (leaving, mut slow) = (member("billing").await?, member("search").await?);
+    // The restarted coordinator has not seen this member.
+    member("billing").await?.close().await?;
+    block_in_place(|| cluster.stop(1))?;
+    block_in_place(|| cluster.start_one(1))?;
+    let _load = SteadyLoad::start(&client, TOPIC, 1, 100).await?;
+    let mut slow = member("search").await?;
     let (mut readers, (is_slow, watched)) = (JoinSet::new(), tokio::sync::watch::channel(true));
     readers.spawn(async move {
         while slow.next_record().await.is_some() {
@@ -39,19 +43,16 @@ async fn departed_and_slow_consumers_are_told_apart() -> Result<()> {
             }
         }
     });
-    let health = ObservedHealthClient::new(wire::channel(&cluster.addresses()[0]).await?);
-    eventually("the broker has sampled the member", async || {
-        let groups = health.clone().get_health(HealthReportRequest {}).await?.into_inner().groups;
-        Ok(groups.iter().find(|group| group.name == "billing").and_then(|group| group.last_member_age_ms))
-    })
-    .await?;
-    leaving.close().await?;
 
-    doctor.run_command_of(&doctor.finds("consumer-gone", "billing").await?)?;
-    doctor.run_command_of(&doctor.finds("consumer-slow", "search").await?)?;
-    is_slow.send_replace(false);
-    let mut restarted = member("billing").await?;
-    readers.spawn(async move { while restarted.next_record().await.is_some() {} });
+    doctor.finds("consumer-gone", "billing").await?;
+    let restart = async {
+        let mut restarted = member("billing").await?;
+        readers.spawn(async move { while restarted.next_record().await.is_some() {} });
+        Ok(())
+    };
+    doctor.resolve("consumer-gone", restart).await?;
+    doctor.finds("consumer-slow", "search").await?;
+    doctor.resolve("consumer-slow", async { Ok(is_slow.send(false)?) }).await?;
     doctor.finds_nothing().await
 }
 
@@ -76,10 +77,9 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     let (mut cluster, cairn) = secure(&fixture, 1, &files)?;
     block_in_place(|| cluster.start_all())?;
     let (tls, addresses) = (Tls::trusting(&fs::read(files.join("clients/ca.pem"))?)?, cluster.addresses());
-    let login = |user: &str, password: &str| {
-        Client::builder(addresses.clone())
-            .security(Security::default().tls(tls.clone()).password(user, password))
-    };
+    let security = |user: &str, password: &str| Security::default().tls(tls.clone()).password(user, password);
+    let login =
+        |user: &str, password: &str| Client::builder(addresses.clone()).security(security(user, password));
     let root =
         login("admin", fs::read_to_string(files.join("clients/admin.password"))?.trim()).build().await?;
     let (admin, doctor) = (root.admin(), Doctor::new(cairn.clone()));
@@ -88,8 +88,8 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     for user in ["shop", "audit"] {
         admin.create_user(user, "the right password").await?;
     }
-    // The load is between 11 and 17 KB/s, depending on the size of its batches.
-    let setup = "cairn quota set --user shop producer_byte_rate=9500 && cairn acl allow shop --operation write --topic orders";
+    let setup = "cairn quota set --user shop producer_byte_rate=5500 && cairn acl allow shop --operation write --topic orders \
+        && cairn acl allow audit --operation describe --cluster";
     block_in_place(|| cairn.run_in_shell(setup))?.expect_code(0)?;
 
     let (mut tasks, audit) = (JoinSet::new(), login("audit", "the right password").build().await?);
@@ -98,22 +98,47 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
         async move { Ok(admin.describe_topic(TOPIC).await.map(drop)?) }
     });
     let mut rejected = JoinSet::new();
-    let outdated = login("audit", "an old password");
-    repeat(&mut rejected, move || {
-        let builder = outdated.clone();
-        async move { Ok(builder.build().await.map(drop)?) }
-    });
+    for user in ["audit", MISPLACED_PASSWORD] {
+        let builder = login(user, "an old password");
+        repeat(&mut rejected, move || builder.clone().build().map_ok(drop).err_into());
+    }
     repeat(&mut rejected, move || {
         let builder = root.producer();
         async move { Ok(builder.build().await?.send(Record::to("keyed").value("no key")).await?.await.map(drop)?) }
     });
-    let shop = login("shop", "the right password").build().await?;
-    let _load = SteadyLoad::start(&shop, TOPIC, 1, 100).await?;
+    let shop = login("shop", "the right password").build().await?.producer().build().await?;
+    // At most 10.1 KB/s, which the doubled quota allows.
+    repeat(&mut tasks, move || {
+        let producer = shop.clone();
+        async move {
+            sleep(PAUSE * 3).await;
+            Ok(producer.send(Record::to(TOPIC).value(vec![7; 8000])).await?.await.map(drop)?)
+        }
+    });
 
-    doctor.run_command_of(&doctor.finds("client-denied", "User:audit").await?)?;
-    doctor.run_command_of(&doctor.finds("client-rejected", "User:audit at 127.").await?)?;
-    doctor.run_command_of(&doctor.finds("client-rejected", "User:admin with client id").await?)?;
-    drop(rejected);
-    doctor.run_command_of(&doctor.finds("client-throttled", "shop").await?)?;
-    doctor.finds_nothing().await
+    doctor.finds("client-denied", "User:audit").await?;
+    doctor.finds("client-throttled", "shop").await?;
+    for client in ["User:audit at 127.", "a client at 127.", "User:admin with client id"] {
+        doctor.finds("client-rejected", client).await?;
+    }
+    check_permissions(|user| Ok(security(user, "the right password").channel(&addresses[0], "test")?))
+        .await?;
+    let stop = async {
+        rejected.abort_all();
+        doctor.resolve("client-denied", doctor.follow_advice("client-throttled")).await
+    };
+    Box::pin(doctor.resolve("client-rejected", stop)).await
+}
+
+/// `shop` may describe one of two topics, and `audit` may describe the cluster but not its quotas.
+async fn check_permissions(channel_of: impl Fn(&str) -> Result<Channel>) -> Result<()> {
+    let [mut shop, mut audit] = [channel_of("shop")?, channel_of("audit")?].map(ObservedHealthClient::new);
+    ensure!(shop.get_health(HealthReportRequest {}).await.is_err(), "shop sees other clients");
+    assert_eq!(shop.get_availability(AvailabilityRequest {}).await?.into_inner().partitions, 1);
+    let seen = format!("{:?}", audit.get_health(HealthReportRequest {}).await?.into_inner().clients);
+    ensure!(
+        seen.contains("keyed") && !seen.contains("producer_byte_rate") && !seen.contains(MISPLACED_PASSWORD),
+        "{seen}"
+    );
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! What each tool shows when two of three brokers die together, which leaves the metadata without any sign of a fault.
 
-use super::{cairn, clears, options, start};
+use super::{cairn, options, start};
 use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_tests::{http::Http, waiting::eventually};
@@ -30,6 +30,7 @@ async fn every_tool_reports_that_writes_fail_without_a_majority() -> Result<()> 
 
     shows("/metrics", &["cairn_partitions_unwritable 3\n"], "cairn_brokers_unreachable 0").await?;
     shows("/api/v1/cluster", &[r#""unwritable_partitions":3"#], r#""stale":false"#).await?;
+    shows("/api/v1/brokers", &[r#""unreachable":true"#], r#""state":"unreachable""#).await?;
     shows("/console/?diagnose=true", &[STALE, EFFECT, ">1 of 3<"], "is healthy").await?;
     shows("/console/topics", &[STALE, ">3 unwritable<"], ">healthy<").await?;
     shows("/console/topics/orders", &[STALE], ">healthy<").await?;
@@ -44,9 +45,8 @@ async fn every_tool_reports_that_writes_fail_without_a_majority() -> Result<()> 
         .await?;
     }
 
-    let finding = doctor.finds("broker-down", "broker 2 is down").await?;
-    block_in_place(|| cluster.start_all())?;
-    clears(&doctor, &finding).await?;
+    doctor.finds("broker-down", "broker 2 is down").await?;
+    doctor.resolve("broker-down", async { block_in_place(|| cluster.start_all()) }).await?;
     shows("/console/topics", &[">healthy<"], STALE).await?;
     shows("/metrics", &["cairn_partitions_unwritable 0\n"], "cairn_quorum_contact 0").await
 }

@@ -62,7 +62,7 @@ impl HealthService {
             |id: &TopicPartition| Some(format!("{}/{}", image.topic(id.topic)?.name, id.partition));
         let groups = report.groups.into_iter().map(|(name, presence)| v1::GroupPresence {
             name,
-            last_member_age_ms: presence.last_member.map(|at| milliseconds(now.since(at))),
+            last_member_age_ms: presence.empty_for(now).map(milliseconds),
             queued_partitions: presence.queued.iter().filter_map(partition_name).collect(),
         });
         Ok(Response::new(v1::HealthReport {
@@ -92,9 +92,7 @@ fn availability(found: Availability) -> v1::Availability {
     }
 }
 
-fn client_problem(
-    ((client, problem), occurrences): ((String, ClientProblem), Occurrences),
-) -> v1::ClientProblem {
+fn client_problem((client, problem, occurrences): (String, ClientProblem, Occurrences)) -> v1::ClientProblem {
     let (seconds, seconds_since_last) = (occurrences.seconds(), occurrences.seconds_since_last());
     let mut converted = v1::ClientProblem { client, seconds, seconds_since_last, ..Default::default() };
     match problem {

@@ -22,7 +22,7 @@ const REBALANCE_WINDOW: Duration = Duration::from_secs(600);
 const WORKING_WINDOW: Duration = Duration::from_secs(45);
 
 /// One sample of a group.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct GroupObservation {
     name: String,
     generation: i32,
@@ -31,6 +31,8 @@ pub(super) struct GroupObservation {
     offsets: Vec<(TopicPartition, i64, bool)>,
     /// The partitions of each member.
     assignments: Vec<Vec<TopicPartition>>,
+    /// The age of the latest commit.
+    commit_age: Option<Duration>,
 }
 
 impl GroupObservation {
@@ -39,7 +41,9 @@ impl GroupObservation {
         group: &Description,
         offsets: &CommittedOffsets,
         image: &ClusterState,
+        wall_ms: i64,
     ) -> Self {
+        let age_ms = offsets.values().map(|committed| wall_ms.saturating_sub(committed.committed_ms)).min();
         let protocol = group.protocol.as_deref().unwrap_or_default();
         let subscriptions =
             group.members.iter().filter_map(|found| topics_of(&found.member.metadata(protocol)));
@@ -57,6 +61,7 @@ impl GroupObservation {
             members: group.members.len(),
             offsets: offsets.collect(),
             assignments,
+            commit_age: age_ms.map(|age| Duration::from_millis(age.max(0).unsigned_abs())),
         }
     }
 }
@@ -113,10 +118,17 @@ pub struct GroupActivity {
 /// Whether a group's members exist and work.
 #[derive(Clone, Debug, Default)]
 pub struct Presence {
-    /// The last sample in which the group had a member.
-    pub last_member: Option<Monotonic>,
+    /// A sample's time, and how long the group had been empty then. It may have been empty since before the clock started.
+    last_member: Option<(Monotonic, Duration)>,
     /// The partitions whose offset stands still while their owner advances another.
     pub queued: Vec<TopicPartition>,
+}
+
+impl Presence {
+    /// How long ago the group last had a member, or `None` if it never had one.
+    pub fn empty_for(&self, now: Monotonic) -> Option<Duration> {
+        self.last_member.map(|(at, before)| before.saturating_add(now.since(at)))
+    }
 }
 
 impl GroupActivity {
@@ -143,9 +155,15 @@ impl GroupTracker {
     /// Records a sample of all groups and forgets the others. `is_mark` is set when the traffic window takes a mark too.
     pub(super) fn record(&mut self, now: Monotonic, observations: Vec<GroupObservation>, is_mark: bool) {
         let mut earlier = std::mem::take(&mut self.groups);
-        for GroupObservation { name, generation, members, offsets, assignments } in observations {
+        for GroupObservation { name, generation, members, offsets, assignments, commit_age } in observations {
             let mut group =
                 earlier.remove(&name).unwrap_or(GroupActivity { generation, ..GroupActivity::default() });
+            let last_member = if members > 0 || generation != group.generation {
+                Some((now, Duration::ZERO))
+            } else {
+                // A new coordinator did not see the members leave, so it uses their last commit.
+                group.presence.last_member.or(commit_age.filter(|_| generation > 0).map(|age| (now, age)))
+            };
             if generation != group.generation && members <= group.members_max {
                 group.rebalances.push_back(now);
             }
@@ -174,7 +192,6 @@ impl GroupTracker {
                 )
             };
             group.offsets = offsets.into_iter().map(advance).collect();
-            let last_member = (members > 0).then_some(now).or(group.presence.last_member);
             group.presence = Presence { last_member, queued: group.queued(assignments, now) };
             self.groups.insert(name, group);
         }
@@ -208,7 +225,8 @@ mod tests {
                 generation,
                 members,
                 offsets,
-                assignments: Vec::new(),
+                commit_age: Some(Duration::from_secs(100)),
+                ..GroupObservation::default()
             }],
             true,
         );
@@ -239,13 +257,28 @@ mod tests {
         {
             let offsets = vec![(busy, offset, true), (waiting, 0, true), (stuck, 0, true)];
             let assignments = vec![vec![busy, waiting], vec![stuck]];
-            let group =
-                GroupObservation { name: "g".into(), generation: 1, members: 2, offsets, assignments };
+            let group = GroupObservation {
+                name: "g".into(),
+                generation: 1,
+                members: 2,
+                offsets,
+                assignments,
+                commit_age: None,
+            };
             tracker.record(at(second), vec![group], true);
             assert_eq!(tracker.activity("g").presence.queued, expected, "after {second} s");
         }
-        record(&mut tracker, 55, 2, 0, 1);
-        assert_eq!(tracker.activity("g").presence.last_member, Some(at(50)));
+    }
+
+    #[test]
+    fn members_that_no_sample_saw_still_count() {
+        for (generations, expected) in [([0, 0], None), ([2, 2], Some(120)), ([2, 4], Some(15))] {
+            let mut tracker = GroupTracker::default();
+            for (second, generation) in [0, 5].into_iter().zip(generations) {
+                record(&mut tracker, second, generation, 0, 0);
+            }
+            assert_eq!(tracker.activity("g").presence.empty_for(at(20)), expected.map(Duration::from_secs));
+        }
     }
 
     #[test]

@@ -95,7 +95,7 @@ pub struct HealthReport {
     pub image: Arc<ClusterState>,
     pub availability: Availability,
     pub missing_directories: Vec<PathBuf>,
-    pub clients: Vec<((String, ClientProblem), Occurrences)>,
+    pub clients: Vec<(String, ClientProblem, Occurrences)>,
     pub groups: Vec<(String, Presence)>,
 }
 
@@ -176,7 +176,7 @@ impl Monitor {
         let (missing, availability) = tokio::join!(missing, self.broker.check_availability());
         let mut clients = security.client_problems();
         if !security.permissions(&context.principal).allows(Access::cluster(Operation::DescribeConfigs)) {
-            clients.retain(|((_, problem), _)| !matches!(problem, ClientProblem::Throttled { .. }));
+            clients.retain(|(_, problem, _)| !matches!(problem, ClientProblem::Throttled { .. }));
         }
         Ok(HealthReport {
             image,
@@ -211,7 +211,7 @@ impl Monitor {
         let (coordinator, image) = (self.broker.coordinator(), self.broker.image());
         let observe = |(name, description): (String, _)| {
             let offsets = coordinator.offsets(&name, None).ok()?;
-            Some(GroupObservation::new(name, &description, &offsets, &image))
+            Some(GroupObservation::new(name, &description, &offsets, &image, self.broker.clock().wall_ms()))
         };
         Some(coordinator.list().ok()?.into_iter().filter_map(observe).collect())
     }

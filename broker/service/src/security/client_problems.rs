@@ -4,14 +4,16 @@ use super::Security;
 use cairn_access::{Operation, QuotaEntity, QuotaKey, ResourceType};
 use std::collections::HashMap;
 
-/// Clients choose their names, so the entries are limited.
-const ENTRIES_MAX: usize = 256;
+/// Clients choose their names and what they request, so the table limits all three of its dimensions.
+const CLIENTS_MAX: usize = 128;
+const PROBLEMS_PER_CLIENT_MAX: usize = 4;
+const TEXT_CHARACTERS_MAX: usize = 400;
 const WINDOW_SECONDS: u32 = 60;
-/// Longer descriptions of a client are truncated.
-const CLIENT_CHARACTERS_MAX: usize = 300;
+/// A problem that has not recurred for this long frees its entry.
+const QUIET_SECONDS: u32 = 20;
 
 /// What happened to a client.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientProblem {
     /// The quota's value is stored as the bits of an `f64`.
     Throttled {
@@ -29,7 +31,7 @@ pub enum ClientProblem {
 }
 
 /// The seconds of the last minute in which a problem occurred.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Occurrences {
     /// Bit N stands for N seconds ago.
     bits: u64,
@@ -45,11 +47,15 @@ impl Occurrences {
     }
 }
 
-/// The recent problems of all clients. Pure.
+/// The recent problems of all clients. A full table ignores new ones, so those in it can be seen to repeat. Pure.
 #[derive(Debug, Default)]
 pub(super) struct ClientProblems {
-    entries: HashMap<(String, ClientProblem), Occurrences>,
+    clients: HashMap<String, Vec<(ClientProblem, Occurrences)>>,
     second: u64,
+}
+
+fn truncated(text: &str) -> String {
+    text.chars().take(TEXT_CHARACTERS_MAX).collect()
 }
 
 impl ClientProblems {
@@ -59,62 +65,83 @@ impl ClientProblems {
             return;
         }
         self.second = second;
-        // A full table drops the problems that occurred once, so that they cannot keep out a repeating one for a minute.
-        let seconds_min = if self.entries.len() < ENTRIES_MAX { 1 } else { 2 };
-        self.entries.retain(|_, found| {
-            found.bits = (found.bits << elapsed) & ((1 << WINDOW_SECONDS) - 1);
-            found.seconds() >= seconds_min
+        self.clients.retain(|_, problems| {
+            problems.retain_mut(|(_, found)| {
+                found.bits = (found.bits << elapsed) & ((1 << WINDOW_SECONDS) - 1);
+                found.seconds_since_last() < QUIET_SECONDS
+            });
+            !problems.is_empty()
         });
     }
 
-    fn record(&mut self, key: (String, ClientProblem), second: u64) {
+    fn record(&mut self, client: &str, mut problem: ClientProblem, second: u64) {
         self.advance(second);
-        if self.entries.len() < ENTRIES_MAX || self.entries.contains_key(&key) {
-            self.entries.entry(key).or_default().bits |= 1;
+        let client = truncated(client);
+        if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&client) {
+            return;
         }
+        // The listeners and the authorizer limit the names in the other problems.
+        if let ClientProblem::Rejected(reason) = &mut problem {
+            *reason = truncated(reason);
+        }
+        let problems = self.clients.entry(client).or_default();
+        if let Some((_, found)) = problems.iter_mut().find(|(known, _)| *known == problem) {
+            found.bits |= 1;
+        } else if problems.len() < PROBLEMS_PER_CLIENT_MAX {
+            problems.push((problem, Occurrences { bits: 1 }));
+        }
+    }
+
+    fn list(&mut self, second: u64) -> Vec<(String, ClientProblem, Occurrences)> {
+        self.advance(second);
+        let all = self.clients.iter().flat_map(|(client, problems)| {
+            problems.iter().map(move |(problem, found)| (client.clone(), problem.clone(), *found))
+        });
+        all.collect()
     }
 }
 
 impl Security {
     pub(crate) fn record_problem(&self, client: &str, problem: ClientProblem) {
-        let key = (client.chars().take(CLIENT_CHARACTERS_MAX).collect(), problem);
-        self.0.client_problems.lock().record(key, self.0.clock.now().0.as_secs());
+        self.0.client_problems.lock().record(client, problem, self.0.clock.now().0.as_secs());
     }
 
-    /// The problems of the last minute, each with a description of its client.
-    pub(crate) fn client_problems(&self) -> Vec<((String, ClientProblem), Occurrences)> {
-        let mut problems = self.0.client_problems.lock();
-        problems.advance(self.0.clock.now().0.as_secs());
-        problems.entries.clone().into_iter().collect()
+    /// The current problems, each with a description of its client.
+    pub(crate) fn client_problems(&self) -> Vec<(String, ClientProblem, Occurrences)> {
+        self.0.client_problems.lock().list(self.0.clock.now().0.as_secs())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    fn key(client: usize) -> (String, ClientProblem) {
-        (client.to_string(), ClientProblem::Rejected(String::new()))
-    }
+    use super::{ClientProblem::Rejected, *};
 
     #[test]
-    fn burst_counts_once_and_expires_after_a_minute() {
+    fn burst_counts_once_and_quiet_problem_expires() {
         let mut problems = ClientProblems::default();
-        [100, 100, 100, 130].into_iter().for_each(|second| problems.record(key(0), second));
-        for (second, expected) in [(159, Some((2, 29))), (160, Some((1, 30))), (900, None)] {
-            problems.advance(second);
-            let found = problems.entries.get(&key(0));
-            assert_eq!(found.map(|found| (found.seconds(), found.seconds_since_last())), expected);
+        for second in [100, 100, 100, 115, 130, 145] {
+            problems.record("app", Rejected(String::new()), second);
         }
+        for (second, expected) in [(159, Some((4, 14))), (160, Some((3, 15))), (165, None)] {
+            let found = problems.list(second).pop();
+            assert_eq!(found.map(|(.., found)| (found.seconds(), found.seconds_since_last())), expected);
+        }
+        assert!(problems.clients.is_empty());
     }
 
     #[test]
-    fn many_names_are_bounded_and_do_not_displace_a_repeating_problem() {
-        let mut problems = ClientProblems::default();
-        problems.record(key(0), 1);
-        (0..1000).for_each(|client| problems.record(key(client), 2));
-        assert_eq!(problems.entries.len(), ENTRIES_MAX);
-        problems.advance(3);
-        assert_eq!(problems.entries.into_keys().collect::<Vec<_>>(), [key(0)]);
+    fn full_table_is_bounded_and_still_counts_repetitions() {
+        let (mut problems, text) = (ClientProblems::default(), |number: usize| format!("{number:<500}"));
+        for second in 1..=3 {
+            for number in 0..1000 {
+                problems.record(&text(number / 5), Rejected(text(number)), second);
+            }
+        }
+        let all = problems.list(3);
+        assert_eq!(all.len(), CLIENTS_MAX * PROBLEMS_PER_CLIENT_MAX);
+        for (client, problem, found) in all {
+            assert!(matches!(problem, Rejected(reason) if reason.len() == TEXT_CHARACTERS_MAX));
+            assert_eq!((client.len(), found.seconds()), (TEXT_CHARACTERS_MAX, 3));
+        }
     }
 }

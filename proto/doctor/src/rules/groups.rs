@@ -121,7 +121,7 @@ pub(super) fn gone(snapshot: &Snapshot) -> Vec<Finding> {
         let growing: Vec<_> = group.lagging.iter().filter(is_growing).collect();
         (!growing.is_empty()).then(|| {
             let finding = Finding::new(FindingId::ConsumerGone, format!("group {:?} has no consumers, and its lag grows", group.name))
-                .evidence([format!("its last member left {} ago", format::duration(age))])
+                .evidence([format!("a member was last seen {} ago", format::duration(age))])
                 .remedy("Start its consumers; they continue at the committed offsets. Delete the group if it is no longer used.", describe_command(group));
             with_progress(finding, group, &growing, &traffic)
         })
