@@ -22,6 +22,8 @@ instances:
       # Every broker reports these for the whole cluster: aggregate them with max.
       - brokers
       - broker_fenced
+      - partitions_unwritable
+      - partitions_unreadable
       - partitions_offline
       - partitions_under_min_isr
       - partitions_under_replicated

@@ -227,6 +227,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnDiskSlow", cairn_cluster="a", instance="b1"}', value: 1}
 
+  - name: a deleted directory is not a full disk
+    interval: 1m
+    input_series:
+      - {series: 'cairn_directory_healthy{job="cairn", cairn_cluster="a", instance="b1"}', values: 0x20}
+      - {series: 'cairn_directory_free_bytes{job="cairn", cairn_cluster="a", instance="b1"}', values: 0x20}
+      - {series: 'cairn_directory_size_bytes{job="cairn", cairn_cluster="a", instance="b1"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CairnDiskFailed", cairn_cluster="a", instance="b1"}', value: 1}
+
   - name: a disk loses 0.1% of its space each minute
     interval: 1m
     input_series:

@@ -170,11 +170,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The data directory of {{ $labels.instance }} accepts no appends"
+          summary: "The data directory of {{ $labels.instance }} has failed or is missing"
           runbook: docs/operate/runbook.md#disk-failed
 
+      # A deleted directory reports a size of 0, and raises CairnDiskFailed.
       - alert: CairnDiskFull
-        expr: cairn_directory_free_bytes < 256 * 1024 * 1024
+        expr: cairn_directory_free_bytes < 256 * 1024 * 1024 unless cairn_directory_size_bytes == 0
         for: 1m
         labels:
           severity: critical
