@@ -9,6 +9,7 @@ mod connections;
 mod disks;
 mod groups;
 mod network;
+mod order;
 mod partitions;
 mod quorum_flag;
 mod security;
@@ -71,6 +72,7 @@ pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
     let is_root_cause = |finding: &&Finding| !all.iter().any(|cause| explains(cause, finding));
     let mut findings: Vec<Finding> = all.iter().filter(is_root_cause).cloned().collect();
     findings.sort_by_key(|finding| (Reverse(finding.severity), finding.id));
+    order::defer_unsafe_advice(&mut findings);
     findings
 }
 

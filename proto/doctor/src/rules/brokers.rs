@@ -100,6 +100,9 @@ pub(super) fn crash_loops(snapshot: &Snapshot) -> Vec<Finding> {
         let now = outage(snapshot, broker).map(|(state, _)| format!("it {state}"));
         let starts =
             ages.iter().rev().map(|age| format!("it started after a crash {} ago", format::duration(*age)));
+        // This finding hides `broker-down`, and with it the advice to start the broker.
+        let is_stopped = is_down(snapshot, broker) && !is_paused(snapshot, broker);
+        let start = if is_stopped { " Then start it with its data directory." } else { "" };
         let summary = format!("broker {id} has crashed {} times in ten minutes", ages.len());
         Some(
             Finding::new(FindingId::CrashLoop, summary)
@@ -107,7 +110,7 @@ pub(super) fn crash_loops(snapshot: &Snapshot) -> Vec<Finding> {
                 .evidence(now.into_iter().chain(starts))
                 .impact(format!("each crash interrupts its clients; {}", impact_of(snapshot, &[id])))
                 .remedy(
-                    "Read the end of its log before each start. If that shows nothing, check for the kernel's out-of-memory killer and for a failing liveness probe.",
+                    format!("Read the end of its log before each start. If that shows nothing, check for the kernel's out-of-memory killer and for a failing liveness probe.{start} The finding ends within ten minutes of its last start."),
                     "cairn cluster events --since 10m",
                 ),
         )

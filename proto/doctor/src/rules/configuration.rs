@@ -138,8 +138,8 @@ pub(super) fn differing_settings(snapshot: &Snapshot) -> Vec<Finding> {
                 .evidence(lines)
                 .impact(impact)
                 .remedy(
-                    "Give all brokers the same value, and restart them one at a time.",
-                    "cairn-broker --print-config",
+                    "Give all brokers the same value, and restart them one at a time. Run the command after each restart.",
+                    "cairn cluster health --wait 10m",
                 ),
         );
     }

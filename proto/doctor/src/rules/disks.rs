@@ -59,13 +59,16 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
         let about =
             |kind, state| Finding::new(kind, format!("the disk of broker {id} {state}")).brokers([id]);
         if !disk.failure.is_empty() {
+            // This finding hides those about free space.
+            let space =
+                if disk.is_full || disk.free_bytes < FREE_BYTES_LOW { " and free space on it" } else { "" };
             findings.push(
                 about(FindingId::DiskFailed, "has failed")
                     .evidence([disk.failure.clone(), usage(&disk)])
                     .impact(failure_impact(snapshot, id))
                     .remedy(
-                        "Check the disk on that host, then restart the broker with the same directory. Use an empty one only if the disk is lost.",
-                        "dmesg --level=err,warn",
+                        format!("Check the disk on that host (`sudo dmesg`){space}, then restart the broker with the same directory. Use an empty one only if the disk is lost."),
+                        "cairn cluster health --wait 10m",
                     ),
             );
         }
@@ -147,7 +150,7 @@ fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
                 "the broker has found {count} since it started, the last one {age} ago; none remains"
             )])
             .impact("none now, but the disk may be failing")
-            .remedy("Check the disk. If corruption recurs, replace the broker or the disk (docs/operate/operations.md).", command)
+            .remedy("Check the disk. If corruption recurs, replace the broker or the disk (docs/operate/operations.md). The warning ends after ten minutes.", command)
     })
 }
 
@@ -171,7 +174,7 @@ pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
                 .impact("writes with acks=all wait for this disk in every partition that has an in-sync replica on it")
                 .remedy(
                     format!("Look for a failing disk, throttling or another program's I/O on that host. To replace the broker, start one with a new id, and then run `cairn cluster decommission {id}`."),
-                    "iostat -x 5",
+                    "iostat -x 1 5",
                 )
         })
     };

@@ -27,7 +27,7 @@ fn failure((from, probe): &Link<'_>) -> String {
 /// A command that tests a TCP connection to `HOST:PORT`.
 fn connect_command(address: &str) -> String {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    format!("nc -vz {} {}", shell_word(host.trim_matches(['[', ']'])), shell_word(port))
+    format!("nc -vz -w 5 {} {}", shell_word(host.trim_matches(['[', ']'])), shell_word(port))
 }
 
 fn touches((from, probe): &Link<'_>, id: u32) -> bool {
@@ -209,7 +209,7 @@ pub(super) fn clock_skew(snapshot: &Snapshot) -> Vec<Finding> {
                 .brokers([id])
                 .evidence([format!("it differs from the median by {skew} ms, measured to within {error} ms")])
                 .impact("its append timestamps, time-based retention and event times are off by that much; replication is not affected")
-                .remedy("Restore time synchronization on that host.", "timedatectl status"),
+                .remedy("Compare that host's time with the others, and restore its time synchronization. With systemd, `timedatectl` shows its state.", "date -u"),
         );
     }
     findings

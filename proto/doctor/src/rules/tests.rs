@@ -255,7 +255,10 @@ fn failed_probes_are_attributed_to_a_link_an_address_or_a_broker() {
         cluster.lose_quorum();
     });
     let hidden = check(&["address-unreachable 2"], |cluster| cluster.hide(2));
-    assert_eq!((hidden[0].severity, hidden[0].command.as_str()), (Severity::Warning, "nc -vz host2 9095"));
+    assert_eq!(
+        (hidden[0].severity, hidden[0].command.as_str()),
+        (Severity::Warning, "nc -vz -w 5 host2 9095")
+    );
     check(&["address-unreachable 2"], |cluster| _ = cluster.responders.insert("host2:9095".into(), 1));
 }
 
