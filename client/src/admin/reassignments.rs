@@ -161,8 +161,8 @@ impl Admin {
     /// Starts draining a broker so that it can be removed, or cancels the drain if `drain` is false. Returns the
     /// progress.
     ///
-    /// The cluster reassigns all of a draining broker's replicas and places no new ones on it. It rejects a drain that could
-    /// not finish, and then changes nothing.
+    /// The cluster reassigns all of a draining broker's replicas and places no new ones on it. If a replica could not move, the
+    /// drain does not start: all partitions count as `stuck`, and `refused` lists the causes.
     ///
     /// # Errors
     /// See [`AdminError`].

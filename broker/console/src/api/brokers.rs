@@ -54,6 +54,8 @@ pub(super) struct Drain {
     remaining_partitions: u64,
     /// Why some of them cannot move; at most 100.
     problems: Vec<String>,
+    /// Whether the broker is draining. A drain that could not move every replica does not start.
+    draining: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
@@ -141,13 +143,14 @@ pub(super) async fn remove_broker(caller: Caller, Path(broker_id): Path<u32>) ->
 ///
 /// Repeat the request to get the progress.
 #[utoipa::path(put, path = "/brokers/{broker}/drain",
-    responses((status = 200, description = "The broker is draining.", body = Drain)))]
+    responses((status = 200, description = "The state of the drain.", body = Drain)))]
 pub(super) async fn drain_broker(caller: Caller, Path(broker_id): Path<u32>) -> Result<Json<Drain>> {
     caller.require_broker(broker_id)?;
     let drain = caller.call(DRAIN_BROKER, v1::DrainBrokerRequest { broker_id, cancel: false }).await?;
     let problems =
         drain.refused.iter().map(|stuck| format!("{}/{}: {}", stuck.topic, stuck.partition, stuck.message));
-    Ok(Json(Drain { remaining_partitions: drain.moving, problems: problems.collect() }))
+    let draining = drain.message.is_empty();
+    Ok(Json(Drain { remaining_partitions: drain.moving, problems: problems.collect(), draining }))
 }
 
 /// Stop draining a broker

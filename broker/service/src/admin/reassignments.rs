@@ -72,6 +72,9 @@ pub struct DrainProgress {
     pub stuck: u64,
     /// The first 100 stuck partitions, each with the reason.
     pub reasons: Vec<(String, PartitionIndex, Reason)>,
+    /// Whether the drain did not start because of `reasons`. All remaining partitions then count as stuck, which ends a
+    /// client's wait.
+    pub is_rejected: bool,
 }
 
 /// Maximum number of stuck partitions that are listed by name.
@@ -168,10 +171,10 @@ impl Broker {
     }
 
     /// Starts draining a broker and returns the progress. With `draining` false, stops draining and leaves the
-    /// remaining replicas in place.
+    /// remaining replicas in place. A drain that could not move every replica changes nothing.
     ///
     /// # Errors
-    /// The broker does not exist, the drain could not finish, or the proposal failed.
+    /// The broker does not exist, the cluster needs it for other replicas, or the proposal failed.
     pub async fn drain(
         &self,
         context: &Context,
@@ -184,15 +187,24 @@ impl Broker {
         if !is_applied(&self.metadata().image()) {
             let command = Command::RetireBroker { broker, retiring: draining };
             let audit = Audit::begin(if draining { "drain_broker" } else { "cancel_drain" }).broker(broker);
+            let mut rejected = None;
             let change = async {
-                if draining && check_drain(&self.metadata().image(), broker).is_err() {
+                if draining && !matches!(check_drain(&self.metadata().image(), broker), Ok(None)) {
                     // The image may be stale. It has caught up once this no-op is applied.
                     self.metadata().propose(Command::AllocateProducerIds { count: 0 }).await?;
-                    check_drain(&self.metadata().image(), broker)?;
+                    rejected = check_drain(&self.metadata().image(), broker)?;
+                }
+                if rejected.is_some() {
+                    // Only the audit event gets this error. The caller gets the partitions.
+                    return Err(drain_rejection(broker, "some of its replicas cannot move").into());
                 }
                 self.metadata().propose(command).await
             };
-            with_timeout(timeout, audit.run(change)).await.ok_or(TopicError::TimedOut)??;
+            let result = with_timeout(timeout, audit.run(change)).await;
+            if let Some(progress) = rejected {
+                return Ok(progress);
+            }
+            result.ok_or(TopicError::TimedOut)??;
         }
         Ok(drain_progress(&self.metadata().image(), broker))
     }
@@ -281,29 +293,32 @@ fn check_no_data_loss(record: &PartitionRecord, target: &BrokerSet) -> Result<()
     )))
 }
 
-/// Tries a drain on a copy of the image. Rejects it if it could not finish, or would block another broker's drain.
-fn check_drain(image: &ClusterState, broker: BrokerId) -> Result<(), Rejection> {
+/// Tries a drain on a copy of the image. Returns the progress to report instead of starting it, if a replica could not move.
+/// Fails if new topics or another broker's drain need the broker.
+fn check_drain(image: &ClusterState, broker: BrokerId) -> Result<Option<DrainProgress>, Rejection> {
+    if image.broker(broker).is_some_and(|record| record.retiring) {
+        return Ok(None);
+    }
     let mut trial = image.clone();
     trial.apply(image.index.next(), &Command::RetireBroker { broker, retiring: true })?;
-    let reject = |cause: String| {
-        Err(Rejection::Invalid(format!("broker {broker} cannot be drained, so nothing was changed: {cause}")))
-    };
-    if trial.brokers.values().all(|record| record.retiring) {
-        return reject("it is the last broker. Add a broker first.".into());
+    let progress = drain_progress(&trial, broker);
+    if progress.stuck > 0 {
+        return Ok(Some(DrainProgress { stuck: progress.remaining, is_rejected: true, ..progress }));
     }
-    if let Some((topic, partition, reason)) = drain_progress(&trial, broker).reasons.first() {
-        return reject(match reason {
-            Reason::NoDrainTarget { .. } => format!(
-                "no other broker can take its replica of {topic}/{partition}. Add or start a broker, free disk space, or lower the topic's replication factor."
-            ),
-            _ => format!("{topic}/{partition}: {reason}. {}", reason.advice()),
-        });
+    if trial.brokers.values().all(|record| record.retiring) {
+        return Err(drain_rejection(broker, "it is the last broker"));
     }
     let mut draining = image.brokers.iter().filter(|(_, record)| record.retiring).map(|(other, _)| *other);
     match draining.find(|other| drain_progress(&trial, *other).stuck > drain_progress(image, *other).stuck) {
-        Some(other) => reject(format!("the drain of broker {other} needs it. Add a broker first.")),
-        None => Ok(()),
+        Some(other) => Err(drain_rejection(broker, &format!("the drain of broker {other} needs it"))),
+        None => Ok(None),
     }
+}
+
+fn drain_rejection(broker: BrokerId, cause: &str) -> Rejection {
+    Rejection::Invalid(format!(
+        "broker {broker} cannot be drained, because {cause}: add or start a broker first"
+    ))
 }
 
 fn drain_progress(image: &ClusterState, broker: BrokerId) -> DrainProgress {

@@ -7,7 +7,7 @@ use crate::listener::{
 use cairn_base::ids::{BrokerId, PartitionIndex};
 use cairn_metadata::{BrokerSet, Reason};
 use cairn_proto::v1::{self, ErrorCode};
-use cairn_service::{Context, Placement, Reassignment, TopicError};
+use cairn_service::{Context, DrainProgress, Placement, Reassignment, TopicError};
 use std::sync::Arc;
 
 pub(super) fn broker_ids(brokers: &BrokerSet) -> Vec<u32> {
@@ -80,28 +80,38 @@ impl Services {
         request: &v1::DrainBrokerRequest,
     ) -> v1::DrainBrokerResponse {
         let v1::DrainBrokerRequest { broker_id, cancel } = *request;
-        let stuck = |(topic, partition, reason): (String, PartitionIndex, Reason)| v1::ReassignmentOutcome {
-            topic,
-            partition: partition.get(),
-            error: match reason {
-                Reason::NoDrainTarget { .. } => ErrorCode::InvalidReplicationFactor,
-                _ => ErrorCode::NotEnoughReplicas,
-            }
-            .into(),
-            message: format!("{reason}. {}", reason.advice()),
-            replicas: Vec::new(),
-        };
         match self.broker.drain(context, BrokerId(broker_id), !cancel).await {
-            Ok(progress) => {
-                let (error, message) = success();
-                let refused = progress.reasons.into_iter().map(stuck).collect();
-                let (moving, stuck) = (progress.remaining, progress.stuck);
-                v1::DrainBrokerResponse { error, message, moving, refused, stuck }
-            }
+            Ok(progress) => drain_response(progress),
             Err(failure) => {
                 let (error, message) = failure.code_and_message();
                 v1::DrainBrokerResponse { error, message, ..v1::DrainBrokerResponse::default() }
             }
         }
     }
+}
+
+fn drain_response(progress: DrainProgress) -> v1::DrainBrokerResponse {
+    const REJECTED: &str = "the drain did not start";
+    let DrainProgress { remaining, stuck, reasons, is_rejected } = progress;
+    let outcome = |(topic, partition, reason): (String, PartitionIndex, Reason)| v1::ReassignmentOutcome {
+        topic,
+        partition: partition.get(),
+        error: match reason {
+            Reason::NoDrainTarget { .. } => ErrorCode::InvalidReplicationFactor,
+            _ => ErrorCode::NotEnoughReplicas,
+        }
+        .into(),
+        message: match reason {
+            Reason::NoDrainTarget { .. } if is_rejected => format!(
+                "{REJECTED}: no other broker can take its replica. Add or start a broker, free disk space, or lower the topic's replication factor."
+            ),
+            _ if is_rejected => format!("{REJECTED}: {reason}. {}", reason.advice()),
+            _ => format!("{reason}. {}", reason.advice()),
+        },
+        replicas: Vec::new(),
+    };
+    let (error, no_message) = success();
+    let message = if is_rejected { REJECTED.into() } else { no_message };
+    let refused = reasons.into_iter().map(outcome).collect();
+    v1::DrainBrokerResponse { error, message, moving: remaining, refused, stuck }
 }

@@ -148,11 +148,11 @@ fn drain_needs_a_running_spare_broker_that_no_other_drain_needs() {
     let mut state = three_brokers();
     apply(&mut state, &Command::RegisterBroker(registration(4)));
     fence(&mut state, 3);
-    let rejected = check_drain(&state, BrokerId(3)).expect_err("broker 4 is still fenced").to_string();
-    assert!(rejected.contains("no other broker can take its replica of t/0"), "{rejected}");
+    let rejected = check_drain(&state, BrokerId(3)).unwrap().expect("broker 4 is still fenced");
+    assert!(matches!(rejected.reasons.as_slice(), [(_, _, Reason::NoDrainTarget { .. })]), "{rejected:?}");
     let epoch = epoch(&state, 4);
     apply(&mut state, &Command::UnfenceBroker { broker: BrokerId(4), epoch });
-    check_drain(&state, BrokerId(3)).expect("broker 4 can take the replica");
+    assert!(check_drain(&state, BrokerId(3)).unwrap().is_none(), "broker 4 can take the replica");
     apply(&mut state, &Command::RetireBroker { broker: BrokerId(3), retiring: true });
     let rejected = check_drain(&state, BrokerId(4)).expect_err("it is the only target").to_string();
     assert!(rejected.contains("the drain of broker 3 needs it"), "{rejected}");

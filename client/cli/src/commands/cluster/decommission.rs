@@ -69,6 +69,9 @@ pub(super) async fn run(broker: u32, if_exists: bool, session: &Session) -> Resu
                 report(format!("moving all replicas off broker {broker}"));
                 let progress =
                     with_retries(session, async |admin| admin.drain_broker(broker, true).await).await?;
+                if found.is_some_and(|found| !found.draining) {
+                    drain::cancel_if_stuck(broker, &progress, session).await?.map_or(Ok(()), Err)?;
+                }
                 drain::wait(broker, progress, session).await?;
                 Ok(())
             }

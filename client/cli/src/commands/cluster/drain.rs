@@ -9,7 +9,7 @@ use crate::support::{
     session::Session,
     table,
 };
-use cairn_client::DrainProgress;
+use cairn_client::{BrokerStatus, DrainProgress};
 use clap::Args;
 use serde_json::json;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) struct DrainArgs {
 /// Starts or cancels the drain and, unless `--no-wait` is set, waits for it to finish.
 pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failure> {
     let broker = args.number;
-    require_known(broker, session).await?;
+    let before = require_known(broker, session).await?;
     // Not retried: without a quorum, a single attempt already takes a long time to fail.
     let progress = session.client.admin().drain_broker(broker, !args.cancel).await?;
     let first = progress.held;
@@ -43,6 +43,17 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
         return session
             .output
             .print(&value, || format!("cancelled the drain: broker {broker} keeps {}\n", partitions(first)));
+    }
+    if !before.draining
+        && let Some(failure) = cancel_if_stuck(broker, &progress, session).await?
+    {
+        if !args.no_wait {
+            return Err(failure);
+        }
+        // The exit code of --no-wait does not depend on whether the replicas can move.
+        let message = table::printable(&failure.message);
+        let value = json!({ "broker": broker, "state": "in use", "partitions": first, "message": message });
+        return session.output.print(&value, || format!("broker {broker} stays in use: {message}\n"));
     }
     let left = if args.no_wait { first } else { wait(broker, progress, session).await.map(|()| 0)? };
     let state = if left == 0 { "drained" } else { "draining" };
@@ -57,12 +68,26 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     })
 }
 
+/// Returns the reason if a drain that was just requested cannot finish, and ensures that it is not in effect. A current
+/// broker has not started such a drain, but an older one has.
+pub(super) async fn cancel_if_stuck(
+    broker: u32,
+    progress: &DrainProgress,
+    session: &Session,
+) -> Result<Option<Failure>, Failure> {
+    if progress.stuck == 0 {
+        return Ok(None);
+    }
+    with_retries(session, async |admin| admin.drain_broker(broker, false).await).await?;
+    Ok(Some(stuck_partitions(progress).advise(format!("broker {broker} stays in use"))))
+}
+
 /// Waits until the draining broker holds no replicas, with a progress bar. Fails if the drain is stuck.
 pub(super) async fn wait(broker: u32, mut progress: DrainProgress, session: &Session) -> Result<(), Failure> {
     let first = progress.held;
     let bar = Progress::partitions(first);
     while progress.held > 0 {
-        if let Some(failure) = stall_failure(&progress) {
+        if let Some(failure) = stall_failure(broker, &progress) {
             return Err(failure);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -73,21 +98,27 @@ pub(super) async fn wait(broker: u32, mut progress: DrainProgress, session: &Ses
 }
 
 /// Returns a failure if all partitions that remain on the broker are stuck.
-fn stall_failure(progress: &DrainProgress) -> Option<Failure> {
+fn stall_failure(broker: u32, progress: &DrainProgress) -> Option<Failure> {
     if progress.held == 0 || progress.held > progress.stuck {
         return None;
     }
-    let failure = rejection_failure(&progress.refused)
-        .unwrap_or_else(|| Failure::failed("some partitions cannot be moved"));
-    let advice = format!("{} cannot be moved at present", partitions(progress.held));
-    Some(failure.advise(advice).detail("partitions", progress.held))
+    Some(stuck_partitions(progress).advise(format!(
+        "{} cannot be moved at present\nthe drain stays in effect; to end it, run: cairn cluster drain {broker} --cancel",
+        partitions(progress.held)
+    )))
 }
 
-/// Fails unless the cluster has a broker with this ID.
-pub(super) async fn require_known(broker: u32, session: &Session) -> Result<(), Failure> {
+fn stuck_partitions(progress: &DrainProgress) -> Failure {
+    rejection_failure(&progress.refused)
+        .unwrap_or_else(|| Failure::failed("some partitions cannot be moved"))
+        .detail("partitions", progress.held)
+}
+
+/// Returns the status of the broker with this ID, or fails if the cluster has none.
+pub(super) async fn require_known(broker: u32, session: &Session) -> Result<BrokerStatus, Failure> {
     let status = session.client.admin().cluster_status().await?;
-    if status.brokers.iter().any(|known| known.broker_id == broker) {
-        return Ok(());
+    if let Some(found) = status.brokers.into_iter().find(|known| known.broker_id == broker) {
+        return Ok(found);
     }
     let message = format!("broker {broker} does not exist");
     Err(Failure::new(Exit::NotFound, message).advise("list brokers with: cairn cluster status"))
@@ -108,9 +139,9 @@ mod tests {
         let outcome =
             PartitionOutcome { topic: "t".into(), partition: 0, brokers: vec![], refused: rejected };
         let progress = |held, stuck| DrainProgress { held, stuck, refused: vec![outcome.clone(); 100] };
-        assert!(stall_failure(&DrainProgress::default()).is_none(), "the drain is complete");
-        assert!(stall_failure(&progress(151, 150)).is_none(), "one partition can still move");
-        let failure = stall_failure(&progress(150, 150)).unwrap();
+        assert!(stall_failure(3, &DrainProgress::default()).is_none(), "the drain is complete");
+        assert!(stall_failure(3, &progress(151, 150)).is_none(), "one partition can still move");
+        let failure = stall_failure(3, &progress(150, 150)).unwrap();
         assert!(failure.text().contains("\n  150 partitions cannot be moved"), "{}", failure.text());
         assert_eq!(failure.details["partitions"], 150);
     }
