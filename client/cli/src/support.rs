@@ -16,7 +16,6 @@ pub(crate) mod kafka_port;
 pub(crate) mod lines;
 pub(crate) mod output;
 pub(crate) mod position;
-pub(crate) mod preflight;
 pub(crate) mod producer_args;
 pub(crate) mod progress;
 pub(crate) mod prompt;

@@ -107,7 +107,6 @@ fn partition_held_only_by_a_dead_broker_is_reported_and_restarts_empty_elsewhere
         let rejected = cli1.run(command.split(' '))?.expect_code(1)?;
         ensure!(rejected.errors.contains("no leader: everything"), "{command}: {}", rejected.errors);
     }
-    json(&cli1, "topic reassign t --replicas 1 --no-wait")?;
     json(&cli1, "topic elect-leaders t --partition 0 --unclean --replica 1 --accept-data-loss")?;
     let drained = json(&cli1, "cluster drain 3")?;
     ensure!(drained["state"] == "drained", "{drained}");

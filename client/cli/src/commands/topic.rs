@@ -11,7 +11,7 @@ pub(crate) mod throttles;
 use crate::support::{
     exit::Exit,
     failure::Failure,
-    preflight, prompt,
+    prompt,
     session::Session,
     table::{self, Align, Table},
     values::key_value,
@@ -292,7 +292,6 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {
     let (name, partition) = (&args.name, args.partition);
     let before = (args.before >= 0).then_some(args.before);
-    preflight::require_leaders(session, name, &[partition]).await?;
     let start = session.client.admin().delete_records(name, partition, before).await?;
     let value = json!({ "topic": name, "partition": partition, "log_start_offset": start });
     if start < args.before {

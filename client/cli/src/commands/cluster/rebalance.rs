@@ -3,7 +3,6 @@
 
 use crate::support::{
     failure::Failure,
-    preflight,
     progress::Progress,
     reassignment::{list, with_retries},
     session::Session,
@@ -25,7 +24,7 @@ pub(crate) struct RebalanceArgs {
     /// Show the planned moves and each broker's load before and after them, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Return once the rebalance has started instead of waiting for it to finish; also accept one that must wait for a broker
+    /// Return once the rebalance has started instead of waiting for it to finish
     #[arg(long)]
     no_wait: bool,
     /// Cancel the rebalance in progress; moves that have started still complete
@@ -48,9 +47,6 @@ pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), F
         admin.cancel_rebalance().await?;
         return output.print(&json!({ "state": "cancelled" }), || "no further moves will start\n".into());
     }
-    if !args.no_wait {
-        Box::pin(require_running_brokers(session)).await?;
-    }
     let started = admin.start_rebalance().await?;
     if args.no_wait {
         let text = || "the rebalance has started; check progress with: cairn cluster balancer\n".into();
@@ -69,18 +65,6 @@ pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), F
         let moves = table::counted(status.moves_done, "move");
         format!("{}\nthe rebalance finished after {moves}\n", brokers_text(&brokers, |broker| broker.before))
     })
-}
-
-/// Fails if a broker that holds replicas is down, which would pause the rebalance indefinitely.
-async fn require_running_brokers(session: &Session) -> Result<(), Failure> {
-    preflight::check(async || {
-        let brokers = session.client.admin().cluster_status().await?.brokers;
-        Ok(brokers.iter().find(|broker| broker.fenced && broker.replicas > 0).map(|broker| {
-            Failure::failed(format!("cannot rebalance while broker {} is down", broker.broker_id))
-                .advise("start or replace it, or add --no-wait to queue the rebalance")
-        }))
-    })
-    .await
 }
 
 /// Waits until the rebalance that was requested at metadata index `started` has ended.

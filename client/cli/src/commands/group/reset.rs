@@ -4,7 +4,7 @@
 use crate::support::{
     exit::Exit,
     failure::Failure,
-    position, preflight,
+    position,
     session::Session,
     table::{self, Align, Table},
     values,
@@ -119,7 +119,6 @@ async fn look_up<'a>(
 ) -> Result<Vec<PartitionOffsets<'a>>, Failure> {
     let count = session.describe(topic, args.partition).await?.summary.partitions;
     let partitions: Vec<u32> = args.partition.map_or_else(|| (0..count).collect(), |only| vec![only]);
-    preflight::require_leaders(session, topic, args.partition.as_slice()).await?;
     let lookup = async |at| {
         let results = session.client.admin().list_offsets(topic, &partitions, at).await?;
         Ok::<Vec<Option<i64>>, Failure>(results.into_iter().map(|result| result.offset).collect())

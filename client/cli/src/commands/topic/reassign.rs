@@ -3,14 +3,11 @@
 
 use crate::support::{
     failure::Failure,
-    preflight,
     reassignment::{self, wait_until_reassigned},
     session::Session,
     table,
 };
-use cairn_client::{
-    BrokerStatus, PartitionDescription, PartitionOutcome, Placement, PlacementLimits, Reassignment,
-};
+use cairn_client::{PartitionDescription, PartitionOutcome, Placement, PlacementLimits, Reassignment};
 use clap::{Args, value_parser};
 use serde_json::json;
 
@@ -34,7 +31,7 @@ pub(crate) struct ReassignArgs {
     /// Cancel reassignments in progress and restore the previous replicas
     #[arg(long, conflicts_with_all = ["replicas", "among", "replication_factor"])]
     cancel: bool,
-    /// Return once the reassignments have started instead of waiting for them to finish; also accept ones that must wait for a broker or a leader
+    /// Return once the reassignments have started instead of waiting for them to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -54,9 +51,6 @@ pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Fa
             .map(|outcome| outcome.partition)
             .collect(),
     };
-    if !args.no_wait && !args.cancel {
-        Box::pin(check_can_finish(args, &description.partitions, session)).await?;
-    }
     let to = match (args.cancel, args.replicas.is_empty()) {
         (true, _) => Placement::AsBefore,
         (false, true) => Placement::Automatic,
@@ -71,6 +65,7 @@ pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Fa
     let is_done = args.no_wait || args.cancel;
     let mut not_moved = None;
     if !is_done {
+        Box::pin(warn_of_stopped_targets(&description.partitions, &outcomes, session)).await;
         let misplaced = wait_until_reassigned(session, &args.name, &outcomes).await?;
         outcomes.retain(|outcome| !misplaced.iter().any(|(partition, _)| *partition == outcome.partition));
         not_moved = reassignment::misplaced_failure(&args.name, &misplaced);
@@ -79,49 +74,24 @@ pub(super) async fn run(args: &ReassignArgs, session: &Session) -> Result<(), Fa
     rejection.or(not_moved).map_or(Ok(()), Err)
 }
 
-/// Fails if a selected partition has no leader to copy from, or needs a new replica on a broker that is down.
-async fn check_can_finish(
-    args: &ReassignArgs,
-    partitions: &[PartitionDescription],
+/// Names the brokers that are down and get a new replica, because the reassignment waits for them.
+async fn warn_of_stopped_targets(
+    before: &[PartitionDescription],
+    outcomes: &[PartitionOutcome],
     session: &Session,
-) -> Result<(), Failure> {
-    preflight::require_leaders(session, &args.name, &args.partition).await?;
-    preflight::check(async || {
-        let brokers = session.client.admin().cluster_status().await?.brokers;
-        let mut selected = partitions
-            .iter()
-            .filter(|found| args.partition.is_empty() || args.partition.contains(&found.partition));
-        Ok(selected.find_map(|found| {
-            let (broker, name, partition) =
-                (stopped_target(args, found, &brokers)?, &args.name, found.partition);
-            let failure =
-                Failure::failed(format!("broker {broker} is down and cannot copy {name}/{partition}"));
-            Some(failure.advise("start it, choose other brokers, or add --no-wait to queue the reassignment"))
-        }))
-    })
-    .await
-}
-
-/// Returns a stopped broker that would get a new replica of the partition.
-fn stopped_target(
-    args: &ReassignArgs,
-    partition: &PartitionDescription,
-    brokers: &[BrokerStatus],
-) -> Option<u32> {
-    let is_candidate = |broker: &&BrokerStatus| match args.replicas.is_empty() {
-        true => !broker.draining && (args.among.is_empty() || args.among.contains(&broker.broker_id)),
-        false => args.replicas.contains(&broker.broker_id),
-    };
-    let (stopped, usable): (Vec<&BrokerStatus>, Vec<_>) = brokers
-        .iter()
-        .filter(is_candidate)
-        .partition(|broker| broker.fenced && !partition.replicas.contains(&broker.broker_id));
-    let wanted = match args.replication_factor {
-        Some(factor) => factor as usize,
-        None if args.replicas.is_empty() => partition.replicas.len().saturating_sub(partition.adding.len()),
-        None => args.replicas.len(),
-    };
-    stopped.first().filter(|_| usable.len() < wanted).map(|broker| broker.broker_id)
+) {
+    let Ok(status) = session.client.admin().cluster_status().await else { return };
+    for id in status.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.broker_id) {
+        let adds_broker = |outcome: &PartitionOutcome| {
+            outcome.brokers.contains(&id)
+                && before.get(outcome.partition as usize).is_some_and(|found| !found.replicas.contains(&id))
+        };
+        if outcomes.iter().any(adds_broker) {
+            session.output.print_note(&format!(
+                "warning: broker {id} is down, and the reassignment waits for it; --cancel restores the previous replicas"
+            ));
+        }
+    }
 }
 
 fn print(args: &ReassignArgs, session: &Session, outcomes: &[PartitionOutcome]) -> Result<(), Failure> {
