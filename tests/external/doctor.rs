@@ -1,10 +1,12 @@
-//! Injects the faults that need a history or outside programs, checks that `cairn doctor` names each cause first, and
-//! prints the time to detection. `.ci/extended doctor` runs these tests.
+//! Injects the faults that need a history or outside programs, checks that `cairn doctor` names each cause first, prints
+//! the time to detection, and follows the advice. `.ci/extended doctor` runs these tests.
+
+mod hosts;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumerBuilder, NewTopic, OffsetReset, Record};
 use cairn_tests::{
-    cluster::{Cluster, ClusterOptions, Host},
+    cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
     doctor::{Doctor, SteadyLoad},
     fixture::Fixture,
@@ -12,9 +14,7 @@ use cairn_tests::{
     sandbox,
 };
 use std::{
-    convert::Infallible,
     fs,
-    io::Write as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -34,7 +34,8 @@ struct Scenario {
     cluster: Cluster,
     client: Client,
     doctor: Doctor,
-    _fixture: Fixture,
+    cairn: CommandLine,
+    fixture: Fixture,
 }
 
 /// A program from the directory that `CAIRN_BIN` names, or else from this build.
@@ -57,8 +58,11 @@ impl Scenario {
             .admin()
             .create_topic(NewTopic::named(TOPIC).partitions(PARTITIONS).replication_factor(3))
             .await?;
-        let doctor = Doctor::new(CommandLine::new(cairn, cluster.addresses().join(",")));
-        Ok(Self { cluster, client, doctor, _fixture: fixture })
+        let cairn = CommandLine::new(cairn, cluster.addresses().join(","));
+        let doctor = Doctor::new(cairn.clone());
+        // Brokers on their own hosts listen beyond loopback with --insecure.
+        let doctor = if options.hosts { doctor.ignoring("open-listener") } else { doctor };
+        Ok(Self { cluster, client, doctor, cairn, fixture })
     }
 
     /// Restarts broker 3 cleanly with a changed command, which its next start no longer has.
@@ -70,19 +74,8 @@ impl Scenario {
         self.cluster.set_command(3, usual)
     }
 
-    /// Keeps `fault` running until the doctor names it first.
-    async fn names_first_during(
-        &self,
-        id: &str,
-        brokers: &[u8],
-        fault: impl Future<Output = Result<Infallible>> + Send + 'static,
-    ) -> Result<()> {
-        let mut task = JoinSet::new();
-        task.spawn(fault);
-        tokio::select! {
-            found = self.doctor.names_first(id, brokers) => found.map(drop),
-            Some(ended) = task.join_next() => match ended?? {},
-        }
+    fn run(&self, line: &str) -> Result<()> {
+        block_in_place(|| self.cairn.run_in_shell(line))?.expect_code(0).context(line.to_owned()).map(drop)
     }
 
     fn member(&self, group: &str) -> GroupConsumerBuilder {
@@ -121,60 +114,19 @@ impl Drop for SlowSyncs {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by .ci/extended doctor"]
-async fn host_network_and_space_faults() -> Result<()> {
-    if !sandbox::enter()? {
-        return Ok(());
-    }
-    let mut scenario =
-        Scenario::start(&ClusterOptions { hosts: true, disk_bytes: Some(192 << 20), ..options() }).await?;
-    // These brokers listen beyond loopback with --insecure.
-    scenario.doctor = scenario.doctor.ignoring("open-listener");
-    scenario.doctor.names_first("disk-low", &[1]).await?;
-    scenario.doctor = scenario.doctor.ignoring("disk-low");
-    let Scenario { cluster, doctor, .. } = &scenario;
-    doctor.finds_nothing().await?;
-
-    cluster.pause(3, true)?;
-    doctor.names_first("broker-down", &[3]).await?;
-    cluster.pause(3, false)?;
-    doctor.finds_nothing().await?;
-    cluster.set_link_up(2, false)?;
-    doctor.names_first("broker-down", &[2]).await?;
-    cluster.set_link_up(2, true)?;
-    doctor.finds_nothing().await?;
-
-    // Packets are dropped in one direction only.
-    cluster.set_reachable(Host::Broker(1), Host::Broker(2), false)?;
-    doctor.names_first("link-down", &[1, 2]).await?;
-    cluster.set_reachable(Host::Broker(1), Host::Broker(3), false)?;
-    doctor.names_first("link-down", &[1]).await?;
-    [2, 3].into_iter().try_for_each(|to| cluster.set_reachable(Host::Broker(1), Host::Broker(to), true))?;
-    doctor.finds_nothing().await?;
-
-    let mut leak = fs::File::create(cluster.data(3)?.with_file_name("leak"))?;
-    let leaking = async move {
-        loop {
-            leak.write_all(&vec![1; 1 << 20])?;
-            sleep(Duration::from_secs(1)).await;
-        }
-    };
-    scenario.names_first_during("disk-filling", &[3], leaking).await?;
-    cluster.fill_disk(3)?;
-    doctor.names_first("disk-full", &[3]).await.map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by .ci/extended doctor"]
 async fn skewed_clock_and_older_version() -> Result<()> {
     let release = PathBuf::from(std::env::var("CAIRN_LEVEL_1_BIN").context("CAIRN_LEVEL_1_BIN is not set")?);
     let mut scenario = Scenario::start(&options().argument("--feature-level-max", "1")).await?;
+    let (doctor, skew) = (scenario.doctor.clone(), scenario.fixture.path().join("skew"));
+    fs::write(&skew, "+30")?;
     scenario.restart(|command| {
         command
             .environment("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
-            .environment("FAKETIME", "+30")
+            .environment("FAKETIME_TIMESTAMP_FILE", &skew.to_string_lossy())
             .environment("FAKETIME_DONT_FAKE_MONOTONIC", "1")
     })?;
-    scenario.doctor.names_first("clock-skew", &[3]).await?;
+    doctor.names_first("clock-skew", &[3]).await?;
+    doctor.resolve("clock-skew", async { Ok(fs::write(&skew, "+0")?) }).await?;
 
     // The release does not know the flag that holds the level, so it needs a command of its own.
     let hosts: Vec<String> =
@@ -182,12 +134,15 @@ async fn skewed_clock_and_older_version() -> Result<()> {
     let older = BrokerCommand::new(release.join("cairn-broker"), scenario.cluster.data(3)?)
         .internal_address(format!("{}:9096", hosts[2]))
         .expecting_warning(r#""level":"WARN""#);
-    scenario.restart(|_| older.argument("--broker-id").argument("3"))?;
+    let older = older.argument("--broker-id").argument("3");
+    scenario.restart(|_| older.clone())?;
     let findings = scenario.doctor.names_first("mixed-versions", &[3]).await?;
     ensure!(
         findings.len() == 1,
         "a broker without the Diagnostics service is otherwise healthy: {findings:?}"
     );
+    doctor.resolve("mixed-versions", async { scenario.restart(|command| command) }).await?;
+    scenario.restart(|_| older)?;
     scenario.cluster.kill(3)?;
     scenario.doctor.names_first("broker-down", &[3]).await.map(drop)
 }
@@ -202,18 +157,32 @@ async fn client_faults() -> Result<()> {
     admin.set_group_offsets("stuck", [(TOPIC.to_owned(), 0, 0)]).await?;
     let stuck = scenario.member("stuck").manual_commit().build().await?;
     doctor.names_first("consumer-stalled", &[]).await?;
-    stuck.close().await?;
+    let mut readers = JoinSet::new();
+    let skip_the_record = async {
+        stuck.close().await?;
+        scenario.run("cairn group reset-offsets stuck --topic orders --partition 0 --to +1")?;
+        let mut consumer = scenario.member("stuck").build().await?;
+        readers.spawn(async move { while consumer.next_record().await.is_some() {} });
+        Ok(())
+    };
+    doctor.resolve("consumer-stalled", skip_the_record).await?;
 
-    let restarting_client = client.clone();
-    let restarting = async move {
+    let (restarting_client, mut restarting) = (client.clone(), JoinSet::<Result<()>>::new());
+    restarting.spawn(async move {
         loop {
             let consumer = member(&restarting_client, "flapping").build().await?;
             sleep(Duration::from_secs(2)).await;
             consumer.close().await?;
         }
+    });
+    doctor.names_first("rebalance-storm", &[]).await?;
+    let stop_restarting = async {
+        restarting.shutdown().await;
+        let mut consumer = scenario.member("flapping").build().await?;
+        readers.spawn(async move { while consumer.next_record().await.is_some() {} });
+        Ok(())
     };
-    scenario.names_first_during("rebalance-storm", &[], restarting).await?;
-    let doctor = doctor.clone().ignoring("rebalance-storm");
+    doctor.resolve("rebalance-storm", stop_restarting).await?;
 
     admin.create_topic(NewTopic::named("brief").config("retention.ms", "3600000")).await?;
     let written_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 3_000_000;
@@ -226,10 +195,21 @@ async fn client_faults() -> Result<()> {
         .await?;
     admin.set_group_offsets("absent", [("brief".to_owned(), 0, 0)]).await?;
     doctor.names_first("retention-risk", &[]).await?;
-    admin.delete_group("absent").await?;
+    doctor
+        .resolve("retention-risk", async {
+            scenario.run("cairn topic alter brief --config retention.ms=86400000")
+        })
+        .await?;
 
-    let _one_key = SteadyLoad::start(client, TOPIC, 1, 3000).await?;
-    doctor.names_first("hot-partition", &[]).await.map(drop)
+    let all_keys = SteadyLoad::start(client, TOPIC, PARTITIONS, 0).await?;
+    let one_key = SteadyLoad::start(client, TOPIC, 1, 3000).await?;
+    doctor.names_first("hot-partition", &[]).await?;
+    let spread = async {
+        drop(one_key);
+        all_keys.set_rate(3000);
+        Ok(())
+    };
+    doctor.resolve("hot-partition", spread).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -258,19 +238,27 @@ async fn healthy_load_then_anomalies_and_a_slow_disk() -> Result<()> {
 
     load.set_rate(100);
     doctor.names_first("traffic-drop", &[]).await?;
-    load.set_rate(1000);
+    let resume = async {
+        load.set_rate(1000);
+        Ok(())
+    };
+    doctor.resolve("traffic-drop", resume).await?;
     doctor.finds_nothing().await?;
 
-    let mut slowed =
+    let slowed =
         [1, 2, 3].map(|id| SlowSyncs::attach(cluster, id)).into_iter().collect::<Result<Vec<_>>>()?;
     doctor.names_first("latency-rise", &[1, 2, 3]).await?;
-    slowed.clear();
+    let restore_speed = async |slowed: Vec<SlowSyncs>| {
+        drop(slowed);
+        anyhow::Ok(())
+    };
+    doctor.resolve("latency-rise", restore_speed(slowed)).await?;
     doctor.finds_nothing().await?;
     sleep(Duration::from_secs(40)).await;
-    let _slowed = SlowSyncs::attach(cluster, 2)?;
+    let slowed = SlowSyncs::attach(cluster, 2)?;
     let findings = doctor.names_first("disk-slow", &[2]).await?;
     ensure!(findings.len() == 1, "a slow disk explains the latency: {findings:?}");
-    Ok(())
+    doctor.resolve("disk-slow", restore_speed(vec![slowed])).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

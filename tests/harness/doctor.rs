@@ -1,10 +1,12 @@
 //! Runs `cairn doctor` until it reports what a test expects, and provides the steady load that it examines.
 
-use crate::{command_line::CommandLine, process::BrokerProcess};
+use crate::{command_line::CommandLine, process::BrokerProcess, tree};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, Record};
 use serde_json::Value;
 use std::{
+    fs,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -118,7 +120,16 @@ impl Doctor {
     ///
     /// # Errors
     /// The command or the action failed, or the finding did not appear or clear in time.
-    pub async fn resolve(&self, id: &str, action: impl Future<Output = Result<()>>) -> Result<()> {
+    pub fn resolve(
+        &self,
+        id: &str,
+        action: impl Future<Output = Result<()>>,
+    ) -> impl Future<Output = Result<()>> {
+        // Without the box, each nested call doubles the size of the future.
+        self.resolve_boxed(id, Box::pin(action))
+    }
+
+    async fn resolve_boxed(&self, id: &str, action: impl Future<Output = Result<()>>) -> Result<()> {
         let has_id = |finding: &Value| finding["id"] == id;
         let before = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
         let finding = before.iter().find(|finding| has_id(finding)).context("no finding")?;
@@ -179,6 +190,35 @@ impl Doctor {
             sleep(self.timeout / POLLS_MAX).await;
         }
     }
+}
+
+/// The byte that fills the records of [`write_segments`].
+const FILLER: u8 = 7;
+
+/// Writes 240 KB to partition 0 of `topic`.
+///
+/// # Errors
+/// A write failed.
+pub async fn write_segments(client: &Client, topic: &'static str) -> Result<()> {
+    let producer = client.producer().build().await?;
+    for _ in 0..8 {
+        producer.send(Record::to(topic).partition(0).value(vec![FILLER; 30_000])).await?.await?;
+    }
+    Ok(())
+}
+
+/// Flips a bit in the first record of [`write_segments`], which a clean shutdown must have flushed.
+///
+/// # Errors
+/// No segment in the directory has that record.
+pub fn corrupt_segment(data_directory: &Path) -> Result<()> {
+    let records = data_directory.join("data");
+    let is_filled = |file: &PathBuf| {
+        file.extension().is_some_and(|kind| kind == "log")
+            && fs::read(file).is_ok_and(|bytes| bytes.get(1000) == Some(&FILLER))
+    };
+    let segment = tree::files(&records)?.into_iter().map(|file| records.join(file)).find(is_filled);
+    tree::flip_bit(&segment.context("a segment")?, 1000, 3)
 }
 
 /// Produces records of 100 bytes at an adjustable rate until it is dropped.

@@ -1,5 +1,7 @@
-//! Injects the faults that `cairn doctor` finds at once, and checks that it names each cause first. The faults that need
-//! a history or outside programs are in `tests/external/doctor.rs`.
+//! Injects the faults that `cairn doctor` finds at once, checks that it names each cause first, and follows its advice. The
+//! faults and commands that need a history or outside programs are in `tests/external/doctor.rs`.
+
+mod coverage;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
@@ -13,8 +15,9 @@ use cairn_sim::faulty_disk::{Fault, FaultKind, FaultyDisk};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
-    doctor::{Doctor, SteadyLoad},
+    doctor::{Doctor, SteadyLoad, corrupt_segment, write_segments},
     fixture::Fixture,
+    process::BrokerProcess,
     relay::Relay,
     tree,
     waiting::eventually,
@@ -57,6 +60,27 @@ fn restart_with(cluster: &mut Cluster, flag: &str, value: &str) -> Result<()> {
     cluster.set_command(3, usual)
 }
 
+/// Starts broker 4, and waits until broker 1 knows that it runs.
+async fn add_broker(fixture: &Fixture, cluster: &Cluster) -> Result<BrokerProcess> {
+    let addresses = cluster.addresses();
+    let voters: Vec<_> =
+        (1..).zip(&addresses).map(|(id, at)| format!("{id}@{}", at.replace(":9095", ":9096"))).collect();
+    let command =
+        fixture.small_broker().argument("--broker-id=4").argument(format!("--quorum={}", voters.join(",")));
+    let broker = block_in_place(|| command.expecting_warning(r#""level":"WARN""#).start())?;
+    let admin = Client::connect(&addresses[0]).await?.admin();
+    eventually("broker 4 runs", async || {
+        let brokers = admin.cluster_status().await?.brokers;
+        Ok(brokers.iter().any(|broker| broker.broker_id == 4 && !broker.fenced).then_some(()))
+    })
+    .await?;
+    Ok(broker)
+}
+
+fn run(cairn: &CommandLine, line: &str) -> Result<()> {
+    block_in_place(|| cairn.run_in_shell(line))?.expect_code(0).context(line.to_owned()).map(drop)
+}
+
 /// Checks the status line and the exit code of `--output nagios`.
 fn check_nagios(cairn: &CommandLine, code: i32, start: &str) -> Result<()> {
     let output = cairn.run(["doctor", "--output", "nagios"])?.expect_code(code)?;
@@ -80,21 +104,25 @@ async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<(
     drop(load);
 
     admin.create_topic(NewTopic::named("scratch").replication_factor(1)).await?;
-    let findings = doctor.names_first("single-replica", &[]).await?;
+    doctor.names_first("single-replica", &[]).await?;
     check_nagios(&cairn, 1, "CAIRN WARNING - single-replica: ")?;
     doctor.clone().ignoring("single-replica").finds_nothing().await?;
-    cairn.run(findings[0]["command"].as_str().context("a command")?.split(' ').skip(1))?.expect_code(0)?;
+    restart_with(&mut cluster, "--default-partitions", "7")?;
+    let findings = doctor.names_first("settings-differ", &[3]).await?;
+    assert_eq!(findings[0]["evidence"][0], "default-partitions is 1 on brokers 1, 2, and 7 on broker 3");
+    resolve_mistakes_after_a_dead_broker(&mut cluster, &doctor).await?;
     doctor.finds_nothing().await?;
     cairn.run(["topic", "reassign", "scratch", "--partition", "0", "--replicas", "1,2"])?.expect_code(0)?;
     doctor.names_first("single-rack", &[]).await?;
     admin.delete_topic("scratch").await?;
     admin.create_topic(NewTopic::named("large").config("retention.bytes", (1_u64 << 60).to_string())).await?;
     doctor.names_first("retention-exceeds-disk", &[1, 2, 3]).await?;
-    admin.delete_topic("large").await?;
+    doctor
+        .resolve("retention-exceeds-disk", async {
+            run(&cairn, "cairn topic alter large --config retention.bytes=1000000")
+        })
+        .await?;
 
-    restart_with(&mut cluster, "--default-partitions", "7")?;
-    let findings = doctor.names_first("settings-differ", &[3]).await?;
-    assert_eq!(findings[0]["evidence"][0], "default-partitions is 1 on brokers 1, 2, and 7 on broker 3");
     let closed_port = cluster.addresses()[2].replace(":9095", ":9099");
     for flag in ["--advertise-kafka", "--advertise-grpc"] {
         restart_with(&mut cluster, flag, &closed_port)?;
@@ -111,6 +139,27 @@ async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<(
     let findings = doctor.names_first("address-unreachable", &[3]).await?;
     ensure!(findings[0]["advice"].to_string().contains("--advertise-internal"), "{findings:?}");
     Ok(())
+}
+
+/// With broker 2 dead, a restart of broker 3 would stop the quorum, and a topic could not get three replicas.
+async fn resolve_mistakes_after_a_dead_broker(cluster: &mut Cluster, doctor: &Doctor) -> Result<()> {
+    cluster.kill(2)?;
+    eventually("the advice names the dead broker", async || {
+        let findings = doctor.findings()?;
+        let deferred = findings
+            .iter()
+            .filter(|found| found["advice"].to_string().contains("Resolve broker-down on broker 2"));
+        ensure!(
+            deferred.map(|found| &found["id"]).collect::<Vec<_>>() == ["settings-differ", "single-replica"],
+            "{findings:?}"
+        );
+        Ok(Some(()))
+    })
+    .await?;
+    doctor.resolve("broker-down", async { block_in_place(|| cluster.start_one(2)) }).await?;
+    let restart = async { block_in_place(|| cluster.stop(3).and_then(|()| cluster.start_one(3))) };
+    doctor.resolve("settings-differ", restart).await?;
+    doctor.follow_advice("single-replica").await
 }
 
 async fn check_bundle(client: &Client, cairn: &CommandLine, directory: &Path) -> Result<()> {
@@ -146,10 +195,7 @@ async fn dead_corrupt_and_crashing_brokers_are_named_first() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, client, cairn) = start(&fixture).await?;
     let doctor = Doctor::new(cairn.clone());
-    let producer = client.producer().build().await?;
-    for _ in 0..8 {
-        producer.send(Record::to(TOPIC).partition(0).value(vec![7; 30_000])).await?.await?;
-    }
+    write_segments(&client, TOPIC).await?;
     doctor.finds_nothing().await?;
 
     cluster.kill(3)?;
@@ -162,13 +208,7 @@ async fn dead_corrupt_and_crashing_brokers_are_named_first() -> Result<()> {
     doctor.finds_nothing().await?;
 
     block_in_place(|| cluster.stop(2))?;
-    let records = cluster.data(2)?.join("data");
-    let is_filled = |file: &std::path::PathBuf| {
-        file.extension().is_some_and(|kind| kind == "log")
-            && fs::read(file).is_ok_and(|bytes| bytes.get(1000) == Some(&7))
-    };
-    let segment = tree::files(&records)?.into_iter().map(|file| records.join(file)).find(is_filled);
-    tree::flip_bit(&segment.context("a segment")?, 1000, 3)?;
+    corrupt_segment(&cluster.data(2)?)?;
     block_in_place(|| cluster.start_one(2))?;
     doctor.names_first("disk-corrupt", &[2]).await?;
 
@@ -184,27 +224,47 @@ async fn dead_corrupt_and_crashing_brokers_are_named_first() -> Result<()> {
         let findings = doctor.findings()?;
         let ids: Vec<_> = findings.iter().map(|finding| &finding["id"]).collect();
         ensure!(ids == ["crash-loop", "broker-down"], "{findings:?}");
+        ensure!(findings[0]["advice"].to_string().contains("start it"), "{findings:?}");
+        doctor.run_command_of(&findings[0])?;
         Ok(findings[1]["impact"].to_string().contains("quorum has no leader").then_some(()))
     })
     .await?;
     cluster.kill(1)?;
     doctor.names_first("cluster-unreachable", &[]).await?;
-    check_nagios(&cairn, 2, "CAIRN CRITICAL - cluster-unreachable")
+    check_nagios(&cairn, 2, "CAIRN CRITICAL - cluster-unreachable")?;
+    let doctor = doctor.ignoring("crash-loop");
+    doctor.resolve("cluster-unreachable", async { block_in_place(|| cluster.start_all()) }).await?;
+    replace_dead_broker(&fixture, &mut cluster, &doctor).await
+}
+
+/// Follows the advice for a broker that cannot return.
+async fn replace_dead_broker(fixture: &Fixture, cluster: &mut Cluster, doctor: &Doctor) -> Result<()> {
+    cluster.kill(2)?;
+    let command = eventually("the advice to replace it", async || {
+        let advice = doctor.finds("broker-down", "broker 2 is down").await?["advice"].to_string();
+        Ok(advice.split('`').nth(1).map(str::to_owned))
+    })
+    .await?;
+    let _new = add_broker(fixture, cluster).await?;
+    doctor.resolve("broker-down", async { run(&cairn(&cluster.addresses()[0]), &command) }).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_and_failed_disks_are_named_first() -> Result<()> {
+    // The cluster only reserves an address, which the embedded broker keeps across its restart.
+    let fixture = fixture()?;
+    let reservation = Cluster::stopped(&fixture, &ClusterOptions::of(1))?;
+    let address = reservation.addresses().remove(0);
     let (disk, free_port) = (FaultyDisk::new(1), || Listen::At("127.0.0.1:0".into()));
     let config = Config {
         data_dir: "/cairn".into(),
-        listen_grpc: free_port(),
+        listen_grpc: Listen::At(address.clone()),
         listen_kafka: free_port(),
         listen_internal: free_port(),
         listen_http: free_port(),
         ..Config::default()
     };
-    let node = Node::start_on(disk.shared(), config).await?;
-    let address = node.grpc_address().context("it listens")?.to_string();
+    let node = Node::start_on(disk.shared(), config.clone()).await?;
     let doctor = Doctor::new(cairn(&address));
     Client::connect(&address).await?.admin().create_topic(NewTopic::named(TOPIC)).await?;
     doctor.finds_nothing().await?;
@@ -227,7 +287,21 @@ async fn full_and_failed_disks_are_named_first() -> Result<()> {
     disk.set_fault(None);
     let findings = doctor.names_first("disk-failed", &[1]).await?;
     ensure!(findings[0]["evidence"].to_string().contains("injected EIO"), "{findings:?}");
-    Ok(())
+
+    disk.set_capacity(Some(disk.used_bytes()));
+    eventually("the advice covers both faults", async || {
+        Ok(doctor.finds("disk-failed", "").await?["advice"].to_string().contains("free space").then_some(()))
+    })
+    .await?;
+    let mut restarted = None;
+    let free_and_restart = async {
+        disk.set_capacity(None);
+        ensure!(node.shutdown().await.is_err(), "a failed directory has no clean shutdown");
+        restarted = Some(Node::start_on(disk.shared(), config).await?);
+        Ok(())
+    };
+    doctor.resolve("disk-failed", free_and_restart).await?;
+    Ok(restarted.context("no restart")?.shutdown().await?)
 }
 
 #[test]

@@ -3,7 +3,10 @@
 use super::{Directory, Secured, cairn};
 use anyhow::{Context as _, Result, ensure};
 use cairn_security::authority::{Authority, Purpose};
-use cairn_tests::command_line::{CommandOutput, finish};
+use cairn_tests::{
+    command_line::{CommandOutput, finish},
+    doctor::Doctor,
+};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -91,14 +94,15 @@ fn init_writes_private_files_and_never_overwrites() -> Result<()> {
     cairn("").run(["security", "init", "unused", "--hosts", "a:9092"])?.expect_code(2).map(drop)
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_warns_of_an_expiring_certificate_and_needs_a_login() -> Result<()> {
     let (now, authority) = (UNIX_EPOCH.elapsed()?.as_secs(), Authority::new("own", 0..u32::MAX.into())?);
     let brief = authority.issue("cairn-broker", Purpose::Broker, 0..now + 10 * 86_400 + 3600)?;
     let secured = Secured::start_with(|command, files| {
         fs::write(files.0.join("broker-1/internal.pem"), &brief.certificate)?;
         fs::write(files.0.join("broker-1/internal.key"), &brief.key)?;
-        Ok(command)
+        // The broker may read the files between the two writes of the renewal.
+        Ok(command.expecting_warning("previous certificates"))
     });
     let secured = secured.await?;
     let report = as_admin(&secured.files, secured.broker.grpc_address(), &["doctor", "--output", "json"])?
@@ -110,7 +114,17 @@ async fn doctor_warns_of_an_expiring_certificate_and_needs_a_login() -> Result<(
         .run(["doctor", "--ca-file", &ca.to_string_lossy()])?
         .expect_code(1)?;
     ensure!(anonymous.errors.contains("needs credentials"), "{anonymous:?}");
-    Ok(())
+
+    let admin = cairn(secured.broker.grpc_address())
+        .with_variable("CAIRN_CA_FILE", ca)
+        .with_variable("CAIRN_USERNAME", "admin")
+        .with_variable("CAIRN_PASSWORD", secured.files.admin_password()?);
+    let renew = async {
+        let renewed = authority.issue("cairn-broker", Purpose::Broker, 0..now + 365 * 86_400)?;
+        fs::write(secured.files.0.join("broker-1/internal.pem"), &renewed.certificate)?;
+        Ok(fs::write(secured.files.0.join("broker-1/internal.key"), &renewed.key)?)
+    };
+    Doctor::new(admin).resolve("certificate-expiring", renew).await
 }
 
 #[test]

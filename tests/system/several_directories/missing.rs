@@ -7,6 +7,7 @@ use cairn_client::{Client, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::{CommandLine, CommandOutput},
+    doctor::Doctor,
     fixture::{Fixture, stop_cleanly},
     process::BrokerProcess,
     reading::read_all,
@@ -144,12 +145,17 @@ async fn sole_replicas_of_a_lost_directory_restart_empty_only_with_consent() -> 
     disks.offline(&["cluster", "declare-lost", text(&disks.extra)?])?.expect_code(1)?;
     let placed = directories(broker.kafka_address(), "t").await?;
     assert_eq!(placed.last(), Some(&(true, BTreeSet::new())));
-    for partition in 0..PARTITIONS {
-        let elect =
-            format!("topic elect-leaders t --partition {partition} --unclean --replica 1 --accept-data-loss");
-        let code = i32::from(!disks.on_extra.contains(&partition));
-        disks.fixture.cairn(&broker).run(elect.split(' '))?.expect_code(code)?;
-    }
+    let elect_all = async {
+        for partition in 0..PARTITIONS {
+            let elect = format!(
+                "topic elect-leaders t --partition {partition} --unclean --replica 1 --accept-data-loss"
+            );
+            let code = i32::from(!disks.on_extra.contains(&partition));
+            disks.fixture.cairn(&broker).run(elect.split(' '))?.expect_code(code)?;
+        }
+        Ok(())
+    };
+    Doctor::new(disks.fixture.cairn(&broker)).resolve("partitions-offline", elect_all).await?;
     write(&Client::connect(broker.grpc_address()).await?, "t", disks.on_extra.clone()).await?;
     broker.kill()?;
     // The consent does not extend to the records written since.

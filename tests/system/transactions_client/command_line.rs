@@ -113,7 +113,7 @@ async fn doctor_names_a_long_transaction_and_the_command_that_ends_it() -> Resul
     assert!(finding["summary"].as_str().unwrap().contains("\"stuck\""), "{finding}");
     let evidence = finding["evidence"].to_string();
     assert!(evidence.contains("out/0 at offset 0") && evidence.contains("out/1 at offset 0"), "{finding}");
-    scenario.cairn(finding["command"].as_str().unwrap().strip_prefix("cairn ").unwrap(), 0)?;
+    doctor.follow_advice("long-transaction").await?;
     expect_committed(&scenario.client, &[]).await?;
     assert_eq!(long()?, None);
     Ok(())
