@@ -1,5 +1,11 @@
 //! Compares a broker's `--quorum` with its cluster, for the broker and the doctor.
 
+/// Returns the id and the address of each voter in a valid `--quorum`.
+pub fn entries(flag: &str) -> impl Iterator<Item = (u32, &str)> {
+    let pairs = flag.split(',').filter_map(|voter| voter.trim().split_once('@'));
+    pairs.filter_map(|(id, address)| Some((id.parse().ok()?, address)))
+}
+
 /// Whether most of the `listed` brokers are unknown to the cluster. A list that is only out of date, as after the replacement
 /// of a voter, is no contradiction. Returns `false` while the voters are unknown.
 #[must_use]

@@ -1,8 +1,10 @@
 //! The `ObservedHealth` service: which reads and writes fail, and which clients have problems.
 
 use super::{Services, call::rejection_status, diagnostics::milliseconds, service_macro::grpc_service};
+use crate::peers::GrpcTransport;
 use cairn_access::EntityName;
 use cairn_base::ids::{BrokerId, TopicPartition};
+use cairn_metadata::ClusterState;
 use cairn_proto::v1::{
     self,
     observed_health_server::{ObservedHealth, ObservedHealthServer},
@@ -12,23 +14,28 @@ use cairn_service::{
     diagnostics::Monitor,
     security::{ClientProblem, Occurrences},
 };
+use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 /// Any client may request the availability, which visits every partition on a blocking thread. Further requests wait.
 const CONCURRENT_REQUESTS_MAX: usize = 4;
+/// Each probe of a voter opens a connection.
+const CONCURRENT_PROBES_MAX: usize = 16;
 
 /// The state of the service.
 pub(super) struct HealthService {
     services: Services,
     monitor: Monitor,
     requests: Semaphore,
+    probes: Semaphore,
 }
 
 /// Creates the service.
 pub(super) fn server(services: &Services, monitor: Monitor) -> ObservedHealthServer<HealthService> {
     let requests = Semaphore::new(CONCURRENT_REQUESTS_MAX);
-    ObservedHealthServer::new(HealthService { services: services.clone(), monitor, requests })
+    let probes = Semaphore::new(CONCURRENT_PROBES_MAX);
+    ObservedHealthServer::new(HealthService { services: services.clone(), monitor, requests, probes })
         .max_decoding_message_size(super::SMALL_REQUEST_BYTES_MAX)
 }
 
@@ -56,7 +63,10 @@ impl HealthService {
         request: Request<v1::HealthReportRequest>,
     ) -> Result<Response<v1::HealthReport>, Status> {
         let context = self.services.call_context(&request);
-        let report = self.monitor.health(&context).await.map_err(|rejection| rejection_status(&rejection))?;
+        let image = self.monitor.image(&context).map_err(|rejection| rejection_status(&rejection))?;
+        let (report, foreign_voters) =
+            tokio::join!(self.monitor.health(&context), self.foreign_voters(&image));
+        let report = report.map_err(|rejection| rejection_status(&rejection))?;
         let (now, image) = (self.services.broker.clock().now(), report.image);
         let partition_name =
             |id: &TopicPartition| Some(format!("{}/{}", image.topic(id.topic)?.name, id.partition));
@@ -74,7 +84,21 @@ impl HealthService {
                 .collect(),
             clients: report.clients.into_iter().map(client_problem).collect(),
             groups: groups.collect(),
+            foreign_voters,
         }))
+    }
+
+    /// Returns the ids in `--quorum` at whose address a broker of another cluster responds.
+    async fn foreign_voters(&self, image: &ClusterState) -> Vec<u32> {
+        let broker = &self.services.broker;
+        let probes = self.monitor.unregistered_voters(image).into_iter().map(|peer| async move {
+            let _permit = self.probes.acquire().await;
+            let probed = GrpcTransport::probe(&peer, broker.security().certificates(), broker.clock()).await;
+            probed
+                .is_err_and(|error| error == cairn_proto::identity::OTHER_CLUSTER)
+                .then_some(peer.broker.get())
+        });
+        join_all(probes).await.into_iter().flatten().collect()
     }
 }
 

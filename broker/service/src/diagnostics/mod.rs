@@ -26,6 +26,7 @@ use cairn_base::{
     ids::{TopicId, TopicPartition},
 };
 use cairn_metadata::ClusterState;
+use cairn_quorum::PeerAddress;
 use cairn_replication::{ReplicasStatus, Traffic};
 use groups::{GroupObservation, GroupTracker};
 use history::{Gauges, History};
@@ -185,6 +186,22 @@ impl Monitor {
             clients,
             groups: self.state.lock().groups.presences(),
         })
+    }
+
+    /// Returns the voters in `--quorum` that have not registered their listed address in this cluster.
+    pub fn unregistered_voters(&self, image: &ClusterState) -> Vec<PeerAddress> {
+        let flag = self.broker.settings().iter().filter(|setting| setting.name == "quorum");
+        let listed = flag.flat_map(|setting| cairn_values::quorum::entries(&setting.value));
+        listed
+            .map(|(id, address)| PeerAddress {
+                address: address.into(),
+                broker: cairn_base::ids::BrokerId(id),
+                cluster: image.cluster,
+            })
+            .filter(|peer| {
+                PeerAddress::of(image, peer.broker).is_none_or(|known| known.address != peer.address)
+            })
+            .collect()
     }
 
     /// Takes one sample. Queries the file system.

@@ -12,9 +12,13 @@ pub(super) fn mismatch(snapshot: &Snapshot) -> Vec<Finding> {
         view.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.broker_id).collect();
     let registered: Vec<u32> = view.brokers.iter().map(|broker| broker.broker_id).collect();
     let evidence = |report: &BrokerReport| {
+        let health = snapshot.brokers.get(&report.broker_id).and_then(|broker| broker.health.as_ref());
+        if let Some(health) = health.filter(|health| !health.foreign_voters.is_empty()) {
+            let (id, foreign) = (report.broker_id, broker_list(&health.foreign_voters));
+            return Some((id, format!("the --quorum of broker {id} leads to another cluster for {foreign}")));
+        }
         let flag = report.settings.get("quorum").filter(|_| report.cluster_id == view.cluster_id)?;
-        let listed: Vec<u32> =
-            flag.split(',').filter_map(|voter| voter.trim().split_once('@')?.0.parse().ok()).collect();
+        let listed: Vec<u32> = cairn_values::quorum::entries(flag).map(|(id, _)| id).collect();
         cairn_values::quorum::contradicts(&listed, &voters, &registered)
             .then(|| (report.broker_id, format!("broker {} has --quorum {flag}", report.broker_id)))
     };
