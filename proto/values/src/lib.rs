@@ -9,6 +9,7 @@ pub mod format;
 mod position;
 pub mod quorum;
 pub mod reset;
+pub mod setting;
 mod size;
 pub mod text;
 mod time;

@@ -5,13 +5,16 @@
 mod crashes;
 mod groups;
 mod history;
+mod lag_history;
 mod placement;
+mod topics;
 mod traffic;
 
 pub use crashes::recent_crashes;
 pub use groups::{GroupActivity, Presence};
 pub use history::Sample;
 pub use placement::{Shortage, TopicPlacement, shortages};
+pub use topics::TopicShare;
 pub use traffic::Produced;
 
 use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, PartitionLag, with_timeout};
@@ -30,6 +33,7 @@ use cairn_quorum::PeerAddress;
 use cairn_replication::{ReplicasStatus, Traffic};
 use groups::{GroupObservation, GroupTracker};
 use history::{Gauges, History};
+use lag_history::LagHistory;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::spawn_blocking;
@@ -52,6 +56,7 @@ pub struct Monitor {
 #[derive(Debug, Default)]
 struct State {
     history: History,
+    lags: LagHistory,
     traffic: TrafficWindow,
     groups: GroupTracker,
     /// The number of corrupt ranges found since startup, and when that number last changed.
@@ -117,6 +122,8 @@ impl Monitor {
                 let partitions = || groups.iter().flat_map(|group| &group.partitions);
                 lag = partitions().map(PartitionLag::records).fold(0, u64::saturating_add);
                 skips = partitions().count() / OFFSETS_PER_SAMPLE;
+                let (state, now) = (Arc::clone(&self.state), self.broker.clock().now());
+                let _ = spawn_blocking(move || state.lock().lags.record(now, groups)).await;
             }
             let monitor = self.clone();
             // The task fails only when the runtime shuts down.
@@ -129,6 +136,17 @@ impl Monitor {
     pub fn last_hour(&self, context: &Context) -> Result<Vec<Sample>, AdmissionError> {
         self.broker.admission().admit(context, Access::cluster(Operation::Describe))?;
         Ok(self.state.lock().history.last_hour())
+    }
+
+    /// Returns a group's recent lag in the topics that the caller may describe, oldest first.
+    pub fn lag_history(
+        &self,
+        context: &Context,
+        group: &str,
+    ) -> Result<Vec<(Monotonic, Option<u64>)>, AdmissionError> {
+        self.broker.admission().admit(context, Access::group(Operation::Describe, group))?;
+        let view = self.broker.view(context)?;
+        Ok(self.state.lock().lags.of(group, |topic| view.visible_topic_by_id(topic).is_some()))
     }
 
     /// Returns the image that a report would be based on.
