@@ -4,6 +4,7 @@ mod administration;
 mod limits;
 mod pages;
 mod records;
+mod usage;
 
 use anyhow::Result;
 use cairn_tests::{

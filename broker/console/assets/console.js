@@ -2,11 +2,11 @@
 
 import { startForms } from "./forms.js";
 import { startLiveUpdates } from "./live.js";
-import { startTail } from "./tail.js";
+import { startRecords } from "./records.js";
 
 startForms();
 startLiveUpdates();
-startTail();
+startRecords();
 
 // The last step of single sign-on. Replacing the page keeps the Back button from repeating it.
 const link = document.querySelector("[data-follow]");

@@ -60,7 +60,7 @@ function collect(form, field) {
 }
 
 /** @param {string} message */
-function toast(message) {
+export function toast(message) {
   const element = document.getElementById("toast");
   if (!element) return;
   element.textContent = message;
@@ -87,6 +87,9 @@ async function send(form) {
     throw new Error("The broker did not respond. The change may or may not have been made.");
   });
   if (!response.ok) throw new Error((await response.json()).detail);
+  // A drain that cannot work does not start, but its status is 200.
+  const result = await response.json().catch(() => null);
+  if (result?.draining === false) throw new Error(`The drain did not start. ${result.problems[0] ?? ""}`);
   if (document.querySelector("#tail[aria-pressed=true]") && builder === "record") {
     form.closest("dialog")?.close();
     return toast(done);

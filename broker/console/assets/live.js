@@ -1,17 +1,21 @@
-// Keeps the elements with `data-live` up to date, and applies searches while the user types. A value of `data-live` is the URL
-// to request in place of the page's own.
+// Keeps the elements with `data-live` up to date, and applies searches while the user types. A value of `data-live` has
+// parameters to add to the page's URL.
 
 const REFRESH_MS = 3000;
+/** A page counts as out of date once a refresh has taken this long. */
+const SLOW_MS = 10_000;
 const TYPING_PAUSE_MS = 200;
 
 /** Counts refreshes, so that a slow response cannot replace a newer one. */
 let latest = 0;
+/** Ends the refreshes, because the doctor reports a client that repeats a denied request. */
+let isDenied = false;
 
 /**
  * Shows why the page is out of date, or hides the notice.
  * @param {string} problem
  */
-export function reportConnection(problem) {
+function reportConnection(problem) {
   const notice = document.getElementById("connection");
   if (!notice) return;
   notice.hidden = !problem;
@@ -61,20 +65,36 @@ function replace(region, fresh) {
   for (const [index, element] of fresh.querySelectorAll(".scroll").entries()) element.scrollLeft = scrolled[index] ?? 0;
 }
 
+/**
+ * The URL to refresh from. A page without live regions refreshes only its notice about stale data.
+ * @returns {string}
+ */
+function source() {
+  const live = document.querySelector("[data-live]");
+  if (!live) return document.getElementById("stale")?.dataset.source ?? "";
+  const url = new URL(location.href);
+  for (const [name, value] of new URLSearchParams(live.getAttribute("data-live") ?? "")) url.searchParams.set(name, value);
+  return url.href;
+}
+
 /** @returns {Promise<void>} */
 async function refresh() {
   const number = ++latest;
-  const url = document.querySelector("[data-live]")?.getAttribute("data-live") || location.href;
+  const slow = setTimeout(() => number === latest && reportConnection("the broker is slow to respond."), SLOW_MS);
   try {
-    const page = await fetchPage(url, AbortSignal.timeout(30_000));
+    const page = await fetchPage(source(), AbortSignal.timeout(30_000));
     if (number !== latest) return;
     for (const region of document.querySelectorAll("[data-live], #stale")) {
       const fresh = page.getElementById(region.id);
-      if (fresh && !isInUse(region)) replace(region, fresh);
+      if (fresh && !region.toggleAttribute("data-paused", isInUse(region))) replace(region, fresh);
     }
     reportConnection("");
   } catch (error) {
-    if (number === latest && error instanceof Error) reportConnection(error.message);
+    if (number !== latest || !(error instanceof Error)) return;
+    reportConnection(error.message);
+    isDenied = error.cause === 403;
+  } finally {
+    clearTimeout(slow);
   }
 }
 
@@ -91,10 +111,10 @@ function startSearch(form) {
 
 /** @returns {Promise<void>} */
 export async function startLiveUpdates() {
-  if (!document.querySelector("[data-live]")) return;
+  if (!document.getElementById("stale")) return;
   for (const form of document.forms) if (form.hasAttribute("data-filter")) startSearch(form);
   if (document.querySelector("[data-pending]")) await refresh();
-  for (;;) {
+  while (!isDenied) {
     await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
     if (!document.hidden) await refresh();
   }

@@ -79,4 +79,7 @@ methods!({
     READ_CLOCK "v1.Diagnostics/ReadClock" v1::ReadClockRequest => v1::ReadClockResponse;
     GET_HISTORY "internal.v1.Activity/GetHistory" internal::HistoryRequest => internal::History;
     GET_LAG "internal.v1.Activity/GetLag" internal::GroupLagRequest => internal::GroupLags;
+    GET_LAG_HISTORY "internal.v1.Activity/GetLagHistory" internal::LagHistoryRequest => internal::LagHistory;
+    LIST_TOPIC_GROUPS "internal.v1.Activity/ListTopicGroups" internal::TopicGroupsRequest => internal::TopicGroups;
+    GET_TOPIC_SHARES "internal.v1.Activity/GetTopicShares" internal::TopicSharesRequest => internal::TopicShares;
 });

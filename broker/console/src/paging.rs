@@ -1,4 +1,4 @@
-//! Searches and pages lists.
+//! Searches, sorts and pages lists.
 
 use crate::{
     caller::MissingBroker,
@@ -67,5 +67,52 @@ impl<T> Page<T> {
 
     pub(crate) fn missing(self, missing_brokers: Vec<MissingBroker>) -> Self {
         Self { missing_brokers, ..self }
+    }
+}
+
+/// The name of a sort key, and an item's value for it.
+pub(crate) type SortKey<T> = (&'static str, fn(&T) -> Option<f64>);
+
+/// Sorts items that are in name order by `name` or one of `keys`, descending after a `-`. Unknown values come last.
+pub(crate) fn sort<T>(items: &mut [T], order: Option<&str>, keys: &[SortKey<T>]) -> Result<()> {
+    let order = order.unwrap_or("name");
+    let (name, sign) = order.strip_prefix('-').map_or((order, 1.0), |name| (name, -1.0));
+    match keys.iter().find(|(key, _)| *key == name) {
+        Some((_, value)) => {
+            let rank = |item: &T| value(item).map_or(f64::INFINITY, |value| sign * value);
+            items.sort_by(|left, right| rank(left).total_cmp(&rank(right)));
+        }
+        None if order == "name" => {}
+        None if order == "-name" => items.reverse(),
+        None => {
+            let names: Vec<_> = keys.iter().map(|(key, _)| *key).collect();
+            return Err(Problem::invalid(format!(
+                "sort must be one of name, {}, with a - before it for descending order",
+                names.join(", ")
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether an order uses one of these keys.
+pub(crate) fn sorts_by(order: Option<&str>, keys: &[&str]) -> bool {
+    order.is_some_and(|order| keys.contains(&order.trim_start_matches('-')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_values_are_last_in_both_directions() {
+        let sorted = |order| {
+            let mut items = [Some(2.0), None, Some(0.0), Some(f64::MAX)];
+            sort(&mut items, Some(order), &[("size", |item| *item)]).ok().map(|()| items)
+        };
+        assert_eq!(sorted("size"), Some([Some(0.0), Some(2.0), Some(f64::MAX), None]));
+        assert_eq!(sorted("-size"), Some([Some(f64::MAX), Some(2.0), Some(0.0), None]));
+        assert_eq!(sorted("-name"), Some([Some(f64::MAX), Some(0.0), None, Some(2.0)]));
+        assert_eq!(sorted("colour"), None);
     }
 }

@@ -92,7 +92,8 @@ async fn console_links_stay_below_the_prefix_of_a_proxy() -> Result<()> {
     proxy.ok("POST topics", r#"{"name": "a"}"#).await?;
     proxy.ok("POST topics/a/records", r#"{"records": [{"value": {"text": "v"}}]}"#).await?;
     assert_eq!(proxy.raw("GET /", "\r\n").await?.header("location"), Some("/tools/cairn/console/"));
-    for path in ["", "brokers", "topics", "topics/a", "topics/a/records", "groups", "login", "unknown"] {
+    let topics = ["topics", "topics/a", "topics/a/records", "topics/a/groups", "topics/a/settings"];
+    for path in topics.into_iter().chain(["", "brokers", "brokers/1", "groups", "mirrors", "login", "none"]) {
         let page = proxy.raw(&format!("GET /console/{path}"), "\r\n").await?.bytes().await?;
         let page = String::from_utf8(page)?;
         let (all, prefixed) = (page.matches("=\"/").count(), page.matches("=\"/tools/cairn/").count());

@@ -67,7 +67,7 @@ async fn every_operation_needs_a_login_and_a_permission() -> Result<()> {
             let (query, body) = arguments(name);
             let request = format!("{} {path}{query}", method.to_uppercase());
             assert_eq!(anonymous.error(&request, body).await?, "401 NOT_AUTHENTICATED", "{request}");
-            if ["list_topics", "list_groups", "list_transactions"].contains(&name) {
+            if ["list_topics", "list_groups", "list_mirrors", "list_transactions"].contains(&name) {
                 assert_eq!(user.ok(&request, body).await?["total"], 0, "{request}");
             } else {
                 assert_eq!(user.error(&request, body).await?, "403 NOT_AUTHORIZED", "{request}");
@@ -131,5 +131,21 @@ async fn quota_limits_http_producers() -> Result<()> {
     user.ok(&request, &body).await?;
     assert_eq!(user.error(&request, &body).await?, "429 THROTTLED");
     assert_eq!(admin.ok(&request, &body).await?["results"][0]["offset"], 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn usage_shows_only_what_the_caller_may_describe() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let [_, user, admin] = secured.http()?;
+    admin.ok("PUT groups/hidden/offsets", r#"{"reset": {"to": "end", "topics": ["present"]}}"#).await?;
+    assert_eq!(user.error("GET groups?topic=present", "").await?, "403 NOT_AUTHORIZED");
+    secured.grant(&[topic(Operation::Describe), (Operation::Describe, Pattern::cluster())]).await?;
+    assert_eq!(user.ok("GET groups?topic=present", "").await?["total"], 0);
+    assert_eq!(user.ok("GET brokers/1/topics", "").await?["total"], 1);
+    for (http, is_shown) in [(user, false), (admin, true)] {
+        let listed = http.ok("GET topics?search=present&usage=true", "").await?;
+        assert_eq!(listed["items"][0]["usage"]["retention"].is_object(), is_shown);
+    }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Lists, drains and removes brokers, and changes their log level.
+//! Lists, describes, drains and removes brokers, and changes their log level.
 
 use super::{
     cluster::{require_describe, voters},
@@ -9,7 +9,7 @@ use crate::{
     caller::Caller,
     methods::{DRAIN_BROKER, GET_LOG_LEVEL, REMOVE_BROKER, SET_LOG_LEVEL, STATUS},
     paging::{ListQuery, Page},
-    problem::Result,
+    problem::{Problem, Result},
 };
 use axum::{
     Json,
@@ -25,8 +25,10 @@ use utoipa::ToSchema;
 pub(crate) struct Broker {
     pub(crate) id: u32,
     pub(crate) rack: Option<String>,
-    /// `running`, `draining`, `shutting down`, `fenced`, or `unreachable` if there is no quorum to fence it.
+    /// `running`, `draining`, `shutting down` or `fenced`.
     pub(crate) state: &'static str,
+    /// Whether it does not respond while there is no quorum to fence it. `state` is then the last known one.
+    pub(crate) unreachable: bool,
     /// `controller`, `voter` or `observer`.
     pub(crate) role: &'static str,
     pub(crate) grpc_address: Option<String>,
@@ -74,7 +76,6 @@ impl Broker {
         let id = broker.broker_id;
         let state = match broker {
             v1::BrokerStatus { fenced: true, .. } => "fenced",
-            _ if observed.unreachable_brokers.contains(&id) => "unreachable",
             v1::BrokerStatus { shutting_down: true, .. } => "shutting down",
             v1::BrokerStatus { draining: true, .. } => "draining",
             _ => "running",
@@ -90,6 +91,7 @@ impl Broker {
             id,
             rack: non_empty(broker.rack),
             state,
+            unreachable: observed.unreachable_brokers.contains(&id),
             role: if present(cluster.controller) == Some(id) { "controller" } else { role },
             grpc_address: non_empty(broker.grpc_address),
             kafka_address: non_empty(broker.kafka_address),
@@ -127,6 +129,24 @@ pub(crate) async fn list_brokers(
         }
     }
     Ok(Json(page.map(|broker| Broker::new(broker, &cluster, &observed)).missing(gathered.missing)))
+}
+
+/// Describe a broker
+#[utoipa::path(get, path = "/brokers/{broker}", responses((status = 200, description = "The broker.", body = Broker)))]
+pub(crate) async fn describe_broker(caller: Caller, Path(id): Path<u32>) -> Result<Json<Broker>> {
+    let cluster = caller.status().await?;
+    let find =
+        |status: &v1::StatusResponse| status.brokers.iter().find(|broker| broker.broker_id == id).cloned();
+    let mut broker =
+        find(&cluster).ok_or_else(|| Problem::not_found(format!("broker {id} is not registered")))?;
+    let (own, observed) =
+        tokio::try_join!(caller.gather(STATUS, vec![(id, v1::StatusRequest {})]), caller.availability())?;
+    if let Some(v1::BrokerStatus { version, uptime_ms, directories, .. }) =
+        own.responses.first().and_then(|(_, status)| find(status))
+    {
+        broker = v1::BrokerStatus { version, uptime_ms, directories, ..broker };
+    }
+    Ok(Json(Broker::new(broker, &cluster, &observed)))
 }
 
 /// Unregister a broker

@@ -1,10 +1,10 @@
 //! Lists, describes and deletes consumer groups.
 
-use super::non_empty;
+use super::{history::float, non_empty};
 use crate::{
     caller::Caller,
-    methods::{DELETE_GROUP, DESCRIBE_GROUP, GET_LAG, LIST_GROUPS},
-    paging::{ListQuery, Page},
+    methods::{DELETE_GROUP, DESCRIBE_GROUP, GET_LAG, LIST_GROUPS, LIST_TOPIC_GROUPS},
+    paging::{ListQuery, Page, SortKey, sort, sorts_by},
     problem::Result,
 };
 use axum::{
@@ -13,9 +13,24 @@ use axum::{
     http::StatusCode,
 };
 use cairn_proto::{internal_v1 as internal, v1};
-use serde::Serialize;
-use std::collections::BTreeMap;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::{IntoParams, ToSchema};
+
+const SORT_KEYS: &[SortKey<GroupSummary>] = &[
+    ("members", |group| Some(group.members.into())),
+    ("lag", |group| group.lag.map(float)),
+    ("lag_ms", |group| group.lag_ms.map(float)),
+];
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct GroupsQuery {
+    /// Only the groups that have committed an offset in this topic, with their lag in it.
+    pub(crate) topic: Option<String>,
+    /// `name` (the default), `members`, `lag` or `lag_ms`. A leading `-` reverses the order.
+    pub(crate) sort: Option<String>,
+}
 
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct GroupSummary {
@@ -59,47 +74,70 @@ impl Caller {
         self.require_groups()?;
         self.call_coordinator(group, DESCRIBE_GROUP, v1::DescribeGroupRequest { group: group.into() }).await
     }
+
+    /// Sets the lag of each group, in one topic or in all.
+    async fn measure_groups(&self, groups: &mut [GroupSummary], topic: Option<&str>) -> Result<()> {
+        let mut requests: BTreeMap<u32, internal::GroupLagRequest> = BTreeMap::new();
+        for group in &*groups {
+            requests.entry(group.coordinator).or_default().groups.push(group.name.clone());
+        }
+        let measured = self.gather(GET_LAG, requests.into_iter().collect()).await?;
+        let mut lags: BTreeMap<String, Vec<Option<internal::MeasuredLag>>> = BTreeMap::new();
+        let all = measured.responses.into_iter().flat_map(|(_, response)| response.lags);
+        for lag in all.filter(|lag| topic.is_none_or(|topic| topic == lag.topic)) {
+            lags.entry(lag.group).or_default().push(lag.measured);
+        }
+        for group in groups {
+            if measured.missing.iter().all(|missing| missing.broker != group.coordinator) {
+                let lags = lags.remove(&group.name).unwrap_or_default();
+                group.lag =
+                    lags.iter().try_fold(0, |sum, lag| Some(lag.as_ref()?.records.saturating_add(sum)));
+                group.lag_ms = lags.iter().try_fold(0, |oldest, lag| Some(lag.as_ref()?.age_ms?.max(oldest)));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// List groups
-#[utoipa::path(get, path = "/groups", params(ListQuery),
-    responses((status = 200, description = "The groups that the caller may describe, by name.", body = Page<GroupSummary>)))]
+#[utoipa::path(get, path = "/groups", params(ListQuery, GroupsQuery),
+    responses((status = 200, description = "The groups that the caller may describe.", body = Page<GroupSummary>)))]
 pub(crate) async fn list_groups(
     caller: Caller,
-    Query(query): Query<ListQuery>,
+    Query(list): Query<ListQuery>,
+    Query(query): Query<GroupsQuery>,
 ) -> Result<Json<Page<GroupSummary>>> {
-    let listed = caller.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?;
+    let (topic, order) = (query.topic.as_deref(), query.sort.as_deref());
+    let mut listed = caller.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?;
+    let coordinators: Vec<u32> = listed.responses.iter().map(|(id, _)| *id).collect();
     let mut groups = Vec::new();
     for (coordinator, response) in listed.responses {
-        groups.extend(response.groups.into_iter().map(|group| (coordinator, group)));
-    }
-    groups.sort_by(|(_, left), (_, right)| left.group.cmp(&right.group));
-    groups.dedup_by(|(_, left), (_, right)| left.group == right.group);
-    let page = query.page(groups, |(_, group)| group.group.clone())?;
-    let mut requests: BTreeMap<u32, internal::GroupLagRequest> = BTreeMap::new();
-    for (coordinator, group) in &page.items {
-        requests.entry(*coordinator).or_default().groups.push(group.group.clone());
-    }
-    let measured = caller.gather(GET_LAG, requests.into_iter().collect()).await?;
-    let mut lags: BTreeMap<String, Vec<Option<internal::MeasuredLag>>> = BTreeMap::new();
-    for lag in measured.responses.into_iter().flat_map(|(_, response)| response.lags) {
-        lags.entry(lag.group).or_default().push(lag.measured);
-    }
-    let summarize = |(coordinator, group): (u32, v1::GroupSummary)| {
-        let known: Option<Vec<_>> = lags.remove(&group.group).unwrap_or_default().into_iter().collect();
-        let known = known.filter(|_| measured.missing.iter().all(|missing| missing.broker != coordinator));
-        let ages: Option<Vec<u64>> =
-            known.as_ref().and_then(|lags| lags.iter().map(|lag| lag.age_ms).collect());
-        GroupSummary {
-            name: group.group,
-            state: group.state,
-            members: group.members,
-            coordinator,
-            lag: known.map(|lags| lags.iter().map(|lag| lag.records).fold(0, u64::saturating_add)),
-            lag_ms: ages.map(|ages| ages.into_iter().max().unwrap_or(0)),
+        for v1::GroupSummary { group, state, members, .. } in response.groups {
+            groups.push(GroupSummary { name: group, state, members, coordinator, lag: None, lag_ms: None });
         }
-    };
-    Ok(Json(page.map(summarize).missing(listed.missing)))
+    }
+    if let Some(topic) = topic {
+        caller.routing(topic).await?;
+        let request = |id| (id, internal::TopicGroupsRequest { topic: topic.into() });
+        let readers =
+            caller.gather(LIST_TOPIC_GROUPS, coordinators.into_iter().map(request).collect()).await?;
+        let names: BTreeSet<String> =
+            readers.responses.into_iter().flat_map(|(_, found)| found.groups).collect();
+        groups.retain(|group| names.contains(&group.name));
+        listed.missing.extend(readers.missing);
+    }
+    groups.sort_by(|left, right| left.name.cmp(&right.name));
+    groups.dedup_by(|left, right| left.name == right.name);
+    let measures_all = sorts_by(order, &["lag", "lag_ms"]);
+    if measures_all {
+        caller.measure_groups(&mut groups, topic).await?;
+    }
+    sort(&mut groups, order, SORT_KEYS)?;
+    let mut page = list.page(groups, |group| group.name.clone())?;
+    if !measures_all {
+        caller.measure_groups(&mut page.items, topic).await?;
+    }
+    Ok(Json(page.missing(listed.missing)))
 }
 
 /// Describe a group's members

@@ -1,11 +1,11 @@
-//! The cluster's throughput, latency and lag in the last hour, summed from the history that each broker keeps in memory.
+//! The recent throughput, latency and lag of the cluster, a broker or a group, from the history that each broker keeps in memory.
 
 use crate::{
     caller::{Caller, MissingBroker},
-    methods::GET_HISTORY,
+    methods::{GET_HISTORY, GET_LAG_HISTORY},
     problem::Result,
 };
-use axum::Json;
+use axum::{Json, extract::Path};
 use cairn_proto::internal_v1::{self as internal, ActivitySample};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -34,6 +34,13 @@ pub(crate) struct Point {
     pub(crate) sync_latency_ms: Option<f64>,
     /// The unread offsets of all groups.
     pub(crate) lag: u64,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LagPoint {
+    pub(crate) time_ms: i64,
+    /// The unread offsets in the topics that the caller may describe. Null if a partition had no recent measurement.
+    pub(crate) lag: Option<u64>,
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the result is an estimate")]
@@ -93,6 +100,38 @@ pub(crate) async fn get_history(caller: Caller) -> Result<Json<History>> {
         points: combine(&brokers, caller.backend.now_ms()),
         missing_brokers: gathered.missing,
     }))
+}
+
+/// Get one broker's share of the last hour
+#[utoipa::path(get, path = "/brokers/{broker}/history", responses((status = 200, description = "At most 120 points.", body = History)))]
+pub(crate) async fn get_broker_history(caller: Caller, Path(id): Path<u32>) -> Result<Json<History>> {
+    caller.status().await?;
+    caller.require_broker(id)?;
+    let gathered = caller.gather(GET_HISTORY, vec![(id, internal::HistoryRequest {})]).await?;
+    let samples: Vec<_> = gathered.responses.into_iter().map(|(_, history)| history.samples).collect();
+    Ok(Json(History {
+        points: combine(&samples, caller.backend.now_ms()),
+        missing_brokers: gathered.missing,
+    }))
+}
+
+/// Get a group's recent lag
+///
+/// The history starts again when the group's coordinator changes.
+#[utoipa::path(get, path = "/groups/{group}/history",
+    responses((status = 200, description = "At most 120 points, at least five seconds apart, oldest first.", body = Vec<LagPoint>)))]
+pub(crate) async fn get_group_history(
+    caller: Caller,
+    Path(group): Path<String>,
+) -> Result<Json<Vec<LagPoint>>> {
+    let coordinator = caller.describe_group(&group).await?.coordinator;
+    let history = caller.call_at(coordinator, GET_LAG_HISTORY, internal::LagHistoryRequest { group }).await?;
+    let now_ms = caller.backend.now_ms();
+    let point = |sample: internal::LagSample| LagPoint {
+        time_ms: now_ms.saturating_sub_unsigned(sample.age_ms),
+        lag: sample.records,
+    };
+    Ok(Json(history.samples.into_iter().map(point).collect()))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod document;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod history;
+pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod payload;
 pub(crate) mod produce;
@@ -18,6 +19,7 @@ pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+pub(crate) mod usage;
 
 use axum::{Router, http::header, routing::get};
 use std::sync::LazyLock;
@@ -43,8 +45,12 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(balancer::start_rebalance, balancer::cancel_rebalance))
         .routes(routes!(events::list_events))
         .routes(routes!(history::get_history))
+        .routes(routes!(history::get_broker_history))
+        .routes(routes!(history::get_group_history))
+        .routes(routes!(mirrors::list_mirrors))
+        .routes(routes!(usage::list_broker_topics))
         .routes(routes!(brokers::list_brokers))
-        .routes(routes!(brokers::remove_broker))
+        .routes(routes!(brokers::describe_broker, brokers::remove_broker))
         .routes(routes!(brokers::drain_broker, brokers::cancel_drain))
         .routes(routes!(brokers::get_log_level, brokers::set_log_level))
         .routes(routes!(reassignments::list_reassignments, reassignments::start_reassignment))

@@ -4,10 +4,11 @@ use crate::{
     body::JsonBody,
     caller::Caller,
     methods::{ALTER_DEFAULTS, DESCRIBE_DEFAULTS},
-    problem::Result,
+    problem::{Problem, Result},
 };
 use axum::{Json, http::StatusCode};
-use cairn_proto::v1;
+use cairn_proto::v1::{self, ErrorCode};
+use cairn_values::setting::plain_value;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use utoipa::ToSchema;
@@ -49,6 +50,16 @@ impl From<v1::ConfigEntry> for Setting {
     }
 }
 
+/// Converts values with units, such as `7d` and `1GiB`.
+pub(super) fn plain_values(mut settings: HashMap<String, String>) -> Result<HashMap<String, String>> {
+    for (name, value) in &mut settings {
+        *value = plain_value(name, value).map_err(|error| {
+            Problem::new(ErrorCode::InvalidConfig, format!("invalid value for {name}: {error}"))
+        })?;
+    }
+    Ok(settings)
+}
+
 /// List the defaults of topic settings
 #[utoipa::path(get, path = "/topic-defaults", responses((status = 200, description = "Every setting.", body = Vec<Setting>)))]
 pub(super) async fn list_topic_defaults(caller: Caller) -> Result<Json<Vec<Setting>>> {
@@ -73,6 +84,6 @@ pub(super) async fn alter_topic_defaults(
     caller: Caller,
     JsonBody(DefaultsChange { set, reset }, _memory): JsonBody<DefaultsChange>,
 ) -> Result<StatusCode> {
-    caller.call(ALTER_DEFAULTS, v1::AlterTopicDefaultsRequest { set, reset }).await?;
+    caller.call(ALTER_DEFAULTS, v1::AlterTopicDefaultsRequest { set: plain_values(set)?, reset }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,11 +1,16 @@
 //! Lists, creates, describes, changes and deletes topics.
 
-use super::{present, settings::Setting};
+use super::{
+    history::float,
+    present,
+    settings::{Setting, plain_values},
+    usage::Usage,
+};
 use crate::{
     body::JsonBody,
     caller::{Caller, MissingBroker},
     methods::{ALTER_TOPIC, CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, LIST_TOPICS},
-    paging::{ListQuery, Page},
+    paging::{ListQuery, Page, SortKey, sort, sorts_by},
     problem::{Problem, Result},
     reader::leader,
 };
@@ -19,7 +24,25 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use utoipa::{IntoParams, ToSchema};
 
-#[derive(Debug, Serialize, ToSchema)]
+const SORT_KEYS: &[SortKey<TopicSummary>] = &[
+    ("partitions", |topic| Some(topic.partitions.into())),
+    ("size", |topic| topic.usage?.size_bytes.map(float)),
+    ("rate", |topic| topic.usage?.records_per_second),
+    ("retention", |topic| Some(topic.usage?.retention?.ms.map_or(f64::MAX, float))),
+];
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct TopicsQuery {
+    /// Whether to list internal topics. The default is true.
+    pub(crate) internal: Option<bool>,
+    /// Adds each topic's usage, which takes a request to every broker.
+    pub(crate) usage: Option<bool>,
+    /// `name` (the default), `partitions`, `size`, `rate` or `retention`. A leading `-` reverses the order.
+    pub(crate) sort: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct TopicSummary {
     pub(crate) name: String,
     pub(crate) partitions: u32,
@@ -29,6 +52,9 @@ pub(crate) struct TopicSummary {
     pub(crate) offline_partitions: usize,
     /// Partitions with fewer in-sync replicas than the replication factor.
     pub(crate) under_replicated_partitions: usize,
+    /// Present if the request asks for it or sorts by it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) usage: Option<Usage>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -124,39 +150,56 @@ fn count(name: &str, given: Option<i32>) -> Result<i32> {
 }
 
 impl Caller {
-    fn summarize(&self, topic: v1::TopicSummary) -> TopicSummary {
-        let v1::TopicSummary { name, partitions, replication_factor, internal, .. } = topic;
-        let routes = self.backend.routing(&name).ok().flatten().unwrap_or_default().partitions;
-        let is_short = |route: &&v1::PartitionRouting| route.isr.len() < replication_factor as usize;
+    fn count_faults(&self, topic: TopicSummary) -> TopicSummary {
+        let routes = self.backend.routing(&topic.name).ok().flatten().unwrap_or_default().partitions;
+        let is_short = |route: &&v1::PartitionRouting| route.isr.len() < topic.replication_factor as usize;
         TopicSummary {
             offline_partitions: routes.iter().filter(|route| route.leader < 0).count(),
             under_replicated_partitions: routes.iter().filter(is_short).count(),
-            name,
-            partitions,
-            replication_factor,
-            internal,
+            ..topic
+        }
+    }
+
+    /// Lists the topics that the caller may describe by name, without their faults and usage.
+    pub(super) async fn all_topics(&self) -> Result<Vec<TopicSummary>> {
+        let mut topics: Vec<TopicSummary> = Vec::new();
+        loop {
+            let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
+            let listed = self.call(LIST_TOPICS, v1::ListTopicsRequest { after, limit: u32::MAX }).await?;
+            for v1::TopicSummary { name, partitions, replication_factor, internal, .. } in listed.topics {
+                topics.push(TopicSummary {
+                    name,
+                    partitions,
+                    replication_factor,
+                    internal,
+                    ..Default::default()
+                });
+            }
+            if !listed.more {
+                return Ok(topics);
+            }
         }
     }
 }
 
 /// List topics
-#[utoipa::path(get, path = "/topics", params(ListQuery),
-    responses((status = 200, description = "The topics that the caller may describe, by name.", body = Page<TopicSummary>)))]
+#[utoipa::path(get, path = "/topics", params(ListQuery, TopicsQuery),
+    responses((status = 200, description = "The topics that the caller may describe.", body = Page<TopicSummary>)))]
 pub(crate) async fn list_topics(
     caller: Caller,
-    Query(query): Query<ListQuery>,
+    Query(list): Query<ListQuery>,
+    Query(query): Query<TopicsQuery>,
 ) -> Result<Json<Page<TopicSummary>>> {
-    let mut topics: Vec<v1::TopicSummary> = Vec::new();
-    loop {
-        let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
-        let listed = caller.call(LIST_TOPICS, v1::ListTopicsRequest { after, limit: u32::MAX }).await?;
-        topics.extend(listed.topics);
-        if !listed.more {
-            return Ok(Json(
-                query.page(topics, |topic| topic.name.clone())?.map(|topic| caller.summarize(topic)),
-            ));
-        }
+    let (mut topics, order) = (caller.all_topics().await?, query.sort.as_deref());
+    topics.retain(|topic| !topic.internal || query.internal != Some(false));
+    let measures_all = sorts_by(order, &["size", "rate", "retention"]);
+    let missing = if measures_all { caller.measure_topics(&mut topics).await? } else { Vec::new() };
+    sort(&mut topics, order, SORT_KEYS)?;
+    let mut page = list.page(topics, |topic| topic.name.clone())?.missing(missing);
+    if !measures_all && query.usage == Some(true) {
+        page.missing_brokers = caller.measure_topics(&mut page.items).await?;
     }
+    Ok(Json(page.map(|topic| caller.count_faults(topic))))
 }
 
 /// Create a topic
@@ -170,13 +213,13 @@ pub(super) async fn create_topic(
         name: new.name.clone(),
         partitions: count("partitions", new.partitions)?,
         replication_factor: count("replication_factor", new.replication_factor)?,
-        configs: new.settings,
+        configs: plain_values(new.settings)?,
         validate_only: false,
     };
     let v1::CreateTopicResponse { partitions, replication_factor, .. } =
         caller.call(CREATE_TOPIC, request).await?;
-    let created = v1::TopicSummary { name: new.name, partitions, replication_factor, ..Default::default() };
-    Ok((StatusCode::CREATED, Json(caller.summarize(created))))
+    let created = TopicSummary { name: new.name, partitions, replication_factor, ..Default::default() };
+    Ok((StatusCode::CREATED, Json(caller.count_faults(created))))
 }
 
 /// Describe a topic
@@ -220,7 +263,12 @@ pub(super) async fn alter_topic(
     caller
         .call(
             ALTER_TOPIC,
-            v1::AlterTopicRequest { name, partitions: count("partitions", partitions)?, set, reset },
+            v1::AlterTopicRequest {
+                name,
+                partitions: count("partitions", partitions)?,
+                set: plain_values(set)?,
+                reset,
+            },
         )
         .await?;
     Ok(StatusCode::NO_CONTENT)

@@ -19,6 +19,7 @@ const ASSETS: &[(&str, &str, &str)] = &assets![
     "console.js" "text/javascript",
     "forms.js" "text/javascript",
     "live.js" "text/javascript",
+    "records.js" "text/javascript",
     "tail.js" "text/javascript",
     "logo.svg" "image/svg+xml",
 ];

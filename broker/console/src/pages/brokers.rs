@@ -2,11 +2,11 @@
 
 use super::{
     View,
-    format::{NONE, number},
+    format::{NONE, broker_link, measured, number},
     forms::Action,
     layout::{Tone, badge, heading},
     listing::{
-        Column::{Actions, Number, Text},
+        Column::{Actions, Extra, Number, Text},
         Listing,
     },
 };
@@ -19,18 +19,19 @@ use cairn_values::format::{bytes, duration};
 use maud::{Markup, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let page = list_brokers(caller, listing.query()).await?;
+    let mut page = list_brokers(caller, listing.query()).await?;
+    page.items.iter_mut().for_each(mark_if_silent);
     let elect = Action::new("POST", "cluster/elections").done("Requested the preferred leaders.");
     let columns = [
         Text("Broker"),
         Text("State"),
-        Text("Rack"),
-        Text("Addresses"),
+        Extra(&Text("Rack")),
+        Extra(&Text("Addresses")),
         Number("Leaders"),
-        Number("Replicas"),
+        Extra(&Number("Replicas")),
         Text("Disk"),
-        Text("Version"),
-        Actions,
+        Extra(&Text("Version")),
+        Extra(&Actions),
     ];
     let body = html! {
         (heading("Brokers", "The members of the cluster, and what they host.", elect.button("Elect preferred leaders")))
@@ -40,46 +41,58 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     Ok(View::new("Brokers", body))
 }
 
+/// Marks a broker that did not respond to this request, although the controller has not fenced it yet.
+pub(super) fn mark_if_silent(broker: &mut Broker) {
+    if broker.version.is_none() && broker.state == "running" {
+        broker.state = "no report";
+    }
+}
+
 pub(super) fn state(broker: &Broker) -> Markup {
-    let tone = match broker.state {
+    let state = if broker.unreachable { "unreachable" } else { broker.state };
+    let tone = match state {
         "running" => Tone::Good,
         "fenced" | "unreachable" => Tone::Critical,
         _ => Tone::Warning,
     };
-    badge(tone, broker.state)
+    badge(tone, state)
 }
 
 fn row(broker: &Broker) -> Markup {
-    let (id, drain) = (broker.id.to_string(), format!("brokers/{}/drain", broker.id));
     html! {
-        td { strong { (id) } p.muted { (broker.role) } }
+        td.whole { (broker_link(broker.id, format!("Broker {}", broker.id))) p.muted { (broker.role) } }
         td { (state(broker)) }
-        td.whole { (broker.rack.as_deref().unwrap_or(NONE)) }
-        td.whole {
+        td.whole.extra { (broker.rack.as_deref().unwrap_or(NONE)) }
+        td.whole.extra {
             @for (protocol, address) in [("Kafka", &broker.kafka_address), ("gRPC", &broker.grpc_address)] {
                 @if let Some(address) = address { div { code { (address) } " " span.muted { (protocol) } } }
             }
         }
         td.number { (number(broker.leaders)) }
-        td.number { (number(broker.replicas)) }
+        td.number.extra { (number(broker.replicas)) }
         td {
             @for disk in &broker.directories {
                 div.whole title=(disk.path) { (bytes(disk.log_bytes)) p.muted { (bytes(disk.free_bytes)) " free" } }
                 @if let Some(problem) = &disk.problem { (badge(Tone::Critical, "failed")) " " (problem) }
             }
-            @if broker.directories.is_empty() { (NONE) }
+            @if broker.directories.is_empty() { (measured(None, bytes)) }
         }
-        td.whole { (broker.version.as_deref().unwrap_or(NONE)) @if let Some(uptime_ms) = broker.uptime_ms { p.muted { "up " (duration(uptime_ms)) } } }
-        td { div.actions {
-            @if broker.state == "draining" {
-                (Action::new("DELETE", drain).done("The drain has stopped.").button("Stop draining"))
-            } @else {
-                (Action::new("PUT", drain).done("The broker is draining.").confirmed(
-                    "Drain", &format!("Drain broker {id}"),
-                    &id,
-                    "All of its replicas move to other brokers, and it gets no new ones.",
-                ))
-            }
-        } }
+        td.whole.extra { (measured(broker.version.as_deref(), String::from)) @if let Some(uptime_ms) = broker.uptime_ms { p.muted { "up " (duration(uptime_ms)) } } }
+        td.extra { div.actions { (drain_button(broker)) } }
+    }
+}
+
+pub(super) fn drain_button(broker: &Broker) -> Markup {
+    let (id, drain) = (broker.id.to_string(), format!("brokers/{}/drain", broker.id));
+    html! {
+        @if broker.state == "draining" {
+            (Action::new("DELETE", drain).done("The drain has stopped.").button("Stop draining"))
+        } @else {
+            (Action::new("PUT", drain).done("The broker is draining.").confirmed(
+                "Drain", &format!("Drain broker {id}"),
+                &id,
+                "All of its replicas move to other brokers, and it gets no new ones.",
+            ))
+        }
     }
 }

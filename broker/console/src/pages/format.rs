@@ -1,13 +1,14 @@
 //! Formats numbers, times and URLs for pages.
 
-use cairn_values::format::duration;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Markup, Render, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{collections::BTreeMap, fmt::Display};
 
-/// Stands for a value that is unknown or does not apply.
+/// Stands for a value that does not apply.
 pub(super) const NONE: &str = "–";
+/// Stands for a value that no broker reported.
+pub(super) const UNKNOWN: &str = "unknown";
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -24,6 +25,10 @@ pub(super) fn group_link(name: &str) -> Markup {
     html! { a href={ "/console/group?name=" (escape(name)) } { (name) } }
 }
 
+pub(super) fn broker_link(id: u32, label: impl Render) -> Markup {
+    html! { a href={ "/console/brokers/" (id) } { (label) } }
+}
+
 /// Groups the digits of a whole number.
 pub(super) fn number(value: impl Display) -> String {
     let mut text = value.to_string();
@@ -35,12 +40,23 @@ pub(super) fn number(value: impl Display) -> String {
 }
 
 pub(super) fn known<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> String {
-    value.map_or_else(|| NONE.into(), format)
+    value.map_or_else(|| UNKNOWN.into(), format)
 }
 
-/// Formats the age of the oldest unread record.
-pub(super) fn lag_time(lag_ms: Option<u64>) -> String {
-    known(lag_ms, duration)
+/// Like [`known`], for a table, where an unknown value is set apart.
+pub(super) fn measured<T>(value: Option<T>, format: impl FnOnce(T) -> String) -> Markup {
+    html! { @if let Some(value) = value { (format(value)) } @else { span.unknown { (UNKNOWN) } } }
+}
+
+/// Formats an estimate with few digits.
+pub(super) fn rounded(value: f64) -> String {
+    match value {
+        1e9.. => format!("{:.1}B", value / 1e9).replace(".0", ""),
+        1e6.. => format!("{:.1}M", value / 1e6).replace(".0", ""),
+        100.0.. => number(format!("{value:.0}")),
+        1.0.. => format!("{value:.1}").replace(".0", ""),
+        _ => format!("{:.2}", value.abs()).trim_end_matches('0').trim_end_matches('.').to_owned(),
+    }
 }
 
 pub(super) fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {

@@ -1,6 +1,10 @@
 //! The frame of every page, and the parts that pages share.
 
-use super::{View, assets, forms::Action};
+use super::{
+    View, assets,
+    format::{UNKNOWN, list},
+    forms::Action,
+};
 use crate::{
     caller::{Caller, MissingBroker},
     problem::Problem,
@@ -17,7 +21,15 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         "Cluster",
         &[("", "Overview"), ("events", "Events"), ("brokers", "Brokers"), ("reassignments", "Reassignments")],
     ),
-    ("Data", &[("topics", "Topics"), ("groups", "Groups"), ("transactions", "Transactions")]),
+    (
+        "Data",
+        &[
+            ("topics", "Topics"),
+            ("groups", "Groups"),
+            ("transactions", "Transactions"),
+            ("mirrors", "Mirrors"),
+        ],
+    ),
     ("Access", &[("users", "Users"), ("acls", "ACLs"), ("quotas", "Quotas")]),
 ];
 
@@ -67,7 +79,9 @@ pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
                 main #main {
                     p.notice.critical #connection role="alert" hidden {}
                     p.notice.warning #note role="alert" hidden {}
-                    div #stale { @if caller.is_some_and(|caller| caller.backend.is_stale()) { (stale_notice()) } }
+                    @if let Some(caller) = caller {
+                        div #stale data-source="/console/contact" { @if caller.backend.is_stale() { (stale_notice()) } }
+                    }
                     (view.body)
                     p.toast #toast role="status" {}
                 }
@@ -157,9 +171,24 @@ pub(super) fn outage_of<'a>(observed: &'a Availability, topic: &str) -> Option<&
 /// Warns that a list lacks the part of some brokers.
 pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
     html! {
-        @for MissingBroker { broker, reason } in brokers {
-            p.notice.warning { "The data of broker " (broker) " is missing: " (reason) }
+        @if !brokers.is_empty() {
+            details.notice.warning data-key="missing" {
+                summary {
+                    "The data of " (if brokers.len() == 1 { "broker " } else { "brokers " })
+                    (list(brokers.iter().map(|missing| missing.broker))) " is missing."
+                }
+                @for MissingBroker { broker, reason } in brokers { p { "Broker " (broker) ": " (reason) } }
+            }
         }
+    }
+}
+
+/// Warns that some coordinators of groups or transactions fail.
+pub(super) fn coordinator_notice(has_outage: bool, noun: &str) -> Markup {
+    html! {
+        div #coordinators data-live { @if has_outage {
+            p.notice.warning { "Some coordinators are not available. Their " (noun) " cannot commit, and may be missing here." }
+        } }
     }
 }
 
@@ -167,7 +196,7 @@ pub(super) fn missing(brokers: &[MissingBroker]) -> Markup {
 pub(super) fn figures(figures: &[(&str, String, Tone)]) -> Markup {
     html! {
         dl.figures {
-            @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd { (value) } } }
+            @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd.unknown[value == UNKNOWN] { (value) } } }
         }
     }
 }

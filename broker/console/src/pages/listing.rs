@@ -14,21 +14,39 @@ pub(super) enum Column {
     Text(&'static str),
     Number(&'static str),
     Actions,
+    /// A column with its sort key. Selecting it first gives this order, and then the reverse.
+    Sorted(&'static Column, &'static str),
+    /// A column that a narrow window hides. Its cells need the class `extra`.
+    Extra(&'static Column),
+}
+
+fn column_heading(mut column: &Column, listing: Option<&Listing>) -> Markup {
+    let (mut is_extra, mut order) = (false, None);
+    let name = loop {
+        match *column {
+            Column::Text(name) | Column::Number(name) => break html! { (name) },
+            Column::Actions => break html! { span.unseen { "Actions" } },
+            Column::Sorted(inner, first) => (column, order) = (inner, Some(first)),
+            Column::Extra(inner) => (column, is_extra) = (inner, true),
+        }
+    };
+    let (link, direction) = listing.zip(order).map(|(listing, order)| listing.sort_link(order)).unzip();
+    html! {
+        th.number[matches!(column, Column::Number(_))].extra[is_extra] scope="col" aria-sort=[direction.flatten()] {
+            @if let Some(link) = link { a href=(link) { (name) } } @else { (name) }
+        }
+    }
 }
 
 pub(super) fn table(label: &str, columns: &[Column], rows: Markup) -> Markup {
+    sortable_table(label, columns, rows, None)
+}
+
+fn sortable_table(label: &str, columns: &[Column], rows: Markup, listing: Option<&Listing>) -> Markup {
     html! {
         div.scroll tabindex="0" role="group" aria-label=(label) {
             table {
-                thead { tr {
-                    @for column in columns {
-                        @match column {
-                            Column::Text(name) => { th scope="col" { (name) } }
-                            Column::Number(name) => { th.number scope="col" { (name) } }
-                            Column::Actions => { th scope="col" { span.unseen { "Actions" } } }
-                        }
-                    }
-                } }
+                thead { tr { @for column in columns { (column_heading(column, listing)) } } }
                 tbody { (rows) }
             }
         }
@@ -38,6 +56,7 @@ pub(super) fn table(label: &str, columns: &[Column], rows: Markup) -> Markup {
 /// The part of a list that a request asks for.
 pub(super) struct Listing {
     pub(super) query: ListQuery,
+    pub(super) sort: Option<String>,
     /// The request's other parameters, which page links keep.
     others: String,
 }
@@ -47,10 +66,11 @@ impl<S: Sync> FromRequestParts<S> for Listing {
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, QueryRejection> {
         let pairs = parts.uri.query().unwrap_or_default().split('&');
+        let sort = pairs.clone().find_map(|pair| pair.strip_prefix("sort=")).map(str::to_owned);
         let others = pairs
-            .filter(|pair| !pair.is_empty() && !pair.starts_with("offset="))
+            .filter(|pair| !pair.is_empty() && !pair.starts_with("offset=") && !pair.starts_with("diagnose="))
             .flat_map(|pair| [pair, "&"]);
-        Ok(Self { query: Query::try_from_uri(&parts.uri)?.0, others: others.collect() })
+        Ok(Self { query: Query::try_from_uri(&parts.uri)?.0, sort, others: others.collect() })
     }
 }
 
@@ -65,6 +85,7 @@ impl Listing {
             form.toolbar role="search" data-filter {
                 input type="search" name="search" value=[&self.query.search] placeholder={ "Search " (noun) }
                     aria-label={ "Search " (noun) };
+                @if let Some(sort) = &self.sort { input type="hidden" name="sort" value=(sort); }
                 (filters)
             }
         }
@@ -90,7 +111,7 @@ impl Listing {
                             @else { (empty) }
                         }
                     } @else {
-                        (table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }))
+                        (sortable_table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }, Some(self)))
                         (self.pager(page))
                     }
                 }
@@ -98,7 +119,19 @@ impl Listing {
         }
     }
 
-    fn pager<T>(&self, page: &Page<T>) -> Markup {
+    /// Returns the link of a column's heading, and the direction if the list is sorted by that column.
+    fn sort_link(&self, first: &str) -> (String, Option<&'static str>) {
+        let (key, current) = (first.trim_start_matches('-'), self.sort.as_deref().unwrap_or("name"));
+        let others: String =
+            self.others.split_inclusive('&').filter(|pair| !pair.starts_with("sort=")).collect();
+        match current.strip_suffix(key) {
+            Some("") => (format!("?{others}sort=-{key}"), Some("ascending")),
+            Some("-") => (format!("?{others}sort={key}"), Some("descending")),
+            _ => (format!("?{others}sort={first}"), None),
+        }
+    }
+
+    pub(super) fn pager<T>(&self, page: &Page<T>) -> Markup {
         let first = self.query.offset.unwrap_or(0).min(page.total);
         let end = first + page.items.len();
         let link = |offset| format!("?{}offset={offset}", self.others);

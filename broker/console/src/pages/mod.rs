@@ -2,19 +2,24 @@
 
 mod access;
 mod assets;
+mod broker;
 mod brokers;
 mod chart;
 mod events;
 mod format;
 mod forms;
+mod group;
 mod groups;
 mod layout;
 mod listing;
 mod login;
+mod mirrors;
 mod overview;
 mod payload;
 mod reassignments;
+mod record;
 mod records;
+mod settings;
 mod topic;
 mod topics;
 mod transactions;
@@ -55,18 +60,23 @@ pub(crate) fn router() -> Router {
         .route("/console/", get(overview::page))
         .route("/console/events", get(events::page))
         .route("/console/brokers", get(brokers::page))
+        .route("/console/brokers/{broker}", get(broker::page))
         .route("/console/topics", get(topics::page))
         .route("/console/topics/{topic}", get(topic::partitions))
-        .route("/console/topics/{topic}/settings", get(topic::settings))
+        .route("/console/topics/{topic}/settings", get(settings::page))
+        .route("/console/topics/{topic}/groups", get(groups::of_topic))
         .route("/console/topics/{topic}/records", get(records::page))
         .route("/console/groups", get(groups::list))
         // A group's name may be `..`, which a browser would remove from a path.
-        .route("/console/group", get(groups::page))
+        .route("/console/group", get(group::page))
+        .route("/console/mirrors", get(mirrors::page))
         .route("/console/transactions", get(transactions::page))
         .route("/console/reassignments", get(reassignments::page))
         .route("/console/users", get(access::users))
         .route("/console/acls", get(access::acls))
         .route("/console/quotas", get(access::quotas))
+        // A page that does not refresh polls this one for the notice about stale data.
+        .route("/console/contact", get(async || View::new("Contact", Markup::default())))
         .route(LOGIN_PATH, get(login::page))
         .route(START_PATH, get(login::start))
         .route(CALLBACK_PATH, get(login::callback));

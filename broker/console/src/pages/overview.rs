@@ -1,15 +1,14 @@
 //! The overview: whether the cluster is healthy, and if not, why.
 
 use super::{
-    View, brokers,
-    chart::chart,
-    format::{group_link, list, number, time, topic_link},
+    View, brokers, chart,
+    format::{UNKNOWN, broker_link, group_link, list, number, time, topic_link},
     layout::{Tone, badge, figures, heading, missing},
 };
 use crate::{
     api::{
         brokers::Broker,
-        history::{History, float, get_history},
+        history::{History, LagPoint, get_history},
     },
     caller::Caller,
     diagnosis::Diagnosis,
@@ -21,28 +20,35 @@ use cairn_proto::v1::{Availability, StatusResponse};
 use cairn_values::format::counted;
 use maud::{Markup, html};
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Deserialize)]
-pub(super) struct OverviewQuery {
+pub(super) struct DiagnosisQuery {
     /// Waits for a current diagnosis, which takes seconds if a broker is silent. The script requests this after loading.
     #[serde(default)]
     diagnose: bool,
 }
 
-pub(super) async fn page(caller: Caller, Query(query): Query<OverviewQuery>) -> Result<View> {
+impl DiagnosisQuery {
+    /// The caller must have checked the permission to describe the cluster.
+    pub(super) async fn diagnosis(&self, caller: &Caller) -> Result<Option<Arc<Diagnosis>>> {
+        Ok(if self.diagnose { Some(caller.diagnose().await?) } else { caller.recent_diagnosis() })
+    }
+}
+
+pub(super) async fn page(caller: Caller, Query(query): Query<DiagnosisQuery>) -> Result<View> {
     let (status, observed, history) =
         tokio::try_join!(caller.status(), caller.availability(), get_history(caller.clone()))?;
-    let diagnosis = if query.diagnose { Some(caller.diagnose().await?) } else { caller.recent_diagnosis() };
+    let diagnosis = query.diagnosis(&caller).await?;
     let effect = Effect::of(&observed);
-    // A diagnosis from before the outage began must not call the cluster healthy.
+    // A diagnosis from before a fault must not call the cluster healthy.
     let is_outage = effect.stale || effect.summary.is_some();
     let diagnosis = diagnosis.filter(|diagnosis| !is_outage || worst(&diagnosis.findings).is_some());
     let body = html! {
         (heading("Overview", html! { "Cluster " code { (status.cluster_id) } }, html! {}))
         section #health data-live="?diagnose=true" data-pending[diagnosis.is_none()] aria-label="Health" {
-            @if let Some(diagnosis) = &diagnosis { (health(diagnosis)) } @else {
-                div.card.banner.neutral {
+            @if let Some(diagnosis) = &diagnosis { (health(diagnosis, &effect)) } @else {
+                div.card.banner.(if is_outage { "critical" } else { "neutral" }) {
                     h2 { "Examining the brokers…" }
                     @if let Some(summary) = &effect.summary { p { strong { "Now " (summary) "." } } }
                     p { a href="?diagnose=true" { "Wait for the findings" } }
@@ -63,8 +69,9 @@ fn tone(severity: Severity) -> Tone {
     }
 }
 
-fn health(diagnosis: &Diagnosis) -> Markup {
+fn health(diagnosis: &Diagnosis, current: &Effect) -> Markup {
     let outage = diagnosis.effect.as_ref().and_then(|effect| effect.summary.as_ref());
+    let outage = outage.or(current.summary.as_ref().filter(|_| !current.stale));
     let (tone, title) = match worst(&diagnosis.findings) {
         _ if outage.is_some() => (Tone::Critical, "The cluster has an outage"),
         Some(Severity::Critical) => (Tone::Critical, "Availability or redundancy is reduced"),
@@ -94,9 +101,15 @@ fn with_code(text: &str) -> Markup {
     }
 }
 
-fn finding(finding: &Finding, is_first: bool) -> Markup {
+pub(super) fn finding(finding: &Finding, is_first: bool) -> Markup {
+    let key = format!(
+        "{} {} {}",
+        finding.id.name(),
+        list(&finding.brokers),
+        list(finding.topic.iter().chain(&finding.group))
+    );
     html! {
-        details.card.finding data-key={ (finding.id.name()) (list(&finding.brokers)) } open[is_first] {
+        details.card.finding data-key=(key) open[is_first] {
             summary {
                 (badge(tone(finding.severity), finding.severity.name()))
                 strong { (finding.summary) }
@@ -109,12 +122,13 @@ fn finding(finding: &Finding, is_first: bool) -> Markup {
                 dt { "Command" } dd { code { (finding.command) } }
                 @if let Some(topic) = &finding.topic { dt { "Topic" } dd { (topic_link(topic)) } }
                 @if let Some(group) = &finding.group { dt { "Group" } dd { (group_link(group)) } }
-                dt { "Runbook" } dd {
+                dt { "Runbook" } dd { details.runbook data-key={ "runbook " (key) } {
+                    summary { "Read the entry for " (finding.id.name()) }
                     @for paragraph in cairn_doctor::explain(finding.id.name()).unwrap_or_default() {
                         p { (with_code(&paragraph)) }
                     }
                     code { (finding.runbook) }
-                }
+                } }
             }
         }
     }
@@ -124,7 +138,7 @@ fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect
     let unfenced = status.brokers.iter().filter(|broker| !broker.fenced);
     let running = unfenced.filter(|broker| !observed.unreachable_brokers.contains(&broker.broker_id)).count();
     let alarm = |is_raised, tone| if is_raised { tone } else { Tone::Neutral };
-    let from_metadata = |count: u64| if effect.stale { "unknown".into() } else { number(count) };
+    let from_metadata = |count: u64| if effect.stale { UNKNOWN.into() } else { number(count) };
     let (all, degraded) = (status.brokers.len(), status.degraded_partitions);
     let (unwritable, offline) = (effect.unwritable_partitions, effect.unreadable_partitions);
     figures(&[
@@ -140,21 +154,18 @@ fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect
 
 fn charts(history: &History, effect: &Effect) -> Markup {
     let points = &history.points;
+    let lags: Vec<_> =
+        points.iter().map(|point| LagPoint { time_ms: point.time_ms, lag: Some(point.lag) }).collect();
     html! {
         h2 { "Activity " span.muted { "up to one hour, UTC" } }
         (missing(&history.missing_brokers))
         div.charts {
-            (chart("Throughput", "records/s", &[("", |point| Some(point.records_per_second))], points))
-            (chart(
-                "Mean latency", "ms",
-                &[("produce", |point| point.produce_latency_ms), ("sync", |point| point.sync_latency_ms)],
-                points,
-            ))
+            (chart::activity(points, !effect.stale))
             // The brokers' sums omit the partitions and coordinators that do not respond.
             @if effect.stale || effect.unreadable_partitions > 0 {
                 figure.card.chart { figcaption { h3 { "Consumer lag" } } p.state { "Unknown during the outage." } }
             } @else {
-                (chart("Consumer lag", "records", &[("", |point| Some(float(point.lag)))], points))
+                (chart::lag(&lags))
             }
         }
     }
@@ -172,7 +183,7 @@ fn racks(status: &StatusResponse, observed: &Availability) -> Markup {
                     h3 { @if rack.is_empty() { "No rack" } @else { "Rack " (rack) } }
                     ul { @for broker in members { li {
                         div {
-                            a href="/console/brokers" { "Broker " (broker.id) } " " span.muted { (broker.role) }
+                            (broker_link(broker.id, format!("Broker {}", broker.id))) " " span.muted { (broker.role) }
                             p.muted { "leads " (number(broker.leaders)) " of " (number(broker.replicas)) " replicas" }
                         }
                         (brokers::state(broker))

@@ -1,6 +1,7 @@
 //! Shows a key or value as formatted JSON, as text, or in hexadecimal. Does no I/O.
 
 use crate::body::{check_shape, mark_strings};
+use maud::{Markup, html};
 use serde::de::IgnoredAny;
 use std::fmt::Write as _;
 
@@ -95,6 +96,29 @@ fn indent(json: &str) -> String {
     String::from_utf8_lossy(&output).into()
 }
 
+/// Wraps the tokens of JSON, which may be cut off, in elements that give them colours. The text stays the same.
+pub(super) fn highlight(json: &str) -> Markup {
+    let kind = |(byte, in_string): (u8, bool)| match byte {
+        _ if in_string => Some("string"),
+        _ if byte.is_ascii_whitespace() || b"{}[],:".contains(&byte) => None,
+        _ => Some("number"),
+    };
+    let (kinds, mut rest): (Vec<_>, _) = (mark_strings(json.as_bytes()).map(kind).collect(), json);
+    let tokens = kinds.chunk_by(PartialEq::eq).map_while(|run| {
+        let token;
+        (token, rest) = rest.split_at_checked(run.len())?;
+        let kind = match *run.first()? {
+            Some("string") if rest.trim_start().starts_with(':') => Some("name"),
+            Some("number") if token.starts_with(['t', 'f', 'n']) => Some("word"),
+            kind => kind,
+        };
+        Some((kind, token))
+    });
+    html! {
+        @for (kind, token) in tokens { @if let Some(kind) = kind { span class={ "json-" (kind) } { (token) } } @else { (token) } }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,6 +129,13 @@ mod tests {
         let expected =
             "{\n  \"z\": 18446744073709551617,\n  \"a\": [\n    1.0,\n    {}\n  ],\n  \"é\": \"{,\\\" :\"\n}";
         assert_eq!((shown.format, shown.text.as_str()), ("JSON", expected));
+    }
+
+    #[test]
+    fn highlighted_json_stays_text() {
+        let markup = highlight(r#"{"<é>":[-1e3,null,"a:"#).into_string().replace("&quot;", "'");
+        let short = markup.replace("<span class=\"json-", "(").replace("\">", " ").replace("</span>", ")");
+        assert_eq!(short, "{(name '&lt;é&gt;'):[(number -1e3),(word null),(string 'a:)");
     }
 
     #[test]

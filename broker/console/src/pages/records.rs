@@ -1,50 +1,75 @@
-//! The record browser. The live tail requests this page again with a cursor and appends its rows.
+//! The record browser. Its scripts request this page again with a cursor, to continue a search or to follow new records.
 
 use super::{
     View,
-    format::{NONE, date_time, escape, number},
+    format::{escape, list},
     forms::{Action, Kind, choice, field},
-    payload::{preview, show},
+    layout::outage_of,
+    record::{matches, row},
     topic::frame,
 };
 use crate::{
     caller::{Caller, off_thread},
-    problem::Result,
-    reader::{Found, PARTITIONS_MAX, Reader},
+    problem::{Problem, Result},
+    reader::{BackwardReader, PARTITIONS_MAX, Reader, Select},
 };
 use axum::extract::{Path, Query};
-use bytes::Bytes;
-use cairn_proto::v1::StoredRecord;
-use cairn_values::format::{bytes, counted};
+use cairn_proto::v1::{ErrorCode, StoredRecord};
 use maud::{Markup, html};
 use serde::Deserialize;
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
-const PAGE_RECORDS: u32 = 50;
-/// With a filter, one step reads this many records, and a page takes steps for this long.
-const SCAN_RECORDS: u32 = 500;
-const SCAN_TIME: Duration = Duration::from_millis(100);
+const PAGE_RECORDS: usize = 50;
+/// One forward step of a search or of the live tail reads this many records.
+const SCAN_RECORDS: usize = 500;
+/// A request takes steps for this long. The script then continues an incomplete page.
+const SCAN_TIME: Duration = Duration::from_millis(200);
 const TAIL_WAIT: Duration = Duration::from_secs(20);
-const HEADERS_SHOWN_MAX: usize = 100;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RecordsQuery {
+    /// Reads forwards from here. Without it, the page reads backwards from the end.
     from: String,
     partitions: String,
     filter: String,
+    /// Continues forwards.
     cursor: Option<String>,
+    /// Continues backwards.
+    before: Option<String>,
     /// Waits for new records.
     tail: bool,
 }
 
-/// What one page has read.
-#[derive(Default)]
+/// What one request has read.
 struct Scan {
-    /// Each row with its partition and timestamp.
-    rows: Vec<(u32, i64, Markup)>,
-    scanned: usize,
-    is_at_end: bool,
+    rows: Vec<Markup>,
+    /// The number of offsets that it passed, and the number that are left.
+    passed: u64,
+    remaining: u64,
+    /// The parameter that continues it.
+    next: String,
+}
+
+impl RecordsQuery {
+    fn is_backward(&self) -> bool {
+        self.from.is_empty() && self.cursor.is_none()
+    }
+
+    /// Unless the user chose partitions, selects those that one reader can read now. Returns the offline ones.
+    async fn select_partitions(&self, caller: &Caller, topic: &str) -> Result<(String, Vec<u32>)> {
+        if !self.partitions.is_empty() || self.cursor.is_some() || self.before.is_some() {
+            return Ok((self.partitions.clone(), Vec::new()));
+        }
+        let (routing, observed) = tokio::try_join!(caller.routing(topic), caller.availability())?;
+        let offline = outage_of(&observed, topic).map(|outage| outage.unreadable.clone()).unwrap_or_default();
+        if offline.len() >= routing.partitions.len() {
+            return Err(Problem::new(ErrorCode::NotLeader, format!("every partition of {topic} is offline")));
+        }
+        let readable =
+            routing.partitions.iter().map(|found| found.partition).filter(|index| !offline.contains(index));
+        Ok((if offline.is_empty() { String::new() } else { list(readable) }, offline))
+    }
 }
 
 pub(super) async fn page(
@@ -52,128 +77,120 @@ pub(super) async fn page(
     Path(topic): Path<String>,
     Query(mut query): Query<RecordsQuery>,
 ) -> Result<View> {
-    let count = caller.routing(&topic).await?.partitions.len();
-    if query.partitions.is_empty() && count > PARTITIONS_MAX {
+    if query.partitions.is_empty() && caller.routing(&topic).await?.partitions.len() > PARTITIONS_MAX {
         query.partitions = format!("0-{}", PARTITIONS_MAX - 1);
     }
-    let readers = if query.partitions.parse::<u32>().is_ok() { 1 } else { count.max(1) };
-    let newest = format!("-{}", (PAGE_RECORDS as usize / readers).max(1));
-    // A search covers the whole topic, unless it has a start.
-    let default = if query.filter.is_empty() { &newest } else { "beginning" };
-    let from = if query.from.is_empty() { default } else { &query.from };
-    let reader = match &query.cursor {
+    let (partitions, offline) = query.select_partitions(&caller, &topic).await?;
+    let from = if query.from.is_empty() { "end" } else { &query.from };
+    let reader = match query.cursor.as_ref().or(query.before.as_ref()) {
         Some(cursor) => Reader::resume(caller.clone(), topic.clone(), cursor)?,
-        None => Reader::open(caller.clone(), topic.clone(), from, Some(&query.partitions)).await?,
+        None => Reader::open(caller.clone(), topic.clone(), from, Some(&partitions)).await?,
     };
-    let mut reader = if query.tail { reader.waiting()? } else { reader };
-    let scan = scan(&caller, &mut reader, &topic, &query).await?;
     let selection = format!("?partitions={}&filter={}", escape(&query.partitions), escape(&query.filter));
-    let next = format!("{selection}&cursor={}", reader.cursor.to_text());
+    let is_newest = query.is_backward() && query.before.is_none();
+    let tail = is_newest.then(|| format!("{selection}&cursor={}", reader.cursor.to_text()));
+    let (path, filter) = (escape(&topic), query.filter.to_lowercase());
+    let select: Select<Markup> =
+        Arc::new(move |partition, record| matches(record, &filter).then(|| row(&path, partition, record)));
+    let scan = match query.is_backward() {
+        true => scan_backward(&caller, reader, select).await?,
+        false => scan_forward(&caller, reader, select, &query).await?,
+    };
     let content = html! {
-        form.toolbar role="search" {
-            label { span { "From" } input name="from" value=(query.from) placeholder=(default) aria-describedby="positions"; }
-            label { span { "Partitions" } input name="partitions" value=(query.partitions) placeholder="all"; }
-            label.grow { span { "Filter" } input name="filter" value=(query.filter) placeholder="Text in key, value or headers"; }
-            button { "Show" }
-            button #tail type="button" aria-pressed="false" { "Live tail" }
-        }
-        p.hint #positions { "From: beginning, end, an offset, -N for the last N of each partition, a UTC time such as 2026-01-31 09:30, or an age such as 2h." }
+        (toolbar(&query))
+        div #offline { @if !offline.is_empty() {
+            p.notice.critical { "The records of these offline partitions are missing: " (list(&offline)) "." }
+        } }
         div.card {
+            div.record-bar {
+                p #progress role="status" {}
+                progress #searched aria-label="Searched" hidden {}
+                button #stop type="button" hidden { "Stop" }
+                button #tail type="button" aria-pressed="false" { "Live tail" }
+            }
             div.record-columns aria-hidden="true" { @for name in ["Time (UTC)", "Partition", "Offset", "Key", "Value"] { span { (name) } } }
-            div #records data-next=(next) data-end=[(!scan.is_at_end).then(|| format!("{selection}&from=end"))] {
-                @for (_, _, row) in &scan.rows { (row) }
+            div #records data-next={ (selection) "&" (scan.next) } data-newest=(selection) data-tail=[tail]
+                data-passed=(scan.passed) data-remaining=(scan.remaining) data-search[!query.filter.is_empty()]
+                data-order=(if query.is_backward() { "newest first" } else { "oldest first" }) {
+                @for row in &scan.rows { (row) }
             }
             p.state #no-records { @if query.filter.is_empty() { "No records at this position." } @else { "No record matches." } }
-            div.pager #more {
-                span {
-                    (counted(scan.rows.len() as u64, "record"))
-                    @if !query.filter.is_empty() { " of " (number(scan.scanned)) " searched" }
-                    @if scan.is_at_end { ", up to the end of the topic" }
-                }
-                @if !scan.is_at_end { a.button href=(next) { "Continue" } }
-            }
+            div.pager #more hidden { button type="button" { "Show more" } }
         }
     };
     Ok(frame(&topic, "Records", produce_dialog(&topic), content))
 }
 
-async fn scan(caller: &Caller, reader: &mut Reader, topic: &str, query: &RecordsQuery) -> Result<Scan> {
-    let (mut scan, mut deadline) = (Scan::default(), None);
-    while scan.rows.len() < PAGE_RECORDS as usize && deadline.is_none_or(|end| caller.backend.elapsed() < end)
-    {
-        let room = PAGE_RECORDS - u32::try_from(scan.rows.len()).unwrap_or(0);
-        let limit = if query.filter.is_empty() && !query.tail { room } else { SCAN_RECORDS };
+fn toolbar(query: &RecordsQuery) -> Markup {
+    html! {
+        form.toolbar.selection role="search" {
+            label.grow { span { "Search" } input name="filter" value=(query.filter) placeholder="Text in key, value or headers"; }
+            label { span { "From" } input name="from" value=(query.from) placeholder="newest first" aria-describedby="positions"; }
+            label { span { "Partitions" } input name="partitions" value=(query.partitions) placeholder="all"; }
+            button { "Show" }
+        }
+        p.hint #positions {
+            "To read forwards, set From to beginning, an offset, -N for the last N of each partition, a UTC time such as "
+            "2026-01-31 09:30, or an age such as 2h."
+        }
+    }
+}
+
+async fn scan_backward(caller: &Caller, reader: Reader, select: Select<Markup>) -> Result<Scan> {
+    let mut reader = BackwardReader::new(reader, select).await?;
+    let (mut rows, total, deadline) = (Vec::new(), reader.remaining(), caller.backend.elapsed() + SCAN_TIME);
+    loop {
+        reader.read().await?;
+        let room = PAGE_RECORDS - rows.len();
+        rows.extend(std::iter::from_fn(|| reader.pop()).take(room));
+        let remaining = reader.remaining();
+        if rows.len() == PAGE_RECORDS || remaining == 0 || caller.backend.elapsed() >= deadline {
+            let next = format!("before={}", reader.cursor().to_text());
+            return Ok(Scan { rows, passed: total - remaining, remaining, next });
+        }
+    }
+}
+
+async fn scan_forward(
+    caller: &Caller,
+    reader: Reader,
+    select: Select<Markup>,
+    query: &RecordsQuery,
+) -> Result<Scan> {
+    let mut reader = if query.tail { reader.waiting()? } else { reader };
+    let (mut rows, mut deadline, start) = (Vec::new(), None, reader.cursor.offset_sum());
+    while rows.len() < PAGE_RECORDS && deadline.is_none_or(|end| caller.backend.elapsed() < end) {
+        let limit =
+            if query.filter.is_empty() && !query.tail { PAGE_RECORDS - rows.len() } else { SCAN_RECORDS };
         let wait = if query.tail && deadline.is_none() { TAIL_WAIT } else { Duration::ZERO };
-        let records = reader.poll(limit, wait).await?;
+        let records = reader.poll(u32::try_from(limit).unwrap_or(1), wait).await?;
         deadline.get_or_insert(caller.backend.elapsed() + SCAN_TIME);
-        (scan.scanned, scan.is_at_end) = (scan.scanned + records.len(), records.is_empty());
-        if scan.is_at_end {
+        if records.is_empty() {
             break;
         }
-        let (topic, filter) = (escape(topic), query.filter.to_lowercase());
-        let render = move || {
-            let matching = records.iter().filter(|(_, record)| matches(record, &filter));
-            matching.map(|found| (found.0, found.1.timestamp_ms, row(&topic, found))).collect::<Vec<_>>()
+        let select = Arc::clone(&select);
+        let render = move |(partition, record): (u32, StoredRecord)| {
+            Some((partition, record.timestamp_ms, select(partition, &record)?))
         };
-        scan.rows.extend(off_thread(render).await?);
+        rows.extend(off_thread(move || records.into_iter().filter_map(render).collect::<Vec<_>>()).await?);
     }
     // Order by time, but keep the order within each partition, whose timestamps need not increase.
     let mut latest = HashMap::new();
-    for (partition, time_ms, _) in &mut scan.rows {
+    for (partition, time_ms, _) in &mut rows {
         *time_ms = *latest
             .entry(*partition)
             .and_modify(|latest: &mut i64| *latest = (*latest).max(*time_ms))
             .or_insert(*time_ms);
     }
-    scan.rows.sort_by_key(|(_, time_ms, _)| *time_ms);
-    Ok(scan)
-}
-
-fn matches(record: &StoredRecord, lower_case_filter: &str) -> bool {
-    let headers =
-        record.headers.iter().flat_map(|header| [Some(header.key.as_bytes()), header.value.as_deref()]);
-    let mut parts = [record.key.as_deref(), record.value.as_deref()].into_iter().chain(headers).flatten();
-    lower_case_filter.is_empty()
-        || parts.any(|part| String::from_utf8_lossy(part).to_lowercase().contains(lower_case_filter))
-}
-
-fn row(escaped_topic: &str, (partition, record): &Found) -> Markup {
-    let download = format!("/api/v1/topics/{escaped_topic}/partitions/{partition}/records/{}", record.offset);
-    let one_line = |payload: &Option<Bytes>| match payload {
-        None => html! { span.muted { "null" } },
-        Some(payload) => html! { code { (preview(payload)) } },
-    };
-    html! {
-        details.record {
-            summary {
-                span.muted { @if record.timestamp_ms < 0 { (NONE) } @else { (date_time(record.timestamp_ms)) } }
-                span { span.unseen { "partition " } (partition) }
-                span { span.unseen { "offset " } (record.offset) }
-                (one_line(&record.key))
-                (one_line(&record.value))
-            }
-            div {
-                @for (label, name, payload) in [("Key", "key", &record.key), ("Value", "value", &record.value)] {
-                    @if let Some(payload) = payload {
-                        @let shown = show(payload);
-                        p.label {
-                            strong { (label) }
-                            span.muted { (shown.format) ", " (bytes(payload.len() as u64)) @if !shown.is_complete { ", shown in part" } }
-                            a href={ (download) "/" (name) } { "Download" }
-                        }
-                        pre.(name) { code { (shown.text) } }
-                    }
-                }
-                @if !record.headers.is_empty() {
-                    p.label { strong { "Headers" } span.muted { (record.headers.len()) } }
-                    dl { @for header in record.headers.iter().take(HEADERS_SHOWN_MAX) {
-                        dt { code { (preview(header.key.as_bytes())) (preview(&header.raw_key)) } }
-                        dd { (one_line(&header.value)) }
-                    } }
-                }
-            }
-        }
-    }
+    rows.sort_by_key(|(_, time_ms, _)| *time_ms);
+    // If a leader does not respond, the next request reports it.
+    let remaining = reader.remaining().await.unwrap_or(1);
+    Ok(Scan {
+        rows: rows.into_iter().map(|(_, _, row)| row).collect(),
+        passed: reader.cursor.offset_sum().saturating_sub(start),
+        remaining,
+        next: format!("cursor={}", reader.cursor.to_text()),
+    })
 }
 
 fn produce_dialog(topic: &str) -> Markup {

@@ -1,31 +1,28 @@
-//! One topic: its partitions with a map of their replicas, and its settings.
+//! One topic: its partitions with a map of their replicas.
 
 use super::{
     View,
-    format::{escape, known, list, number},
+    format::{NONE, broker_link, escape, known, list, measured, number, rounded},
     forms::{Action, Kind, field},
     layout::{Tone, badge, figures, heading, no_known_fault, outage_of},
     listing::{
-        Column::{Actions, Number, Text},
-        Listing, table,
+        Column::{Extra, Number, Text},
+        Listing,
     },
+    topics::retention,
 };
 use crate::{
-    api::{
-        settings::{Setting, Source},
-        topics::{Partition, describe_topic},
-    },
+    api::topics::{Partition, TopicSummary, describe_topic},
     caller::Caller,
-    methods::DESCRIBE_TOPIC,
-    problem::{Problem, Result},
+    problem::Result,
 };
 use axum::extract::Path;
 use cairn_proto::v1;
 use cairn_values::format::bytes;
 use maud::{Markup, html};
-use serde_json::json;
 
-const TABS: [(&str, &str); 3] = [("", "Partitions"), ("/records", "Records"), ("/settings", "Settings")];
+const TABS: [(&str, &str); 4] =
+    [("", "Partitions"), ("/records", "Records"), ("/groups", "Groups"), ("/settings", "Settings")];
 /// The class, the mark and the description of a leader, an in-sync replica and any other replica.
 const ROLES: [(&str, &str, &str); 3] = [
     ("leader", "L", "leader"),
@@ -49,8 +46,14 @@ pub(super) fn frame(name: &str, tab: &str, actions: Markup, content: Markup) -> 
 
 pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing: Listing) -> Result<View> {
     let brokers: Vec<u32> = caller.backend.topology()?.brokers.into_keys().collect();
-    let (axum::Json(topic), observed) =
-        tokio::try_join!(describe_topic(caller.clone(), Path(name.clone())), caller.availability())?;
+    let partitions = u32::try_from(caller.routing(&name).await?.partitions.len()).unwrap_or(u32::MAX);
+    let mut summary = TopicSummary { name: name.clone(), partitions, ..TopicSummary::default() };
+    let (axum::Json(topic), observed, _) = tokio::try_join!(
+        describe_topic(caller.clone(), Path(name.clone())),
+        caller.availability(),
+        caller.measure_topics(std::slice::from_mut(&mut summary))
+    )?;
+    let usage = summary.usage.unwrap_or_default();
     let offsets =
         |partition: &Partition| Some(i128::from(partition.high_watermark? - partition.log_start_offset?));
     let size: Option<u64> = topic.partitions.iter().map(|partition| partition.size_bytes).sum();
@@ -62,7 +65,9 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
             known(topic.partitions.iter().map(offsets).sum::<Option<i128>>(), number),
             Tone::Neutral,
         ),
-        ("Size of one copy", known(size, bytes), Tone::Neutral),
+        ("Size of one replica", known(size, bytes), Tone::Neutral),
+        ("Records/s", known(usage.records_per_second, rounded), Tone::Neutral),
+        ("Retention", retention(usage.retention), Tone::Neutral),
     ]);
     let text = |partition: &Partition| format!("{} {}", partition.partition, partition.problems.join(" "));
     let page = listing.query.page(topic.partitions, text)?.missing(topic.missing_brokers);
@@ -79,10 +84,10 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     let columns = [
         Text("Partition"),
         Text("Leader"),
-        Text("Replicas"),
-        Text("In sync"),
-        Number("Start"),
-        Number("End"),
+        Extra(&Text("Replicas")),
+        Extra(&Text("In sync")),
+        Extra(&Number("Start")),
+        Extra(&Number("End")),
         Number("Size"),
         Text("State"),
     ];
@@ -110,18 +115,18 @@ fn row(topic: &str, partition: &Partition, observed: &v1::Availability) -> Marku
         partition.leader.is_none() || outage.is_some_and(|outage| outage.unreadable.contains(&index));
     html! {
         td { a href={ "/console/topics/" (escape(topic)) "/records?partitions=" (index) } { (index) } }
-        td { (known(partition.leader, number)) }
-        td.whole { (list(&partition.replicas)) }
-        td.whole { (list(&partition.isr)) }
-        td.number { (known(partition.log_start_offset, number)) }
-        td.number { (known(partition.high_watermark, number)) }
-        td.number { (known(partition.size_bytes, bytes)) }
+        td { @if let Some(leader) = partition.leader { (broker_link(leader, leader)) } @else { (NONE) } }
+        td.whole.extra { (list(&partition.replicas)) }
+        td.whole.extra { (list(&partition.isr)) }
+        td.number.extra { (measured(partition.log_start_offset, number)) }
+        td.number.extra { (measured(partition.high_watermark, number)) }
+        td.number { (measured(partition.size_bytes, bytes)) }
         td {
             @if is_offline { (badge(Tone::Critical, "offline")) }
             @else if outage.is_some_and(|outage| outage.unwritable.contains(&index)) { (badge(Tone::Critical, "unwritable")) }
             @else if partition.problems.is_empty() { (no_known_fault(observed)) }
             @else { (badge(Tone::Warning, "degraded")) }
-            @for problem in &partition.problems { p.muted.wide { (problem) } }
+            @for problem in &partition.problems { p.muted.wide.extra { (problem) } }
         }
     }
 }
@@ -144,7 +149,7 @@ fn replica_map(brokers: &[u32], partitions: &[Partition], observed: &v1::Availab
                     @for partition in partitions { th scope="col" { (partition.partition) } }
                 } }
                 tbody { @for broker in brokers { tr {
-                    th scope="row" { "Broker " (broker) }
+                    th scope="row" { (broker_link(*broker, format!("Broker {broker}"))) }
                     @for partition in partitions { td {
                         @if let Some((class, mark, text)) = role(*broker, partition) { abbr.replica.(class) title=(text) { (mark) } }
                     } }
@@ -152,43 +157,5 @@ fn replica_map(brokers: &[u32], partitions: &[Partition], observed: &v1::Availab
             } }
             p.legend { @for (class, mark, text) in ROLES { span { span.replica.(class) { (mark) } (text) } } }
         }
-    }
-}
-
-pub(super) async fn settings(caller: Caller, Path(name): Path<String>) -> Result<View> {
-    let described = caller.call(DESCRIBE_TOPIC, v1::DescribeTopicRequest { name: name.clone() }).await?;
-    let mut settings: Vec<Setting> = described.configs.into_iter().map(Into::into).collect();
-    if settings.is_empty() {
-        return Err(Problem::forbidden(
-            "you need the operation describe-configs on this topic to see its settings",
-        ));
-    }
-    settings.sort_by_key(|setting| setting.source != Source::Topic);
-    let rows = html! { @for setting in &settings { tr { (setting_row(&name, setting)) } } };
-    let content = html! { div.card { (table("Settings", &[Text("Setting"), Text("Value"), Text("Source"), Actions], rows)) } };
-    Ok(frame(&name, "Settings", html! {}, content))
-}
-
-fn setting_row(topic: &str, setting: &Setting) -> Markup {
-    let change =
-        || Action::new("PATCH", format!("topics/{}", escape(topic))).done("The setting was changed.");
-    let fields = html! {
-        p { (setting.documentation) }
-        label { span { "Value" } input name="set" data-kind="entry" data-key=(setting.name) value=(setting.value); }
-    };
-    html! {
-        td.wide { code { (setting.name) } p.muted { (setting.documentation) } }
-        td.whole { code { (setting.value) } }
-        td {
-            @match setting.source {
-                Source::Topic => { (badge(Tone::Good, "topic")) }
-                Source::Cluster => { (badge(Tone::Neutral, "cluster")) }
-                Source::Default => { span.muted { "default" } }
-            }
-        }
-        td { div.actions {
-            @if setting.source == Source::Topic { (change().body(json!({"reset": [setting.name]})).button("Reset")) }
-            (change().dialog("Change", &setting.name, fields))
-        } }
     }
 }

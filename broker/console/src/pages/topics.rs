@@ -2,38 +2,57 @@
 
 use super::{
     View,
-    format::{escape, number, topic_link},
+    format::{NONE, escape, measured, number, rounded, topic_link},
     forms::{Action, Kind, field},
     layout::{Tone, badge, heading, no_known_fault, outage_of},
     listing::{
-        Column::{Actions, Number, Text},
+        Column::{Actions, Extra, Number, Sorted, Text},
         Listing,
     },
+    settings::readable,
 };
 use crate::{
-    api::topics::{TopicSummary, list_topics},
+    api::{
+        topics::{TopicSummary, TopicsQuery, list_topics},
+        usage::Retention,
+    },
     caller::Caller,
     problem::Result,
 };
+use axum::extract::Query;
 use cairn_proto::v1::Availability;
+use cairn_values::format::bytes;
 use maud::{Markup, html};
 
-pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
+pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<TopicsQuery>) -> Result<View> {
+    let shows_internal = query.internal == Some(true);
+    let query = Query(TopicsQuery { internal: Some(shows_internal), usage: Some(true), ..query });
     let (page, observed) =
-        tokio::try_join!(list_topics(caller.clone(), listing.query()), caller.availability())?;
+        tokio::try_join!(list_topics(caller.clone(), listing.query(), query), caller.availability())?;
     let fields = html! {
         (field("Name", "name", Kind::Required, ""))
         div.pair {
             (field("Partitions", "partitions", Kind::Number, "default"))
             (field("Replication factor", "replication_factor", Kind::Number, "default"))
         }
-        (field("Settings, one on each line", "settings", Kind::Pairs, "cleanup.policy=compact"))
+        (field("Settings, one on each line", "settings", Kind::Pairs, "retention.ms=30d"))
     };
     let create = Action::new("POST", "topics").next("/console/topics/{name}").done("The topic was created.");
-    let columns = [Text("Name"), Text("State"), Number("Partitions"), Number("Replication factor"), Actions];
+    let columns = [
+        Sorted(&Text("Name"), "name"),
+        Extra(&Text("State")),
+        Sorted(&Number("Size"), "-size"),
+        Sorted(&Number("Records/s"), "-rate"),
+        Extra(&Sorted(&Number("Retention"), "-retention")),
+        Extra(&Sorted(&Number("Partitions"), "-partitions")),
+        Extra(&Number("Replicas")),
+        Extra(&Actions),
+    ];
     let body = html! {
         (heading("Topics", "The topics that you may see.", create.dialog("Create topic", "Create a topic", fields)))
-        (listing.search("topics", html! {}))
+        (listing.search("topics", html! {
+            label.check { input type="checkbox" name="internal" value="true" checked[shows_internal]; "Show internal topics" }
+        }))
         (listing.card("topics", "There are no topics yet. Create one to start producing.", &page, &columns, |topic| row(topic, &observed)))
     };
     Ok(View::new("Topics", body))
@@ -50,12 +69,31 @@ fn state(topic: &TopicSummary, observed: &Availability) -> Markup {
     }
 }
 
+/// Describes what a topic keeps, as `7 days, 1 GiB per partition`.
+pub(super) fn retention(retention: Option<Retention>) -> String {
+    let Some(Retention { ms, bytes, compacted }) = retention else { return NONE.into() };
+    let limits = [
+        compacted.then(|| "compacted".to_owned()),
+        ms.and_then(|ms| readable("retention.ms", &ms.to_string())),
+        bytes.and_then(|bytes| Some(readable("retention.bytes", &bytes.to_string())? + " per partition")),
+    ];
+    let limits: Vec<String> = limits.into_iter().flatten().collect();
+    if limits.is_empty() { "unlimited".into() } else { limits.join(", ") }
+}
+
 fn row(topic: &TopicSummary, observed: &Availability) -> Markup {
+    let (usage, state) = (topic.usage.unwrap_or_default(), state(topic, observed));
     html! {
-        td.wide { (topic_link(&topic.name)) @if topic.internal { " " (badge(Tone::Neutral, "internal")) } }
-        td { (state(topic, observed)) }
-        td.number { (number(topic.partitions)) }
-        td.number { (topic.replication_factor) }
-        td { div.actions { a.button href={ "/console/topics/" (escape(&topic.name)) "/records" } { "Records" } } }
+        td.wide {
+            (topic_link(&topic.name)) @if topic.internal { " " (badge(Tone::Neutral, "internal")) }
+            p.narrow { (state) }
+        }
+        td.extra { (state) }
+        td.number { (measured(usage.size_bytes, bytes)) }
+        td.number { (measured(usage.records_per_second, rounded)) }
+        td.number.wraps.extra { (retention(usage.retention)) }
+        td.number.extra { (number(topic.partitions)) }
+        td.number.extra { (topic.replication_factor) }
+        td.extra { div.actions { a.button href={ "/console/topics/" (escape(&topic.name)) "/records" } { "Records" } } }
     }
 }

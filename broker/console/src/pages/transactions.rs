@@ -2,9 +2,9 @@
 
 use super::{
     View,
-    format::{escape, known, partitions},
+    format::{NONE, escape, partitions},
     forms::Action,
-    layout::{Tone, badge, heading},
+    layout::{Tone, badge, coordinator_notice, heading, outage_of},
     listing::{
         Column::{Actions, Number, Text},
         Listing,
@@ -19,7 +19,13 @@ use cairn_values::format::duration;
 use maud::{Markup, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let page = list_transactions(caller, listing.query()).await?;
+    let (page, observed) =
+        tokio::try_join!(list_transactions(caller.clone(), listing.query()), caller.availability())?;
+    let has_outage = outage_of(&observed, "__transaction_state").is_some();
+    let empty = match has_outage {
+        true => "No coordinator has reported a transaction.",
+        false => "No producer has used a transactional id yet.",
+    };
     let columns = [
         Text("Transactional id"),
         Text("State"),
@@ -32,7 +38,8 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
     let body = html! {
         (heading("Transactions", "An open transaction holds back consumers that read only committed records.", html! {}))
         (listing.search("transactions", html! {}))
-        (listing.card("transactions", "No producer has used a transactional id yet.", &page, &columns, row))
+        (coordinator_notice(has_outage, "transactions"))
+        (listing.card("transactions", empty, &page, &columns, row))
     };
     Ok(View::new("Transactions", body))
 }
@@ -44,7 +51,7 @@ fn row(transaction: &Transaction) -> Markup {
     html! {
         td.wide { (id) p.muted { "producer " (transaction.producer_id) } }
         td { (badge(if is_open { Tone::Good } else { Tone::Neutral }, &transaction.state)) }
-        td.number { (known(transaction.open_ms, duration)) }
+        td.number { (transaction.open_ms.map_or_else(|| NONE.into(), duration)) }
         td.number { (duration(transaction.timeout_ms.into())) }
         td { (partitions(&transaction.partitions)) }
         td.number { (transaction.coordinator) }

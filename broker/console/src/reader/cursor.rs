@@ -54,6 +54,15 @@ impl Cursor {
             && self.positions.iter().all(|position| position.offset >= 0)
     }
 
+    pub(super) fn partitions(&self) -> Vec<u32> {
+        self.positions.iter().map(|position| position.partition).collect()
+    }
+
+    /// The sum of the positions. Its change measures a reader's progress.
+    pub(crate) fn offset_sum(&self) -> u64 {
+        self.positions.iter().map(|position| position.offset.unsigned_abs()).fold(0, u64::saturating_add)
+    }
+
     /// Stores a partition's new position, and gives the other partitions priority in the next poll.
     pub(super) fn advance(&mut self, position: Position) {
         self.positions.retain(|other| other.partition != position.partition);

@@ -2,10 +2,12 @@
 //!
 //! Invariant: the cursor passes a record only in the poll that returns it. A position that no longer exists is an error.
 
+mod backward;
 mod cursor;
 mod offsets;
 mod start;
 
+pub(crate) use backward::{BackwardReader, Select};
 pub(crate) use cursor::PARTITIONS_MAX;
 pub(crate) use offsets::leader;
 pub(crate) use start::invalid_position;
@@ -100,8 +102,7 @@ impl Reader {
         let deadline = self.caller.backend.elapsed() + wait;
         loop {
             let routing = self.follow_topic().await?;
-            let partitions: Vec<u32> =
-                self.cursor.positions.iter().map(|position| position.partition).collect();
+            let partitions = self.cursor.partitions();
             let ends = self
                 .caller
                 .try_offsets(&routing, &partitions, At::Latest(true), v1::Isolation::ReadCommitted)
@@ -134,6 +135,19 @@ impl Reader {
                 return Ok(records);
             }
         }
+    }
+
+    /// Counts the offsets after the cursor, or returns `None` if a leader does not respond.
+    pub(crate) async fn remaining(&mut self) -> Option<u64> {
+        let routing = self.follow_topic().await.ok()?;
+        let partitions = self.cursor.partitions();
+        let ends = self
+            .caller
+            .try_offsets(&routing, &partitions, At::Latest(true), v1::Isolation::ReadCommitted)
+            .await;
+        let end =
+            ends.into_iter().try_fold(0, |sum, end| Some(end.ok()?.unsigned_abs().saturating_add(sum)))?;
+        Some(end.saturating_sub(self.cursor.offset_sum()))
     }
 
     /// Checks that the topic is still the cursor's, and adds its new partitions to the cursor.
