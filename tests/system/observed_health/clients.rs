@@ -7,7 +7,10 @@ use cairn_client::{Channel, Client, NewTopic, OffsetReset, Record, Security, Tls
 use cairn_proto::v1::{
     AvailabilityRequest, HealthReportRequest, observed_health_client::ObservedHealthClient,
 };
-use cairn_tests::doctor::{Doctor, SteadyLoad};
+use cairn_tests::{
+    doctor::{Doctor, SteadyLoad},
+    waiting::eventually,
+};
 use futures_util::TryFutureExt as _;
 use std::{fs, time::Duration};
 use tokio::{
@@ -80,8 +83,10 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     let security = |user: &str, password: &str| Security::default().tls(tls.clone()).password(user, password);
     let login =
         |user: &str, password: &str| Client::builder(addresses.clone()).security(security(user, password));
-    let root =
-        login("admin", fs::read_to_string(files.join("clients/admin.password"))?.trim()).build().await?;
+    let connect = async |user: &str, password: &str| {
+        eventually("a login", async || Ok(Some(login(user, password).build().await?))).await
+    };
+    let root = connect("admin", fs::read_to_string(files.join("clients/admin.password"))?.trim()).await?;
     let (admin, doctor) = (root.admin(), Doctor::new(cairn.clone()));
     admin.create_topic(NewTopic::named(TOPIC)).await?;
     admin.create_topic(NewTopic::named("keyed").config("cleanup.policy", "compact")).await?;
@@ -92,7 +97,7 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
         && cairn acl allow audit --operation describe --cluster";
     block_in_place(|| cairn.run_in_shell(setup))?.expect_code(0)?;
 
-    let (mut tasks, audit) = (JoinSet::new(), login("audit", "the right password").build().await?);
+    let (mut tasks, audit) = (JoinSet::new(), connect("audit", "the right password").await?);
     repeat(&mut tasks, move || {
         let admin = audit.admin();
         async move { Ok(admin.describe_topic(TOPIC).await.map(drop)?) }
@@ -106,7 +111,7 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
         let builder = root.producer();
         async move { Ok(builder.build().await?.send(Record::to("keyed").value("no key")).await?.await.map(drop)?) }
     });
-    let shop = login("shop", "the right password").build().await?.producer().build().await?;
+    let shop = connect("shop", "the right password").await?.producer().build().await?;
     // At most 10.1 KB/s, which the doubled quota allows.
     repeat(&mut tasks, move || {
         let producer = shop.clone();
@@ -121,8 +126,8 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     for client in ["User:audit at 127.", "a client at 127.", "User:admin with client id"] {
         doctor.finds("client-rejected", client).await?;
     }
-    check_permissions(|user| Ok(security(user, "the right password").channel(&addresses[0], "test")?))
-        .await?;
+    let channel_of = |user: &str| Ok(security(user, "the right password").channel(&addresses[0], "test")?);
+    eventually("each user sees its part", async || check_permissions(&channel_of).await.map(Some)).await?;
     let stop = async {
         rejected.abort_all();
         doctor.resolve("client-denied", doctor.follow_advice("client-throttled")).await

@@ -44,6 +44,11 @@ async fn every_tool_reports_that_writes_fail_without_a_majority() -> Result<()> 
         })
         .await?;
     }
+    eventually("no partition is called ok", async || {
+        let output = block_in_place(|| cairn.run(["topic", "describe", "orders"]))?;
+        Ok((output.text()?.matches("see below").count() == 3).then_some(()))
+    })
+    .await?;
 
     doctor.finds("broker-down", "broker 2 is down").await?;
     doctor.resolve("broker-down", async { block_in_place(|| cluster.start_all()) }).await?;

@@ -300,7 +300,15 @@ impl Broker {
         let topic = self.await_topic(name).await?;
         let (replicas, target) = (self.replicas().clone(), Arc::clone(&topic));
         let described = tokio::task::spawn_blocking(move || {
-            let describe = |(partition, _)| replicas.describe(TopicPartition { topic: target.id, partition });
+            let describe = |(partition, _)| {
+                let id = TopicPartition { topic: target.id, partition };
+                let mut status = replicas.describe(id)?;
+                if status.leading && replicas.is_cut_off(id) {
+                    let problem = "writes fail: its leader is cut off from the quorum and from a follower";
+                    status.problems.push(format!("{problem}. Run `cairn doctor`."));
+                }
+                Some(status)
+            };
             target.numbered().map(describe).collect()
         });
         // The task is cancelled only when the process exits.

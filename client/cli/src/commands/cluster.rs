@@ -302,11 +302,13 @@ fn directories_text(brokers: &[BrokerStatus]) -> String {
                 (false, "") => "failed",
                 (_, problem) => problem,
             };
+            // A broker reports 0 for a directory that it cannot examine.
+            let is_measured = directory.healthy || directory.free_bytes > 0;
             table.row([
                 broker.broker_id.to_string(),
                 directory.path.clone(),
                 table::bytes(directory.log_bytes),
-                table::bytes(directory.free_bytes),
+                if is_measured { table::bytes(directory.free_bytes) } else { "-".into() },
                 health.into(),
             ]);
         }

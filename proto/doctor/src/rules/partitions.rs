@@ -97,10 +97,12 @@ pub(super) fn quorum_lost(snapshot: &Snapshot, causes: &[Finding]) -> Option<Fin
         ),
         |loss| (loss.reason.as_str(), loss.advice.as_str()),
     );
+    let failures = snapshot.effect().and_then(|effect| effect.summary);
+    let failures = failures.as_deref().unwrap_or("partitions whose replicas all run keep working");
     Some(
         Finding::new(FindingId::QuorumLost, "the metadata quorum has no leader")
             .evidence([reason.to_owned()])
-            .impact("no partition can fail over and no topic can change; partitions whose replicas all run keep working")
+            .impact(format!("{failures}; no partition can fail over and no topic can change"))
             .remedy(advice, "cairn cluster status"),
     )
 }

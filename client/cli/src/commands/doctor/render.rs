@@ -27,6 +27,9 @@ pub(super) fn json(snapshot: &Snapshot, findings: &[Finding]) -> Value {
 }
 
 fn scope(snapshot: &Snapshot) -> String {
+    if snapshot.registered().is_empty() {
+        return "the brokers and partitions are unknown".into();
+    }
     let partitions = counted(snapshot.view.as_ref().map_or(0, |view| view.partitions), "partition");
     format!(
         "{} of {} responded, {partitions}",
@@ -80,7 +83,7 @@ pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
         let brokers = broker_list(&partial);
         let _ = writeln!(
             text,
-            "only basic checks ran for {brokers}: no report, as from an older version or during startup"
+            "only basic checks ran for {brokers}: no report, as from a broker that is older, starting or overloaded"
         );
     }
     text

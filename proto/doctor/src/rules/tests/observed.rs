@@ -37,6 +37,15 @@ fn impact_without_a_quorum_ignores_the_metadata() {
 }
 
 #[test]
+fn waiting_brokers_are_not_said_to_keep_working() {
+    let findings = check(&["quorum-lost"], |cluster| {
+        cluster.lose_quorum();
+        cluster.view.as_mut().unwrap().is_waiting = true;
+    });
+    assert!(findings[0].impact.starts_with("reads and writes fail"), "{findings:?}");
+}
+
+#[test]
 fn isolated_broker_does_not_decide_the_effect() {
     let mut cluster = healthy();
     assert_eq!(cluster.effect(), None);
