@@ -54,9 +54,9 @@ def cluster_gauge(metric: str) -> str:
     return f"max({metric} and on (instance) cairn_quorum_contact == 1)"
 
 
-def observed(state: str, without_quorum: str) -> str:
-    """Returns the query for the partitions in a state. If no broker has quorum contact, it uses the observed gauge."""
-    return cluster_gauge(f"cairn_partitions_{state}") + f" or min(cairn_partitions_{without_quorum})"
+def observed(metric: str, older: str) -> str:
+    """Returns the query for an observed gauge, which stays current without a quorum. Brokers that lack it supply `older`."""
+    return cluster_gauge(f"({metric} or {older})") + f" or min({metric})"
 
 
 def number(title: str, query: str, unit: str = "short", red_from: float | None = None) -> stat.Panel:
@@ -64,6 +64,9 @@ def number(title: str, query: str, unit: str = "short", red_from: float | None =
     steps = [model.Threshold(color="text" if red_from is None else "green")]
     if red_from is not None:
         steps.append(model.Threshold(value=red_from, color="red"))
+    # Without this mapping, a missing value has the colour of the first step.
+    unknown = model.ValueMappingResult(text="unknown", color="orange")
+    missing = model.DashboardSpecialValueMapOptions(match=model.SpecialValueMatch.NULL_AND_NAN, result=unknown)
     return (
         stat.Panel()
         .title(title)
@@ -71,6 +74,7 @@ def number(title: str, query: str, unit: str = "short", red_from: float | None =
         .with_target(prometheus.Dataquery().ref_id("A").expr(select(query)).instant())
         .unit(unit)
         .thresholds(dashboard.ThresholdsConfig().mode(model.ThresholdsMode.ABSOLUTE).steps(steps))
+        .mappings([model.SpecialValueMap(options=missing)])
         .reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
         .span(4)
         .height(4)
@@ -97,11 +101,11 @@ def cluster_rows() -> Rows:
     slow = "1 - " + latency % 'bucket{le="0.25"}' + " / " + latency % "count"
     return {
         "Health": [
+            number("Unwritable partitions", observed("cairn_partitions_unwritable", "cairn_partitions_under_min_isr"), red_from=1),
+            number("Unreadable partitions", observed("cairn_partitions_unreadable", "cairn_partitions_offline"), red_from=1),
             number("Live brokers", cluster_gauge('cairn_brokers{state="live"}')),
             number("Fenced brokers", cluster_gauge('cairn_brokers{state="fenced"}'), red_from=1),
             number("Brokers without quorum contact", "sum(1 - cairn_quorum_contact)", red_from=1),
-            number("Offline partitions", observed("offline", "unreadable"), red_from=1),
-            number("Partitions under min ISR", observed("under_min_isr", "unwritable"), red_from=1),
             number("Under-replicated partitions", cluster_gauge("cairn_partitions_under_replicated"), red_from=1),
         ],
         "SLOs, from the canary": [
