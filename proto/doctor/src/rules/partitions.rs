@@ -122,8 +122,11 @@ pub(super) fn unexplained(snapshot: &Snapshot, causes: &[Finding]) -> Vec<Findin
         .iter()
         .filter(|shortage| !is_explained(shortage))
         .partition(|shortage| shortage.leader.is_none());
+    let (lost, degraded): (Vec<_>, Vec<_>) =
+        degraded.into_iter().partition(|shortage| has_leader_without_log(snapshot, shortage));
     let degraded = degraded_finding(&degraded).map(|finding| with_throttle_remedy(snapshot, finding));
-    let mut findings: Vec<Finding> = offline_finding(&offline).into_iter().chain(degraded).collect();
+    let mut findings: Vec<Finding> =
+        offline_finding(&offline).into_iter().chain(lost_finding(&lost)).chain(degraded).collect();
     if findings.is_empty() && blamed.is_empty() {
         findings.extend(snapshot.view.as_ref().and_then(from_status));
     }
@@ -154,6 +157,27 @@ fn offline_finding(offline: &[&ReplicaShortage]) -> Option<Finding> {
             .impact("these partitions can neither be written nor read")
             .remedy(
                 "No running replica is known to have all acknowledged records. The topic's description says which replica to start or elect.",
+                describe_command(first),
+            ),
+    )
+}
+
+/// An unusable replica leads only as a last resort. If its broker reports no disk fault, the replica has no log.
+fn has_leader_without_log(snapshot: &Snapshot, shortage: &ReplicaShortage) -> bool {
+    shortage.leader.is_some_and(|leader| {
+        shortage.missing.contains(&leader) && snapshot.reports().any(|report| report.broker_id == leader)
+    })
+}
+
+fn lost_finding(lost: &[&ReplicaShortage]) -> Option<Finding> {
+    let first = lost.first()?;
+    let summary = format!("no usable replica for {}", counted(count(lost.iter().copied()), "partition"));
+    Some(
+        Finding::new(FindingId::PartitionsOffline, summary)
+            .evidence(lost.iter().map(describe))
+            .impact("these partitions can neither be written nor read")
+            .remedy(
+                "Their leader cannot use its log. Restore its data directory or a backup. If the records are lost, restart each partition empty: see \"Several disks\" in docs/operate/operations.md.",
                 describe_command(first),
             ),
     )
