@@ -1,6 +1,7 @@
 //! The entries of the runbook, which is compiled in so that it matches the program and needs no network.
 
-const PAGE: &str = include_str!("../../../docs/operate/runbook.md");
+/// A symbolic link to the manual's page, because a package contains only files below its own directory.
+const PAGE: &str = include_str!("../runbook.md");
 
 /// Each entry's id and Markdown text.
 fn entries() -> impl Iterator<Item = (&'static str, &'static str)> {
