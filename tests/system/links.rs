@@ -11,7 +11,7 @@ const INDEX: &str = "docs/README.md";
 const GENERATED: [&str; 7] =
     [".git", "__pycache__", "artifacts", "cairn-data", "corpus", "node_modules", "target"];
 
-/// The text of each file, by its path from the project's root. Directories and binary files have an empty text.
+/// The text of each file, by its path from the project's root. Directories, symbolic links and binary files have an empty text.
 type Files = BTreeMap<String, String>;
 
 fn read_tree(root: &Path, directory: &Path, files: &mut Files) {
@@ -21,7 +21,8 @@ fn read_tree(root: &Path, directory: &Path, files: &mut Files) {
             continue;
         }
         let name = path.strip_prefix(root).unwrap().to_string_lossy().into_owned();
-        files.insert(name, fs::read_to_string(&path).unwrap_or_default());
+        let text = fs::read_to_string(&path).ok().filter(|_| !path.is_symlink());
+        files.insert(name, text.unwrap_or_default());
         if path.is_dir() && !path.is_symlink() {
             read_tree(root, &path, files);
         }
