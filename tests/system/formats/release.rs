@@ -221,3 +221,34 @@ async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
     brokers.directories(1)?.iter().skip(1).try_for_each(std::fs::remove_dir_all)?;
     expect_release_rejects(&mut brokers, 1, &[&format!("format {}", LATEST + 1), "start the newer version"])
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the release's programs: .ci/extended upgrade"]
+async fn each_command_line_administers_the_brokers_of_the_other_version() -> Result<()> {
+    let (current, released) = (env!("CARGO_BIN_EXE_test-cairn").into(), release_program(level()?, "cairn")?);
+    for (program, version) in [(current, Version::Release), (released, Version::Current)] {
+        let mut brokers = Brokers::new(level()?, 3)?;
+        brokers.start_as(version)?;
+        wait_until_in_sync(&brokers.client().await?).await?;
+        let cairn = CommandLine::new(program, &brokers.addresses()[0]);
+        let run = |line: &str, code| {
+            let words = line.split(' ').chain(["--output", "json"]);
+            block_in_place(|| cairn.run(words))?.expect_code(code).context(line.to_owned())
+        };
+        run("topic create t --partitions 2", 0)?;
+        let errors = run("cluster drain 3", 1)?.errors;
+        ensure!(errors.contains(r#""partitions":2"#) && errors.contains(r#""refused":[{"#), "{errors}");
+        ensure!(run("topic create later", 0)?.json()?["replication_factor"] == 3, "the drain is in effect");
+        for line in [
+            "topic delete later",
+            "topic describe t",
+            "topic reassign t --replicas 3,1",
+            "cluster drain 3",
+            "cluster status",
+        ] {
+            run(line, 0)?;
+        }
+        brokers.kill_all()?;
+    }
+    Ok(())
+}

@@ -11,6 +11,7 @@ const EXAMPLES_MAX: usize = 3;
 /// Counts of one topic's partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TopicPlacement {
+    /// Partitions with one replica, also while it moves to another broker.
     pub single_replica: u32,
     /// Partitions with several replicas, all in one named rack.
     pub single_rack: u32,
@@ -26,7 +27,7 @@ impl TopicPlacement {
             let first = racks.next().flatten();
             let is_single_rack =
                 record.replicas.len() > 1 && first.is_some() && racks.all(|rack| rack == first);
-            counts.single_replica += u32::from(record.replicas.len() == 1);
+            counts.single_replica += u32::from(record.replicas.len() == 1 || record.target.len() == 1);
             counts.single_rack += u32::from(is_single_rack);
             counts.local += u32::from(record.replicas.contains(own_id));
         }
@@ -79,7 +80,25 @@ pub fn shortages(image: &ClusterState) -> BTreeMap<Shortage, (u64, Vec<String>)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{PARTITION, fence, three_brokers};
+    use crate::fixture::{PARTITION, apply, fence, three_brokers};
+    use cairn_metadata::{BrokerSet, Command};
+
+    #[test]
+    fn single_replica_counts_while_it_moves() {
+        let mut image = three_brokers();
+        for broker in [1, 2] {
+            let partition_epoch = image.partition(PARTITION).unwrap().partition_epoch;
+            let replicas = BrokerSet::one(BrokerId(broker));
+            apply(
+                &mut image,
+                &Command::ReassignPartition { partition: PARTITION, partition_epoch, replicas },
+            );
+        }
+        assert_eq!(
+            TopicPlacement::of(image.topic(PARTITION.topic).unwrap(), &image, BrokerId(1)).single_replica,
+            1
+        );
+    }
 
     #[test]
     fn fenced_broker_is_the_missing_replica() {

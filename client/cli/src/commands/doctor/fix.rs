@@ -1,5 +1,7 @@
 //! `cairn doctor --fix`: runs the remedies that cannot lose data, after confirmation.
 
+mod space;
+
 use crate::support::{
     failure::Failure,
     global_args::GlobalArgs,
@@ -32,16 +34,33 @@ pub(super) async fn run(
             return Ok(Vec::new());
         }
     };
-    if !is_confirmed {
+    let (session, mut done) = (Session::connect(global, interrupt).await?, Vec::new());
+    let fixes = keep_fitting(fixes, &session).await?;
+    if !is_confirmed && !fixes.is_empty() {
         confirm(fixes.iter().map(Fix::command).collect()).await?;
     }
-    let (session, mut done) = (Session::connect(global, interrupt).await?, Vec::new());
     for fix in &fixes {
         output.print_note(&format!("running: {}", fix.command()));
         apply(fix, &session).await.map_err(|failure| failure.detail("fixed", done.clone()))?;
         done.push(fix.command());
     }
     Ok(done)
+}
+
+/// Leaves out each fix whose new replicas might not fit, with a note.
+async fn keep_fitting(fixes: Vec<Fix>, session: &Session) -> Result<Vec<Fix>, Failure> {
+    let mut space = space::Space::of(&session.client.admin().cluster_status().await?.brokers);
+    let mut kept = Vec::new();
+    for fix in fixes {
+        if let Fix::Reassign { topic, .. } = &fix
+            && let Err(reason) = space.reserve(&session.describe(topic, None).await?.partitions)
+        {
+            session.output.print_note(&format!("skipping `{}`: {reason}", fix.command()));
+        } else {
+            kept.push(fix);
+        }
+    }
+    Ok(kept)
 }
 
 async fn confirm(commands: Vec<String>) -> Result<(), Failure> {
@@ -66,10 +85,13 @@ async fn apply(fix: &Fix, session: &Session) -> Result<(), Failure> {
 
 async fn reassign(topic: &str, replication_factor: Option<u32>, session: &Session) -> Result<(), Failure> {
     let partitions = session.describe(topic, None).await?.partitions;
-    // The topic may have gained replicas while the prompt was open.
+    // A fix must not remove replicas that a partition has gained since the diagnosis, or is gaining.
     let requests: Vec<Reassignment> = partitions
         .iter()
-        .filter(|found| replication_factor.is_none_or(|factor| found.replicas.len() < factor as usize))
+        .filter(|found| match replication_factor {
+            Some(factor) => found.replicas.len().saturating_sub(found.removing.len()) < factor as usize,
+            None => found.adding.is_empty() && found.removing.is_empty(),
+        })
         .map(|found| Reassignment {
             topic: topic.into(),
             partition: found.partition,
