@@ -6,8 +6,8 @@ use crate::Usage;
 const KIB: f64 = 1024.0;
 const MIB: f64 = KIB * KIB;
 
-/// A quantity to even out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A quantity to even out. A more important goal sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Goal {
     Disk,
     Traffic,

@@ -11,7 +11,7 @@ use crate::{
     Broker, Cluster, Partition, Usage,
     goal::{Goal, Share},
 };
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 
 /// A broker keeps this much free after it has received its replicas, or a tenth of the space for its logs if that is more.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -42,13 +42,13 @@ pub(super) enum Role {
     Leader,
 }
 
-/// Partitions by topic.
-type Topics = BTreeMap<u64, BTreeSet<usize>>;
+/// A topic and one of its partitions.
+type Entry = (u64, usize);
 
 pub(super) struct Layout<'a> {
     nodes: Vec<Node>,
-    /// An index of `partitions` by node and [`Role`].
-    topics: Vec<[Topics; 2]>,
+    /// An index of `partitions` by node and [`Role`]. Each list is sorted.
+    topics: Vec<[Vec<Entry>; 2]>,
     /// The partitions that may move, each with its planned replicas.
     partitions: Vec<(&'a Partition, Vec<usize>)>,
 }
@@ -70,33 +70,39 @@ impl<'a> Layout<'a> {
                 partitions.push((partition, replicas));
             }
         }
-        let topics = vec![Default::default(); brokers.len()];
-        let mut layout = Self { nodes: nodes(&brokers, &usages), topics, partitions };
-        (0..layout.partition_count()).for_each(|partition| layout.update_index(partition, BTreeSet::insert));
-        layout
+        let mut topics = vec![[Vec::new(), Vec::new()]; brokers.len()];
+        for (partition, (source, replicas)) in partitions.iter().enumerate() {
+            let leader = replicas.first().map(|node| (*node, Role::Leader));
+            for (node, role) in replicas.iter().map(|node| (*node, Role::Replica)).chain(leader) {
+                topics[node][role as usize].push((source.topic, partition));
+            }
+        }
+        topics.iter_mut().flatten().for_each(|list| list.sort_unstable());
+        Self { nodes: nodes(&brokers, &usages), topics, partitions }
     }
 
-    /// Calls `update` with each set of the index that the partition belongs in.
-    fn update_index(&mut self, partition: usize, update: fn(&mut BTreeSet<usize>, usize) -> bool) {
-        let (source, replicas) = &self.partitions[partition];
-        let leader = replicas.first().map(|node| (*node, Role::Leader));
-        for (node, role) in replicas.iter().map(|node| (*node, Role::Replica)).chain(leader) {
-            update(self.topics[node][role as usize].entry(source.topic).or_default(), partition);
-        }
+    /// Records that the step transfers this role.
+    fn update_index(&mut self, role: Role, Step { partition, from, to }: Step) {
+        let entry = (self.topic(partition), partition);
+        let list = &mut self.topics[from][role as usize];
+        list.remove(list.partition_point(|other| *other < entry));
+        let list = &mut self.topics[to][role as usize];
+        list.insert(list.partition_point(|other| *other < entry), entry);
     }
 
     pub(super) fn topic(&self, partition: usize) -> u64 {
         self.partitions[partition].0.topic
     }
 
-    /// The partitions for which the node has this role.
-    pub(super) fn topics(&self, node: usize, role: Role) -> &Topics {
-        &self.topics[node][role as usize]
+    /// The partitions for which the node has this role, one slice for each topic.
+    pub(super) fn topics(&self, node: usize, role: Role) -> impl Iterator<Item = &[Entry]> {
+        self.topics[node][role as usize].chunk_by(|one, next| one.0 == next.0)
     }
 
     /// The number of the topic's partitions for which the node has this role.
     pub(super) fn count(&self, topic: u64, node: usize, role: Role) -> usize {
-        self.topics(node, role).get(&topic).map_or(0, BTreeSet::len)
+        let list = &self.topics[node][role as usize];
+        list.partition_point(|entry| entry.0 <= topic) - list.partition_point(|entry| entry.0 < topic)
     }
 
     pub(super) fn nodes(&self) -> &[Node] {
@@ -135,13 +141,23 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether `step.to` may get a new replica: it has none and has room, and the partition loses no rack.
-    pub(super) fn can_copy(&self, Step { partition, from, to }: Step) -> bool {
-        let keeps_racks = self.nodes[from].rack == self.nodes[to].rack
-            || self.replicas_in_rack_of(partition, to) == 0
-            || self.replicas_in_rack_of(partition, from) > 1;
-        keeps_racks
-            && !self.replicas(partition).contains(&to)
-            && self.bytes_to_copy(partition, to) <= self.nodes[to].room
+    pub(super) fn can_copy(&self, step: Step) -> bool {
+        self.copy_test(step.partition, step.from)(step.to)
+    }
+
+    /// Returns [`Self::can_copy`] for one replica, as a function of the destination.
+    pub(super) fn copy_test(&self, partition: usize, from: usize) -> impl Fn(usize) -> bool {
+        let (source, replicas) = &self.partitions[partition];
+        let (size_bytes, rack) = (source.load.size_bytes, self.nodes[from].rack);
+        let shares_rack = self.replicas_in_rack_of(partition, from) > 1;
+        move |to| {
+            let target = &self.nodes[to];
+            let is_free = match shares_rack || target.rack == rack {
+                true => !replicas.contains(&to),
+                false => replicas.iter().all(|replica| self.nodes[*replica].rack != target.rack),
+            };
+            is_free && (size_bytes <= target.room || self.bytes_to_copy(partition, to) == 0)
+        }
     }
 
     fn bytes_to_copy(&self, partition: usize, node: usize) -> u64 {
@@ -162,8 +178,14 @@ impl<'a> Layout<'a> {
             // A copy that an earlier step planned for `from` is no longer needed.
             self.nodes[from].room += self.bytes_to_copy(partition, from);
             self.nodes[to].room -= self.bytes_to_copy(partition, to);
+            self.update_index(Role::Replica, step);
         }
-        self.update_index(partition, |held, partition| held.remove(&partition));
+        let leader = self.replicas(partition)[0];
+        if leader == from {
+            self.update_index(Role::Leader, step);
+        } else if leader == to {
+            self.update_index(Role::Leader, Step { partition, from: to, to: from });
+        }
         for replica in &mut self.partitions[partition].1 {
             if *replica == from {
                 *replica = to;
@@ -171,7 +193,6 @@ impl<'a> Layout<'a> {
                 *replica = from;
             }
         }
-        self.update_index(partition, BTreeSet::insert);
     }
 
     /// The differences from the cluster's placement. The order of followers alone is not one.

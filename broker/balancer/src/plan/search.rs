@@ -102,24 +102,20 @@ impl<'a, 'c> Search<'a, 'c> {
     fn candidates(&self) -> Vec<Vec<usize>> {
         let total = self.layout.nodes().first().map(|node| node.share.total).unwrap_or_default();
         let weight_min = self.goal.of(total) / total.replicas.max(1) as f64 * WEIGHT_FRACTION_MIN;
-        let mut lists = vec![Vec::new(); self.layout.nodes().len()];
-        for partition in 0..self.layout.partition_count() {
-            let count = if self.sweep == Sweep::Leaders { 1 } else { usize::MAX };
-            for node in self.layout.replicas(partition).iter().take(count) {
-                if self.sweep == Sweep::SpreadingReplicas && self.topic_replicas(partition, *node) < 2 {
-                    continue;
-                }
-                let usage = self.layout.replica_usage(partition, *node);
-                if let Some(list) = lists.get_mut(*node).filter(|_| self.goal.of(usage) > weight_min) {
-                    list.push((self.goal.of(usage), usage.disk_bytes, partition));
-                }
-            }
-        }
-        let in_order = |mut list: Vec<(f64, u64, usize)>| {
+        let role = if self.sweep == Sweep::Leaders { Role::Leader } else { Role::Replica };
+        // Moving a broker's only replica of a topic cannot spread that topic.
+        let held_min = if self.sweep == Sweep::SpreadingReplicas { 2 } else { 1 };
+        let of_node = |node| {
+            let weigh = |&(_, partition): &(u64, usize)| {
+                let usage = self.layout.replica_usage(partition, node);
+                (self.goal.of(usage), usage.disk_bytes, partition)
+            };
+            let held = self.layout.topics(node, role).filter(|held| held.len() >= held_min).flatten();
+            let mut list: Vec<_> = held.map(weigh).filter(|(weight, ..)| *weight > weight_min).collect();
             list.sort_by(|a, b| a.0.total_cmp(&b.0).then(b.1.cmp(&a.1)));
             list.into_iter().map(|(.., partition)| partition).collect()
         };
-        lists.into_iter().map(in_order).collect()
+        (0..self.layout.nodes().len()).map(of_node).collect()
     }
 
     fn find_step(&self, partition: usize, from: usize) -> Option<Step> {
@@ -133,9 +129,28 @@ impl<'a, 'c> Search<'a, 'c> {
             let helpful = followers.filter(|(target, to)| is_apart(*target) && self.helps(step_to(*to)));
             return helpful.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, to)| step_to(to));
         }
-        let steps =
-            self.ranking.iter().take_while(|(target, _)| is_apart(*target)).map(|(_, to)| step_to(*to));
-        steps.filter(|step| self.layout.can_copy(*step)).take(DESTINATIONS_MAX).find(|step| self.helps(*step))
+        let mut targets =
+            self.ranking.iter().take_while(|(target, _)| is_apart(*target)).map(|(_, to)| *to).peekable();
+        targets.peek()?;
+        let (can_copy, overloads) =
+            (self.layout.copy_test(partition, from), self.overload_test(partition, from));
+        let possible = targets.filter(|to| can_copy(*to)).take(DESTINATIONS_MAX);
+        possible.filter(|to| !overloads(*to)).map(step_to).find(|step| self.helps(*step))
+    }
+
+    /// Returns a quick test for destinations that `helps` would reject, as it does most of them in a large cluster: the
+    /// replica takes them further beyond the tolerance of an earlier goal, for which the source has nothing to gain.
+    fn overload_test(&self, partition: usize, from: usize) -> impl Fn(usize) -> bool {
+        let (layout, added) = (&*self.layout, self.layout.replica_usage(partition, from));
+        let goals =
+            Goal::ALL.map(|goal| (goal < self.goal && layout.deviation(from, goal) <= 1.0).then_some(goal));
+        move |to| {
+            let node = layout.node(to);
+            goals.iter().flatten().any(|goal| {
+                let (share, before) = (node.share.of(*goal), goal.of(node.usage));
+                before + goal.of(added) - share > goal.tolerance(share).max((before - share).abs())
+            })
+        }
     }
 
     /// Whether the step clearly helps this goal, and harms no more important one.

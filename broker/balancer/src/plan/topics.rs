@@ -79,23 +79,23 @@ impl Pair {
 
     /// The partitions of the first broker whose topic's counts on the two brokers satisfy `condition`.
     fn candidates(self, layout: &Layout<'_>, condition: Condition) -> BTreeSet<Candidate> {
-        let topics = layout.topics(self.from, self.role).iter().filter(|(topic, held)| {
+        let topics = layout.topics(self.from, self.role).filter(|held| {
             // The first test spares most small topics the lookup.
             condition(held.len(), 0, 1)
-                && held.first().is_some_and(|first| {
+                && held.first().is_some_and(|(topic, first)| {
                     condition(
                         held.len(),
-                        layout.count(**topic, self.to, self.role),
+                        layout.count(*topic, self.to, self.role),
                         self.tolerance(layout, *first),
                     )
                 })
         });
-        let candidate = |partition: &usize| {
+        let candidate = |(_, partition): &(u64, usize)| {
             let usage = layout.replica_usage(*partition, self.from);
             let copied = if self.role == Role::Replica { usage.disk_bytes } else { 0 };
             ([usage.leaders, copied, usage.bytes_per_second], *partition)
         };
-        topics.flat_map(|(_, held)| held).map(candidate).collect()
+        topics.flatten().map(candidate).collect()
     }
 
     /// The step that transfers the role, if it is possible and the topic's counts satisfy `condition`.
