@@ -28,7 +28,7 @@ async fn commands_that_need_a_dead_broker_change_nothing_or_wait() -> Result<()>
     cluster.kill(3)?;
     let partitions = || anyhow::Ok(succeed(&cairn, "topic describe t")?["partition_details"].take());
     eventually("no leader", async || Ok(partitions()?[1]["leader"].is_null().then_some(()))).await?;
-    reject(&cairn, "topic purge t", "t/1 has no leader")?;
+    run(&cairn, "topic purge t --request-timeout 3s")?.expect_code(3)?;
     reject(&cairn, "topic purge strict", "strict/0 has too few in-sync replicas")?;
     ensure!(partitions()?[0]["log_start_offset"] == 0);
     succeed(&cairn, "topic reassign strict --replicas 1,2")?;
