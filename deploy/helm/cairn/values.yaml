@@ -50,8 +50,10 @@ users: []
 apply:
   # The file's text: --set-file apply.file=cluster.toml
   file: ""
-  # Deletes what the file's sections do not list, including topics and their records.
+  # Deletes what the file's sections do not list.
   prune: false
+  # The topics that prune may delete, or whose retention it may reset.
+  allowDataLoss: []
   # A Secret with passwords. The file refers to a key as /etc/cairn/user/KEY.
   secret: ""
 

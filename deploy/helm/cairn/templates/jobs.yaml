@@ -43,7 +43,10 @@
   {{- $configMap := printf "%s-apply" (include "cairn.name" .) }}
   {{- $args := list "apply" "-f" "/etc/cairn/apply/cluster.toml" "--update-passwords" }}
   {{- if .Values.apply.prune }}
-    {{- $args = concat $args (list "--prune" "--yes") }}
+    {{- $args = append $args "--prune" }}
+    {{- with .Values.apply.allowDataLoss }}
+      {{- $args = append $args (printf "--allow-data-loss=%s" (join "," .)) }}
+    {{- end }}
   {{- end }}
   {{- $steps = list (dict "args" (list "cluster" "health" "--wait" "30m")) (dict "args" $args "secret" .Values.apply.secret) }}
 ---
