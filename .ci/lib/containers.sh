@@ -37,6 +37,12 @@ isolate() {
   mount --bind "$work/outside-hosts" /etc/hosts
 }
 
+# Gives the containers IPv6 addresses instead of IPv4 addresses. Call it after `isolate`.
+use_ipv6() {
+  ip address add fd77::1/64 dev bridge0 nodad
+  export CONTAINERS_USE_IPV6=1
+}
+
 # make_root DIRECTORY PROGRAM...: creates a root directory with the image's files, the programs and their shared libraries.
 make_root() {
   local program

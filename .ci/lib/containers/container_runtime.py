@@ -21,6 +21,8 @@ from pathlib import Path
 
 HOSTS_FILE_BYTES = 16384
 STALE_SECONDS = 30
+# Set by `use_ipv6` in containers.sh.
+IS_IPV6 = "CONTAINERS_USE_IPV6" in os.environ
 
 
 def ip(arguments: str) -> None:
@@ -61,16 +63,17 @@ class Network:
     def attach(self) -> Endpoint:
         """Creates a namespace with an address that has not been used before."""
         number = next(self.numbers)
-        name, address = f"container-{number}", f"10.77.0.{number}"
+        name, address = f"container-{number}", f"fd77::{number}" if IS_IPV6 else f"10.77.0.{number}"
+        subnet = "64 nodad" if IS_IPV6 else "24"
         ip(f"netns add {name}")
         ip(f"link add veth{number} master bridge0 up type veth peer name eth0 netns {name}")
-        for arguments in (f"address add {address}/24 dev eth0", "link set eth0 up", "link set lo up"):
+        for arguments in (f"address add {address}/{subnet} dev eth0", "link set eth0 up", "link set lo up"):
             ip(f"-netns {name} {arguments}")
         return Endpoint(name, address)
 
     def detach(self, endpoint: Endpoint) -> None:
         """Makes connections to the address time out. It still responds to ARP, or they would fail early with EHOSTUNREACH."""
-        ip(f"-netns {endpoint.namespace} rule add ipproto tcp blackhole")
+        ip(f"-netns {endpoint.namespace} {'-6' if IS_IPV6 else '-4'} rule add ipproto tcp blackhole")
 
     def publish(self, containers: dict[str, str], uncached: Sequence[tuple[str, str]] = ()) -> None:
         """Publishes pairs of name and address. Call it regularly.

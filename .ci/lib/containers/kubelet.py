@@ -107,7 +107,8 @@ class Pod:
 
     def probe(self, probe: Json) -> bool:
         get = probe["httpGet"]
-        url = f"{get['scheme'].lower()}://{self.endpoint.address}:{self.port(get['port'])}{get['path']}"
+        host = f"[{self.endpoint.address}]" if ":" in self.endpoint.address else self.endpoint.address
+        url = f"{get['scheme'].lower()}://{host}:{self.port(get['port'])}{get['path']}"
         try:
             with urllib.request.urlopen(url, timeout=probe["timeoutSeconds"], context=TLS):
                 return True
