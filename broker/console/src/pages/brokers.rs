@@ -72,8 +72,8 @@ fn row(broker: &Broker) -> Markup {
         td.number.extra { (number(broker.replicas)) }
         td {
             @for disk in &broker.directories {
-                div.whole title=(disk.path) { (bytes(disk.log_bytes)) p.muted { (bytes(disk.free_bytes)) " free" } }
-                @if let Some(problem) = &disk.problem { (badge(Tone::Critical, "failed")) " " (problem) }
+                @if let Some(problem) = &disk.problem { div { (badge(Tone::Critical, "failed")) " " (problem) } }
+                @else { div.whole { (bytes(disk.log_bytes)) p.muted { (bytes(disk.free_bytes)) " free" } } }
             }
             @if broker.directories.is_empty() { (measured(None, bytes)) }
         }

@@ -5,7 +5,7 @@ use super::{
     format::{NONE, escape, known, measured, number, partitions, topic_link},
     forms::Action,
     groups::OFFSETS_TOPIC,
-    layout::{Tone, badge, figures, heading, outage_of},
+    layout::{Tone, badge, figures, heading, outage_of, unavailable},
     listing::{
         Column::{Extra, Number, Text},
         Listing, table,
@@ -79,7 +79,13 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
         describe_group(caller.clone(), Path(name.clone())),
         list_offsets(caller.clone(), Path(name.clone())),
         caller.availability()
-    )?;
+    )
+    .map_err(|problem| {
+        unavailable(
+            problem,
+            &format!("The coordinator of {name} is not available, so its lag and members are unknown"),
+        )
+    })?;
     // A coordinator of an earlier release keeps no history.
     let mut history = get_group_history(caller.clone(), Path(name.clone())).await.unwrap_or_default();
     let reset = reset_section(&caller, &query, &offsets).await;
@@ -148,8 +154,11 @@ fn lag_by_topic(rows: &[Row<'_>]) -> Markup {
 fn partition_row(row: &Row<'_>) -> Markup {
     let owner = html! {
         @if let Some(owner) = row.owner {
-            span title=(owner.member_id) { (owner.instance_id.as_ref().unwrap_or(&owner.client_id)) }
-            " " span.muted { (owner.client_host.trim_start_matches('/')) }
+            // Members often share a client id and a host.
+            @let id = &owner.member_id;
+            @let suffix = id.get(id.len().saturating_sub(6)..).unwrap_or(id);
+            (owner.instance_id.as_ref().unwrap_or(&owner.client_id)) " "
+            span.muted title=(id) { (owner.client_host.trim_start_matches('/')) " …" (suffix) }
         } @else { span.muted { "no owner" } }
     };
     html! {

@@ -95,7 +95,7 @@ fn stale_notice() -> Markup {
     html! {
         p.notice.critical {
             strong { "This page may be out of date. " }
-            "This broker has no contact with the metadata quorum, so it shows the last known state, and changes fail."
+            "The console's broker cannot reach the quorum. It shows the last known state, and changes fail."
         }
     }
 }
@@ -132,6 +132,14 @@ fn account(caller: &Caller) -> Markup {
     }
 }
 
+/// States what an outage means for a page, because the brokers' messages are written for client libraries.
+pub(super) fn unavailable(problem: Problem, effect: &str) -> Problem {
+    match problem.status {
+        503 => Problem { detail: format!("{effect} ({}).", problem.error), ..problem },
+        _ => problem,
+    }
+}
+
 pub(super) fn error(problem: &Problem) -> View {
     let (title, advice) = match problem.status {
         403 => ("Access denied", ""),
@@ -143,7 +151,10 @@ pub(super) fn error(problem: &Problem) -> View {
         div.card.state {
             h1 { (title) }
             p role="alert" { (problem.detail) }
-            p { (advice) " " a href="/console/topics" { "Go to the topics" } }
+            p {
+                (advice) " "
+                @if problem.retryable { a href="/console/" { "See the findings" } } @else { a href="/console/topics" { "Go to the topics" } }
+            }
         }
     };
     View::new(title, body)
@@ -196,7 +207,7 @@ pub(super) fn coordinator_notice(has_outage: bool, noun: &str) -> Markup {
 pub(super) fn figures(figures: &[(&str, String, Tone)]) -> Markup {
     html! {
         dl.figures {
-            @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd.unknown[value == UNKNOWN] { (value) } } }
+            @for (label, value, tone) in figures { div.card.(tone.class()) { dt { (label) } dd.unknown[value == UNKNOWN].long[value.len() > 16] { (value) } } }
         }
     }
 }

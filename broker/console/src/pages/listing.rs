@@ -106,7 +106,7 @@ impl Listing {
                 div.card {
                     @if page.total == 0 {
                         p.state {
-                            @if !page.missing_brokers.is_empty() { "The brokers that responded have no " (noun) " to show." }
+                            @if !page.missing_brokers.is_empty() { "Unknown: the missing data may contain " (noun) "." }
                             @else if self.query.is_search() { "No " (noun) " match the search." }
                             @else { (empty) }
                         }

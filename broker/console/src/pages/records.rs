@@ -4,7 +4,7 @@ use super::{
     View,
     format::{escape, list},
     forms::{Action, Kind, choice, field},
-    layout::outage_of,
+    layout::{outage_of, unavailable},
     record::{matches, row},
     topic::frame,
 };
@@ -22,7 +22,10 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 const PAGE_RECORDS: usize = 50;
 /// One forward step of a search or of the live tail reads this many records.
 const SCAN_RECORDS: usize = 500;
-/// A request takes steps for this long. The script then continues an incomplete page.
+/// The first backward step of a search reads this many records.
+const SEARCH_RECORDS: usize = 8192;
+/// A request takes steps for this long, and the script continues an incomplete page. A search responds sooner, to show progress.
+const PAGE_TIME: Duration = Duration::from_secs(2);
 const SCAN_TIME: Duration = Duration::from_millis(200);
 const TAIL_WAIT: Duration = Duration::from_secs(20);
 
@@ -82,10 +85,13 @@ pub(super) async fn page(
     }
     let (partitions, offline) = query.select_partitions(&caller, &topic).await?;
     let from = if query.from.is_empty() { "end" } else { &query.from };
-    let reader = match query.cursor.as_ref().or(query.before.as_ref()) {
-        Some(cursor) => Reader::resume(caller.clone(), topic.clone(), cursor)?,
-        None => Reader::open(caller.clone(), topic.clone(), from, Some(&partitions)).await?,
-    };
+    let reader =
+        match query.cursor.as_ref().or(query.before.as_ref()) {
+            Some(cursor) => Reader::resume(caller.clone(), topic.clone(), cursor)?,
+            None => Reader::open(caller.clone(), topic.clone(), from, Some(&partitions)).await.map_err(
+                |problem| unavailable(problem, &format!("The leaders of {topic} cannot confirm its offsets")),
+            )?,
+        };
     let selection = format!("?partitions={}&filter={}", escape(&query.partitions), escape(&query.filter));
     let is_newest = query.is_backward() && query.before.is_none();
     let tail = is_newest.then(|| format!("{selection}&cursor={}", reader.cursor.to_text()));
@@ -93,7 +99,7 @@ pub(super) async fn page(
     let select: Select<Markup> =
         Arc::new(move |partition, record| matches(record, &filter).then(|| row(&path, partition, record)));
     let scan = match query.is_backward() {
-        true => scan_backward(&caller, reader, select).await?,
+        true => scan_backward(&caller, reader, select, &query).await?,
         false => scan_forward(&caller, reader, select, &query).await?,
     };
     let content = html! {
@@ -136,9 +142,16 @@ fn toolbar(query: &RecordsQuery) -> Markup {
     }
 }
 
-async fn scan_backward(caller: &Caller, reader: Reader, select: Select<Markup>) -> Result<Scan> {
-    let mut reader = BackwardReader::new(reader, select).await?;
-    let (mut rows, total, deadline) = (Vec::new(), reader.remaining(), caller.backend.elapsed() + SCAN_TIME);
+async fn scan_backward(
+    caller: &Caller,
+    reader: Reader,
+    select: Select<Markup>,
+    query: &RecordsQuery,
+) -> Result<Scan> {
+    let (expected, time) =
+        if query.filter.is_empty() { (PAGE_RECORDS, PAGE_TIME) } else { (SEARCH_RECORDS, SCAN_TIME) };
+    let mut reader = BackwardReader::new(reader, select, expected).await?;
+    let (mut rows, total, deadline) = (Vec::new(), reader.remaining(), caller.backend.elapsed() + time);
     loop {
         reader.read().await?;
         let room = PAGE_RECORDS - rows.len();

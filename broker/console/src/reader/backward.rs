@@ -17,7 +17,6 @@ use futures_util::future::try_join_all;
 use prost::Message as _;
 use std::{collections::VecDeque, sync::Arc};
 
-const FIRST_WINDOW_OFFSETS: i64 = 8;
 const WINDOW_RECORDS_MAX: u32 = 4096;
 /// A window grows by this factor while its records stay within the limits, so a gap that compaction left takes few reads.
 const GROWTH: u8 = 4;
@@ -87,16 +86,19 @@ pub(crate) struct BackwardReader<T> {
 }
 
 impl<T: Send + 'static> BackwardReader<T> {
-    pub(crate) async fn new(mut reader: Reader, select: Select<T>) -> Result<Self> {
+    /// `expected` is the number of records that the caller expects to pass. It sets the size of the first windows.
+    pub(crate) async fn new(mut reader: Reader, select: Select<T>, expected: usize) -> Result<Self> {
         reader.follow_topic().await?;
         let partitions = reader.cursor.partitions();
         let starts =
             reader.caller.locate(&reader.topic, &partitions, cairn_values::Position::Beginning).await?;
+        let share = u32::try_from(expected.div_ceil(partitions.len().max(1))).unwrap_or(u32::MAX);
+        let window_offsets = share.clamp(2, WINDOW_RECORDS_MAX).into();
         let scan = |(position, log_start): (&Position, i64)| PartitionScan {
             partition: position.partition,
             log_start,
             unread_end: position.offset,
-            window_offsets: FIRST_WINDOW_OFFSETS,
+            window_offsets,
             reached_ms: i64::MAX,
             queue: VecDeque::new(),
         };
@@ -175,6 +177,7 @@ async fn read_window<T: Send + 'static>(
                 format!("partition {partition} has no committed record at offset {start}"),
             ));
         }
-        scan.window_offsets = (offsets / 2).min(scan.unread_end - page.next_offset);
+        scan.window_offsets =
+            (offsets / 2).min(scan.unread_end - page.next_offset).min(page.next_offset - start);
     }
 }
