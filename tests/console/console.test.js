@@ -6,12 +6,11 @@ import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { callAll } from "./grpc.js";
 import { Cluster, eventually, launchBrowser } from "./harness.js";
-import { inspectPage, WIDE } from "./inspection.js";
+import { createPage, inspectPage, MARKUP } from "./inspection.js";
+import { startProxy } from "./proxy.js";
 
-const MARKUP = `"'><img src=x class=injected></td></code><script>alert(1)</script>`;
 // The link rate keeps a reassignment in progress long enough to see it.
 const cluster = new Cluster({ secure: true, linkRate: 3_000_000 });
-const scriptErrors = [];
 let browser;
 let page;
 let load;
@@ -22,14 +21,7 @@ const row = (text) => page.getByRole("row").filter({ hasText: text });
 const open = (path, id = 1) => page.goto(`${cluster.url(id)}/console/${path}`);
 const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
 const text = (value) => ({ text: value });
-
-async function newPage() {
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: WIDE });
-  context.setDefaultTimeout(90_000);
-  page = await context.newPage();
-  page.on("pageerror", (error) => scriptErrors.push(error.message));
-  page.on("console", (message) => message.text().includes("Content Security Policy") && scriptErrors.push(message.text()));
-}
+const inspect = (name) => inspectPage(page, name);
 
 async function logIn(user, password) {
   await page.getByLabel("User").fill(user);
@@ -53,13 +45,6 @@ async function submit(...details) {
   await Promise.all([page.waitForEvent("load"), attempt(...details)]);
 }
 
-/** Checks the current page for its look, for injected markup and for script errors. */
-async function inspect(name) {
-  await inspectPage(page, name);
-  assert.equal(await page.locator(".injected").count(), 0, `${name} has injected markup`);
-  assert.deepEqual(scriptErrors, []);
-}
-
 /** Produces at a varying rate through all brokers, and lets a group follow in steps. */
 async function runLoad() {
   for (let step = 0; isLoaded; step++) {
@@ -77,7 +62,7 @@ before(async () => {
   await cluster.api("POST topics", { name: "payments", partitions: 12 });
   load = runLoad();
   browser = await launchBrowser();
-  await newPage();
+  page = await createPage(browser);
 });
 
 after(async () => {
@@ -110,11 +95,10 @@ test("create, search and configure a topic", async () => {
   assert.equal(await page.locator(".map td .leader").count(), 3);
   assert.equal(await page.locator(".map td .replica").count(), 9);
   await page.getByRole("link", { name: "Settings" }).click();
-  await submit("Change", { Value: "7200000" }, page.getByRole("row").nth(1));
-  await row("7200000").waitFor();
+  await submit("Change", { Value: "2h" }, page.getByRole("row").nth(1));
+  await row(/2 hours\s*7200000/).waitFor();
   await inspect("settings");
   await open("topics");
-  await inspect("topics");
   await page.getByRole("searchbox").fill("ORD");
   await row("payments").waitFor({ state: "detached" });
   assert.match(page.url(), /search=ORD/);
@@ -136,27 +120,28 @@ test("produce, seek, filter and tail records", async () => {
     { partition: 0, key: text(MARKUP), value: text(MARKUP), headers: [{ key: MARKUP, value: text(MARKUP) }] },
   ];
   await cluster.api("POST topics/orders/records", { records }, 2);
-  for (const index of [1, 2]) await page.locator(".record summary").nth(index).click();
+  await page.locator(".record").nth(2).waitFor();
+  for (const index of [0, 1]) await page.locator(".record summary").nth(index).click();
   assert.match(await page.locator("pre.value").nth(1).textContent(), /^0000 {2}00 01 ff 43 .* \.\.\.Cairn/);
-  const hostile = await page.locator(".record").nth(2).locator("code").allTextContents();
+  const hostile = await page.locator(".record").first().locator("code").allTextContents();
   assert.deepEqual(hostile, Array(6).fill(MARKUP));
   await page.evaluate(() => scrollTo(0, 0));
-  await inspect("records");
+  await inspect("records-with-markup");
 
   const keys = async (fields) => {
     await open("topics/orders/records");
     for (const [name, value] of Object.entries(fields)) await page.getByLabel(name, { exact: true }).fill(value);
     await Promise.all([page.waitForURL("**/records?*"), button("Show").click()]);
+    await button("Stop").waitFor({ state: "hidden" });
     return page.locator("pre.key").allTextContents();
   };
   assert.deepEqual(await keys({ From: "1", Partitions: "0" }), ["binary", MARKUP]);
   assert.deepEqual(await keys({ From: "1h" }), ["first", "binary", MARKUP]);
   assert.deepEqual(await keys({ From: "2200-01-01" }), []);
-  assert.deepEqual(await keys({ Filter: "CONSOLE" }), ["first"]);
+  assert.deepEqual(await keys({ Search: "CONSOLE" }), ["first"]);
   await open("topics/payments/records?from=beginning&partitions=0");
-  await page.getByRole("link", { name: "Continue" }).click();
-  await page.waitForURL("**cursor=*");
-  assert.match(await page.locator(".record summary").first().textContent(), /offset 50/);
+  await button("Show more").click();
+  assert.match(await page.locator(".record summary").nth(50).textContent(), /offset 50/);
 });
 
 test("reset a group after a preview", async () => {
@@ -167,13 +152,13 @@ test("reset a group after a preview", async () => {
   await page.getByLabel("Reset to").fill("beginning");
   await button("Preview").click();
   await see("reads 3 again");
-  await inspect("group");
+  await inspect("group-reset");
   assert.equal(await committed(), 3);
   await button("Apply reset").click();
   await see("The offsets were reset.");
   assert.equal(await committed(), 0);
   await open("groups");
-  const cells = await row("billing").getByRole("cell").allTextContents();
+  const cells = await row("billing").getByRole("cell").allInnerTexts();
   assert.match(cells.join("|"), /^billing\|Empty\|0\|3\|(\d+m )?[1-9]?\ds\|/);
 });
 
@@ -181,7 +166,7 @@ test("markup in names and client ids stays text", async () => {
   await cluster.api(`PUT groups/${encodeURIComponent(MARKUP)}/offsets`, { reset: { to: "0", topics: ["orders"] } });
   await callAll(cluster, "Groups/Heartbeat", { 1: MARKUP, 2: MARKUP, 6: 600_000, 7: 600_000, 8: "orders" }, MARKUP);
   await open("groups");
-  await inspect("groups");
+  await inspect("groups-with-markup");
   await page.getByRole("link", { name: MARKUP }).click();
   assert.equal(await page.locator("h1").textContent(), MARKUP);
   assert.equal(await page.locator("#members td").first().textContent(), MARKUP + MARKUP);
@@ -280,14 +265,21 @@ test("a killed broker appears as a finding, which clears after its restart", asy
   await page.locator(".finding", { hasText: "broker 3 is down" }).waitFor();
   await see("2 of 3");
   await inspect("overview-finding");
+  await page.getByText("Read the entry for broker-down").click();
+  await see("Stop no other broker meanwhile.");
+  await inspect("overview-runbook");
   const overview = page;
   page = await page.context().newPage();
   await open("topics/payments");
   await page.locator(".map td .behind").first().waitFor();
-  await inspect("topic");
+  await inspect("topic-degraded");
   await open("brokers");
   await row("fenced").waitFor();
-  await inspect("brokers");
+  await inspect("brokers-fenced");
+  await page.getByRole("link", { name: "Broker 3" }).click();
+  await see("broker 3 is down");
+  await row(/payments 12 out of sync.*unknown/).waitFor();
+  await inspect("broker-fenced");
   await page.close();
   page = overview;
   cluster.start(3);
@@ -296,7 +288,7 @@ test("a killed broker appears as a finding, which clears after its restart", asy
 });
 
 test("a user with limited rights sees and does only what they allow", async () => {
-  await newPage();
+  page = await createPage(browser);
   await open("", 2);
   await logIn("viewer", "a long password");
   await page.getByRole("heading", { name: "Access denied" }).waitFor();
@@ -306,17 +298,40 @@ test("a user with limited rights sees and does only what they allow", async () =
     ["groups", "billing"],
   ]) {
     await open(list, 2);
-    assert.deepEqual(await page.locator("td:first-child").allTextContents(), [only]);
+    assert.deepEqual(await page.locator("td:first-child > a").allTextContents(), [only]);
   }
   await open("topics/orders/records", 2);
   assert.equal(await page.locator(".record").count(), 3);
   await attempt("Produce", { Value: "denied" });
   await see("no ACL allows User:viewer the operation write");
-  for (const path of ["topics/payments/records", "group?name=ledger", "events", "brokers", "users", "acls", "quotas"]) {
+  for (const path of [
+    "topics/payments/records",
+    "group?name=ledger",
+    "events",
+    "brokers",
+    "brokers/1",
+    "topics/payments/groups",
+    "users",
+    "acls",
+    "quotas",
+  ]) {
     assert.equal((await open(path, 2)).status(), 403, path);
   }
   await button("Log out").click();
   await page.waitForURL("**/console/login");
   await open("topics", 2);
   await page.getByRole("heading", { name: "Log in" }).waitFor();
+});
+
+test("a login works below a path prefix, and during an outage", async (context) => {
+  const proxy = await startProxy(cluster);
+  context.after(proxy.stop);
+  await Promise.all([cluster.kill(2), cluster.kill(3)]);
+  await page.goto(`${proxy.url}/`);
+  await logIn("admin", cluster.password);
+  await see("The cluster has an outage");
+  assert.equal(page.url(), `${proxy.url}/console/`);
+  await button("Log out").click();
+  await page.waitForURL(`${proxy.url}/console/login`);
+  assert.deepEqual([await page.context().cookies(), proxy.strays], [[], []]);
 });

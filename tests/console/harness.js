@@ -65,6 +65,8 @@ export class Cluster {
   basePort = 12000 + Math.floor(Math.random() * 320) * 50;
   /** @type {Map<number, import("node:child_process").ChildProcess>} */
   processes = new Map();
+  /** @type {import("node:child_process").ChildProcess[]} */
+  commands = [];
   password = "";
   /** @type {(id: number) => string[]} Further flags of a broker. */
   flags = () => [];
@@ -119,6 +121,17 @@ export class Cluster {
     return child;
   }
 
+  /**
+   * Runs `cairn` until it exits or the cluster stops.
+   * @param {string} line
+   */
+  run(line) {
+    const env = { ...this.environment, CAIRN_BROKER: this.address("grpc", 1) };
+    const child = spawn(join(programs, "cairn"), line.split(" "), { stdio: "ignore", env });
+    this.commands.push(child);
+    return child;
+  }
+
   async startAll() {
     for (const id of this.ids) this.start(id);
     const headers = { authorization: `Basic ${btoa(`admin:${this.password}`)}`, "content-type": "application/json" };
@@ -149,6 +162,7 @@ export class Cluster {
   }
 
   async stop() {
+    for (const child of this.commands) child.kill("SIGKILL");
     await this.client?.dispose();
     for (const id of this.ids) await this.kill(id);
     for (const server of this.relays) server.close();

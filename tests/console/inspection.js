@@ -1,24 +1,47 @@
-// Checks the look of a page. SCREENSHOTS names the directory for its pictures.
+// Checks the look of a page. SCREENSHOTS names the directory for its pictures. ASSETS names a directory whose scripts and
+// style sheet replace the broker's, so that an edit needs no build.
 
 import assert from "node:assert/strict";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import axe from "axe-core";
 
 export const WIDE = { width: 1280, height: 800 };
+export const NARROW = { width: 390, height: 800 };
+export const MARKUP = `"'><img src=x class=injected></td></code><script>alert(1)</script>`;
+const PICTURE_HEIGHT_MAX = 1300;
 const screenshots = process.env.SCREENSHOTS ?? "target/console";
 
-/** Checks a page with axe in both colour schemes and in a narrow window, and saves pictures of it. */
+const scriptErrors = [];
+
+/** Opens a page without cookies, and records its script errors. */
+export async function createPage(browser) {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: WIDE, permissions: ["clipboard-read", "clipboard-write"] });
+  context.setDefaultTimeout(90_000);
+  context.on("weberror", (failure) => scriptErrors.push(failure.error().message));
+  context.on("console", (message) => message.text().includes("Content Security Policy") && scriptErrors.push(message.text()));
+  const { ASSETS } = process.env;
+  if (ASSETS)
+    await context.route("**/console/assets/**", (route) => route.fulfill({ path: join(ASSETS, basename(route.request().url())) }));
+  return context.newPage();
+}
+
+/** Checks a page for injected markup and script errors, and with axe in both colour schemes and in a narrow window. Saves pictures. */
 export async function inspectPage(page, name) {
   const variants = [
-    ["narrow", "light", { width: 390, height: 800 }],
+    ["narrow", "light", NARROW],
     ["dark", "dark", WIDE],
     ["light", "light", WIDE],
   ];
+  assert.equal(await page.locator(".injected").count(), 0, `${name} has injected markup`);
+  assert.deepEqual(scriptErrors, []);
   await page.evaluate(axe.source);
   for (const [variant, colorScheme, viewport] of variants) {
     await page.setViewportSize(viewport);
     await page.emulateMedia({ colorScheme });
+    const height = Math.min(await page.evaluate(() => document.documentElement.scrollHeight), PICTURE_HEIGHT_MAX);
+    await page.setViewportSize({ ...viewport, height });
     await page.screenshot({ path: join(screenshots, `${name}-${variant}.png`), caret: "initial" });
+    await page.setViewportSize(viewport);
     const { violations } = await page.evaluate(() => window.axe.run({ preload: false, resultTypes: ["violations"] }));
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
     assert.deepEqual(
