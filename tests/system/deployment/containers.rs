@@ -95,8 +95,7 @@ async fn console_links_stay_below_the_prefix_of_a_proxy() -> Result<()> {
     let topics = ["topics", "topics/a", "topics/a/records", "topics/a/groups", "topics/a/settings"];
     for path in topics.into_iter().chain(["", "brokers", "brokers/1", "groups", "mirrors", "login", "none"]) {
         let page = proxy.raw(&format!("GET /console/{path}"), "\r\n").await?.bytes().await?;
-        // A title may hold the path of a data directory.
-        let page = String::from_utf8(page)?.replace(" title=\"/", "");
+        let page = String::from_utf8(page)?;
         let (all, prefixed) = (page.matches("=\"/").count(), page.matches("=\"/tools/cairn/").count());
         ensure!(all > 0 && all == prefixed, "{path}: {page}");
     }
