@@ -66,8 +66,11 @@ impl Snapshot {
             let index = broker.report.as_ref().map(|report| report.metadata_index);
             Some((broker.health.as_ref()?.availability.as_ref()?, index))
         });
-        let best = observations
-            .max_by_key(|(found, index)| (!found.is_stale, *index, Reverse(found.unreachable_brokers.len())));
+        let best = observations.max_by_key(|(found, index)| {
+            // Among equals, a broker that reports more knows of a fault in its own replicas.
+            let failing: usize = found.outages.iter().map(|topic| topic.unwritable.len()).sum();
+            (!found.is_stale, *index, Reverse(found.unreachable_brokers.len()), failing)
+        });
         best.map(|(found, _)| Effect::of(found)).or_else(|| {
             let view = self.view.as_ref().filter(|view| view.is_waiting)?;
             Some(Effect {

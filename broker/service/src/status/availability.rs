@@ -117,10 +117,18 @@ impl Broker {
             let (name, partitions) = (topic.name.clone(), topic.partitions.len());
             let mut found = TopicAvailability { name, partitions, ..TopicAvailability::default() };
             for (partition, record) in topic.numbered() {
-                let condition = condition(record, unreachable, &without_disk);
+                let id = TopicPartition { topic: topic.id, partition };
+                // A sole replica leads despite damage. Only its broker knows whether it still has a log.
+                let lacks_log = record.leader == Some(self.id())
+                    && record.unfit.contains(self.id())
+                    && self.replicas().describe(id).is_none_or(|status| !status.leading);
+                let condition = if lacks_log {
+                    Condition::Unreadable
+                } else {
+                    condition(record, unreachable, &without_disk)
+                };
                 // A restarted broker that waits for the quorum responds to probes, but neither leads nor follows.
-                let is_cut_off = record.isr.contains(self.id())
-                    && self.replicas().is_cut_off(TopicPartition { topic: topic.id, partition });
+                let is_cut_off = record.isr.contains(self.id()) && self.replicas().is_cut_off(id);
                 if condition != Condition::Working || is_cut_off {
                     found.unwritable.push(partition.get());
                 }
