@@ -67,9 +67,18 @@ impl Failure {
         self.exit == Exit::ClosedPipe
     }
 
+    /// The message without those parts of the client's wording that the broker's reason or the advice repeats.
+    fn short_message(&self) -> String {
+        let message = self.message.replace(" (NOT_AUTHORIZED): not authorized", ": not authorized");
+        match self.advice {
+            Some(_) => message.replace(". Check that a broker is running and that this is its gRPC port", ""),
+            None => message,
+        }
+    }
+
     /// Formats the failure as text, with the advice indented below the message.
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("error: {}\n", printable(&self.message));
+        let mut text = format!("error: {}\n", printable(&self.short_message()));
         for line in self.advice.iter().flat_map(|advice| advice.lines()) {
             text.push_str("  ");
             text.push_str(&printable(line));
@@ -99,6 +108,18 @@ mod tests {
     fn text_shows_the_message_then_the_advice() {
         let failure = Failure::failed("no such thing").advise("type this\nor that");
         assert_eq!(failure.text(), "error: no such thing\n  type this\n  or that\n");
+    }
+
+    #[test]
+    fn text_repeats_neither_a_denial_nor_advice() {
+        let denial = cairn_client::AdminError::Refused {
+            code: "NOT_AUTHORIZED",
+            reason: "not authorized: no ACL".into(),
+            retryable: false,
+        };
+        assert_eq!(Failure::from(denial).text(), "error: rejected by the broker: not authorized: no ACL\n");
+        let unreachable = Failure::from(cairn_client::ConnectError::Unreachable { attempts: "a".into() });
+        assert!(unreachable.text().starts_with("error: no broker reachable: a\n"));
     }
 
     #[test]
