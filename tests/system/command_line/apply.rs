@@ -10,7 +10,10 @@ use std::fs;
 
 #[test]
 fn manuals_example_is_applied_exported_and_pruned() -> Result<()> {
-    let (fixture, broker, cairn) = start_broker()?;
+    let fixture = crate::fixture()?;
+    // The audit mode logs what it would deny.
+    let broker = fixture.broker().expecting_warning("not authorized").expecting_warning("lines").start()?;
+    let cairn = fixture.cairn(&broker);
     let manual = include_str!("../../../docs/operate/apply.md");
     let example = manual.split("```").find_map(|block| block.strip_prefix("toml")).context("an example")?;
     let file = fixture.path().join("cluster.toml");

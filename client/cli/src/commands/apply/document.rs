@@ -1,6 +1,6 @@
 //! The layout of a declaration file, in TOML and JSON. Unknown keys are errors, so that a typo cannot cause a deletion.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value};
 use std::path::PathBuf;
 
@@ -26,7 +26,9 @@ pub(super) struct Document {
 #[serde(deny_unknown_fields, rename_all = "kebab-case", expecting = "a topic with a name")]
 pub(super) struct TopicEntry {
     pub(super) name: String,
+    #[serde(default, deserialize_with = "count")]
     pub(super) partitions: Option<u32>,
+    #[serde(default, deserialize_with = "count")]
     pub(super) replication_factor: Option<u32>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) config: Map<String, Value>,
@@ -75,6 +77,16 @@ pub(super) struct QuotaEntry {
     #[serde(skip_serializing_if = "is_default")]
     pub(super) ip: Option<String>,
     pub(super) limits: Map<String, Value>,
+}
+
+/// Template engines also write 6 as `"6"` or `6.0`.
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let Some(value) = Option::<Value>::deserialize(deserializer)? else { return Ok(None) };
+    let text = value.as_f64().map(|number| number.to_string()).or_else(|| value.as_str().map(str::to_owned));
+    match text.and_then(|text| text.parse::<u32>().ok()) {
+        Some(count @ 1..) => Ok(Some(count)),
+        _ => Err(D::Error::custom(format!("expected a count of 1 or more, found {value}"))),
+    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

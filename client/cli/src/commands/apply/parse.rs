@@ -59,7 +59,14 @@ fn toml_document(text: &str) -> Result<Document, String> {
             return "it looks like YAML; write TOML or JSON".into();
         }
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+        let index = before.matches('\n').count();
+        let problem = match text.lines().nth(index).unwrap_or_default() {
+            line if line.contains('\u{a0}') => "replace the no-break space (U+00A0) with a space",
+            line if line.starts_with("```") => "remove the Markdown code fence",
+            line if line.starts_with("//") => "JSON has no comments, and TOML's start with #",
+            _ => error.message(),
+        };
+        format!("line {}: {problem}", index + 1)
     })
 }
 
@@ -90,9 +97,6 @@ fn insert_once<Key: Ord + Display, Item>(
 
 fn topic(entry: TopicEntry) -> Result<(String, Topic), String> {
     let TopicEntry { name, partitions, replication_factor, config: settings } = entry;
-    if [partitions, replication_factor].contains(&Some(0)) {
-        return Err("partitions and replication-factor must be at least 1".into());
-    }
     let mut config = BTreeMap::new();
     flatten("", settings, &mut config)?;
     Ok((name, Topic { partitions, replication_factor, config }))

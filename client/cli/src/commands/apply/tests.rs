@@ -33,9 +33,19 @@ fn spellings_of_a_setting_are_equivalent() {
 }
 
 #[test]
+fn count_may_be_quoted_or_have_a_decimal_point() {
+    assert_eq!(
+        state("topics = [{name = 't', partitions = '6', replication-factor = 3.0}]"),
+        state("topics = [{name = 't', partitions = 6, replication-factor = 3}]")
+    );
+}
+
+#[test]
 fn invalid_file_names_its_problem() {
     for (file, expected) in [
         ("", "declares no"),
+        ("\ntopics\u{a0}= []", "line 2: replace the no-break space"),
+        ("topics = [{name = 't', partitions = 1.5}]", "count of 1 or more, found 1.5"),
         ("topics:\n- name: t", "YAML"),
         ("[[topics]]\nname = 't'\npartition = 1", "line 3: unknown field"),
         ("topics = [{name = 't'}, {name = 't'}]", "entry 2 of topics: t appears twice"),
