@@ -145,7 +145,7 @@ async fn sole_replicas_of_a_lost_directory_restart_empty_only_with_consent() -> 
     disks.offline(&["cluster", "declare-lost", text(&disks.extra)?])?.expect_code(1)?;
     let placed = directories(broker.kafka_address(), "t").await?;
     assert_eq!(placed.last(), Some(&(true, BTreeSet::new())));
-    cairn_tests::waiting::eventually("the lost partitions count as unreadable", async || {
+    eventually("the lost partitions count as unreadable", async || {
         let report = disks.fixture.cairn(&broker).run(["doctor", "--output", "json"])?.json()?;
         Ok((report["effect"]["unreadable_partitions"] == disks.on_extra.len()).then_some(()))
     })
