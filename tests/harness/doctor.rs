@@ -131,7 +131,11 @@ impl Doctor {
 
     async fn resolve_boxed(&self, id: &str, action: impl Future<Output = Result<()>>) -> Result<()> {
         let has_id = |finding: &Value| finding["id"] == id;
-        let before = self.wait_for(id, |findings| findings.iter().any(has_id)).await?;
+        // On a busy machine, a passing fault can defer the remedy.
+        let has_remedy = |finding: &Value| {
+            has_id(finding) && !finding["advice"].to_string().contains("run the doctor again")
+        };
+        let before = self.wait_for(id, |findings| findings.iter().any(has_remedy)).await?;
         let finding = before.iter().find(|finding| has_id(finding)).context("no finding")?;
         if finding["command"].as_str().is_some_and(|command| command.starts_with(WAIT_COMMAND)) {
             action.await?;
