@@ -83,6 +83,8 @@ async fn cluster_grows_from_three_to_five_brokers_and_shrinks_without_a_client_e
     let rejected = block_in_place(|| cairn.run(["cluster", "decommission", "3"]))?.expect_code(1)?;
     ensure!(rejected.errors.contains("has 3 replicas, but only 2 brokers would remain"), "{rejected:?}");
 
+    // Continuous balancing would race with the dry run.
+    json(&cairn, "cluster balancer off")?;
     brokers.grow()?;
     let plan = eventually("a plan for five brokers", async || {
         let plan = json(&cairn, "cluster rebalance --dry-run")?;
