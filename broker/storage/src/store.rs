@@ -13,7 +13,7 @@ use cairn_base::{
     ids::{LogId, Offset},
     levels::FeatureLevel,
 };
-use cairn_disk::DiskResult;
+use cairn_disk::{DiskError, DiskResult};
 use std::{sync::Arc, time::Duration};
 
 /// All logs of one directory. Cheap to clone.
@@ -189,6 +189,11 @@ impl Store {
     /// Returns the journal's batch size limit if `bytes` exceeds it.
     pub fn exceeded_journal_limit(&self, bytes: usize) -> Option<usize> {
         self.engine.exceeded_batch_limit(bytes)
+    }
+
+    /// Fences the directory. The first cause wins.
+    pub(crate) fn fail(&self, cause: DiskError) {
+        self.engine.fail(cause);
     }
 
     /// Returns the failure that fenced the directory, if any.

@@ -15,7 +15,7 @@ use crate::{
     StoreStatus, SyncStats, TruncateError,
 };
 use cairn_base::ids::{LogId, Offset};
-use cairn_disk::{DiskErrorKind, DiskResult};
+use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 /// The stores of all data directories. Cheap to clone.
@@ -46,6 +46,13 @@ impl StoreSet {
     /// Returns a failure once no store accepts writes.
     pub fn failure(&self) -> Option<StoreFailure> {
         self.first.failure().filter(|_| self.working().next().is_none())
+    }
+
+    /// Fences the directory at this position in [`Self::directories`], as a failed write does.
+    pub fn fail_directory(&self, position: usize, cause: DiskError) {
+        if let Some(Ok(store)) = self.by_directory().nth(position) {
+            store.fail(cause);
+        }
     }
 
     /// Whether a remembered directory is offline. Any log that is not found may be intact there.

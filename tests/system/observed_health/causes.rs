@@ -3,7 +3,11 @@
 use super::{cairn, init_security, options, secure, start};
 use crate::fixture;
 use anyhow::{Result, ensure};
-use cairn_tests::{cluster::Cluster, command_line::CommandLine, doctor::Doctor};
+use cairn_proto::{kafka::ErrorCode, record::BatchOptions};
+use cairn_tests::{
+    cluster::Cluster, command_line::CommandLine, doctor::Doctor, kafka::KafkaConnection, waiting::eventually,
+    wire,
+};
 use std::{fs, path::Path};
 use tokio::{
     io::copy_bidirectional,
@@ -11,10 +15,29 @@ use tokio::{
     task::{JoinSet, block_in_place},
 };
 
+const MISSING_DIRECTORY: [&str; 2] = ["No such file or directory", "deleted or unmounted"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lone_broker_stops_acknowledging_once_its_directory_is_gone() -> Result<()> {
+    let fixture = fixture()?;
+    let data = fixture.path().join("lone");
+    let broker = fixture.broker_on(&data).expecting_warning(MISSING_DIRECTORY[1]).start()?;
+    KafkaConnection::open(broker.kafka_address()).await?.create_topic("orders", 1).await?;
+    let batch = wire::batch(BatchOptions::default(), &[b"value"])?;
+    let is_acknowledged = async || {
+        let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
+        anyhow::Ok(kafka.produce(9, "orders", batch.clone().into()).await?.error_code == ErrorCode::NONE)
+    };
+    ensure!(is_acknowledged().await?, "the first write failed");
+    // Every write would still succeed without this file.
+    fs::remove_file(data.join("cairn.meta"))?;
+    eventually("a rejected write", async || Ok((!is_acknowledged().await?).then_some(()))).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_directory_is_not_called_a_full_disk() -> Result<()> {
     let (fixture, mut options) = (fixture()?, options(3));
-    options.expected_warnings.push("No such file or directory".into());
+    options.expected_warnings.extend(MISSING_DIRECTORY.map(Into::into));
     let (mut cluster, doctor) = start(&fixture, &options).await?;
     // The rename keeps the broker from creating files during the deletion.
     let moved = fixture.path().join("moved");

@@ -289,6 +289,11 @@ impl Replicas {
         self.inner.stores.directories().1
     }
 
+    /// Stops all writes to the directory at this position in [`Self::directories`], until the broker restarts.
+    pub fn fail_directory(&self, position: usize, cause: cairn_disk::DiskError) {
+        self.inner.stores.fail_directory(position, cause);
+    }
+
     /// Returns a summary of all partitions and the store. Visits every partition and every log.
     pub fn status(&self) -> ReplicasStatus {
         let inner = &*self.inner;

@@ -222,9 +222,10 @@ impl Monitor {
             .collect()
     }
 
-    /// Takes one sample. Queries the file system.
+    /// Takes one sample, and fences the directories that have disappeared. Queries the file system.
     fn sample(&self, lag: u64) {
         let broker = &self.broker;
+        broker.directories().fail_missing(broker.replicas());
         let totals = broker.totals();
         let (free_bytes, groups, now) =
             (broker.directories().fullest().1, self.observe_groups(), broker.clock().now());

@@ -1,7 +1,7 @@
 //! The usage and the condition of the broker's data directories.
 
 use cairn_base::ids::DirectoryId;
-use cairn_disk::{SharedDisk, dir::META_FILE};
+use cairn_disk::{DiskError, DiskErrorKind, SharedDisk, dir::META_FILE};
 use cairn_replication::Replicas;
 use std::{fmt, path::PathBuf};
 
@@ -97,6 +97,19 @@ impl Directories {
             .filter(|directory| directory.is_missing())
             .map(|directory| directory.path.clone())
             .collect()
+    }
+
+    /// Fences each missing directory, so that the broker stops acknowledging records that a restart would lose.
+    pub(crate) fn fail_missing(&self, replicas: &Replicas) {
+        for (position, directory) in self.all().enumerate().filter(|(_, directory)| directory.is_missing()) {
+            let cause = DiskError {
+                kind: DiskErrorKind::NotFound,
+                operation: "find",
+                path: directory.path.join(META_FILE),
+                detail: "the directory was deleted or unmounted".into(),
+            };
+            replicas.fail_directory(position, cause);
+        }
     }
 
     /// Returns the directory with the least free space, and that space. It stands for the broker in alerts and forecasts.
