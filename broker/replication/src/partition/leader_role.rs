@@ -310,6 +310,7 @@ impl Partition {
         let Role::Leader(leading) = &mut state.role else { return };
         let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
         leading.proofs.on_echo(&leading.state, sender.follower, position.probe);
+        leading.state.set_paused(sender.follower, position.is_paused);
         let report = FollowerReport {
             broker: sender.follower,
             broker_epoch: sender.epoch,

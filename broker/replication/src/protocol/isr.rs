@@ -20,6 +20,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The high watermark waits for a joining replica that was caught up within the lag time divided by this number. With
 /// the full lag time, producers would wait for seconds whenever a broker returns under load.
 const JOINING_LAG_DIVISOR: u32 = 20;
+/// A follower that cannot append may lag for the lag time divided by this number, which by default allows for one retry.
+const PAUSED_LAG_DIVISOR: u32 = 10;
 /// A leader that no in-sync follower reaches may be the faulty broker. It gives the controller this long to move the
 /// leadership before it continues alone.
 const HANDOVER_GRACE: Duration = Duration::from_secs(2);
@@ -147,7 +149,7 @@ impl LeaderState {
         let lagging = |follower: &&Progress| {
             self.metadata.isr.contains(follower.broker)
                 && follower.replicated() < log_end
-                && (!follower.is_caught_up(context.now, context.lag_time)
+                && (!follower.is_caught_up(context.now, self.allowed_lag(follower, context))
                     || self.is_cut_off(follower.broker, context))
         };
         let left: BrokerSet = self.followers.iter().filter(lagging).map(|follower| follower.broker).collect();
@@ -169,6 +171,24 @@ impl LeaderState {
         isr.extend(joined.iter().map(|report| (report.broker, report.broker_epoch)));
         self.pending =
             Some(PendingChange { isr, state: ProposalState::Due(context.now), may_have_arrived: false });
+    }
+
+    /// Records whether a follower has reported that it cannot append.
+    pub(crate) fn set_paused(&mut self, broker: BrokerId, is_paused: bool) {
+        if let Some(follower) = self.followers.iter_mut().find(|follower| follower.broker == broker) {
+            follower.is_paused = is_paused;
+        }
+    }
+
+    /// How long a member may lag. A paused one gets less time if commits can continue without the paused members.
+    fn allowed_lag(&self, follower: &Progress, context: IsrContext<'_>) -> Duration {
+        let isr = &self.metadata.isr;
+        let paused = self.followers.iter().filter(|other| other.is_paused && isr.contains(other.broker));
+        if follower.is_paused && self.metadata.meets_min_isr(isr.len() - paused.count()) {
+            context.lag_time / PAUSED_LAG_DIVISOR
+        } else {
+            context.lag_time
+        }
     }
 
     /// Whether the follower's link is down and commits can continue without it. If they cannot, the follower stays in the

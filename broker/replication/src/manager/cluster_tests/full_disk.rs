@@ -66,3 +66,18 @@ fn follower_with_a_full_disk_is_sent_nothing_until_it_retries() {
     cluster.advance_time(Duration::from_secs(1));
     assert_eq!(cluster.ends(full, partition)[0], 4);
 }
+
+#[test]
+fn follower_with_a_full_disk_leaves_the_isr_before_the_lag_time() {
+    let (mut cluster, partition, full, is_full) = cluster_with_full_follower();
+    let is_member_soon = |cluster: &mut Cluster| {
+        (0..15).for_each(|_| cluster.advance_time(Duration::from_millis(100)));
+        cluster.record(partition).isr.contains(BrokerId(full))
+    };
+    assert!(is_member_soon(&mut cluster));
+    let responses = cluster.produce(partition, Acks::All, batch(&["c"]));
+    assert!(!is_member_soon(&mut cluster));
+    assert_eq!(base_offset(&responses), 2);
+    is_full.store(false, Ordering::Relaxed);
+    assert!(is_member_soon(&mut cluster));
+}

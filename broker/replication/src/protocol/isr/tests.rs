@@ -62,6 +62,23 @@ fn reply(state: &mut LeaderState, reply: Reply, seconds: u64) -> bool {
 }
 
 #[test]
+fn paused_follower_leaves_early_only_if_commits_can_continue() {
+    let proposal = |paused: &[u32]| {
+        let mut state = leader(&[1, 2, 3]);
+        state.metadata.min_isr = 2;
+        for broker in paused {
+            state.set_paused(BrokerId(*broker), true);
+        }
+        state.observe(Offset(11), context_at(0));
+        state.observe(Offset(11), context_at(2));
+        proposed(&mut state, 2)
+    };
+    assert_eq!(proposal(&[]), None);
+    assert_eq!(proposal(&[3]), Some(vec![1, 2]));
+    assert_eq!(proposal(&[2, 3]), None);
+}
+
+#[test]
 fn follower_with_a_down_link_leaves_only_if_commits_can_continue() {
     let proposal = |min_isr, down: &[u32], seconds| {
         let mut state = leader(&[1, 2, 3]);

@@ -30,6 +30,8 @@ pub(crate) struct Progress {
     /// Whether the follower meets every condition for joining the ISR except its offset. The high watermark then waits
     /// for it, so that it can catch up.
     pub(crate) is_joining: bool,
+    /// Whether the follower last reported that it cannot append, for example on a full disk.
+    pub(crate) is_paused: bool,
     /// The follower's replicated offset when this leader last proposed to remove it from the ISR. It must pass that
     /// offset to rejoin. Otherwise followers with full disks would leave and rejoin at every tick.
     pub(crate) removed_at: Option<Offset>,
@@ -53,7 +55,15 @@ impl Progress {
     pub(super) fn new(broker: BrokerId, in_sync: bool, log_end: Offset, now: Monotonic) -> Self {
         let caught_up_at = in_sync.then_some(now);
         let lag = Lag { mark: log_end, marked_at: now, caught_up_at, was_at_end: false };
-        Self { broker, report: None, is_joining: false, removed_at: None, reported_at: now, lag }
+        Self {
+            broker,
+            report: None,
+            is_joining: false,
+            is_paused: false,
+            removed_at: None,
+            reported_at: now,
+            lag,
+        }
     }
 
     /// Records a report from the follower.
