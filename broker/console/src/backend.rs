@@ -135,6 +135,9 @@ pub trait Backend: Send + Sync {
     /// Whether the hosting broker has no contact with the quorum, so that its metadata is only the last known state.
     fn is_stale(&self) -> bool;
 
+    /// Counts a visible topic's partitions whose leader has reported corrupt or missing records.
+    fn corrupt_leaders(&self, topic: &str) -> usize;
+
     /// Lists the brokers. Fails while the broker shuts down.
     fn topology(&self) -> Result<Topology, Status>;
 

@@ -118,6 +118,11 @@ impl Caller {
             match result {
                 Ok(response) => gathered.responses.push((broker, response)),
                 Err(problem) if problem.rejects_caller() => return Err(problem),
+                // gRPC gives no message for an unknown method.
+                Err(problem) if problem.detail.is_empty() => {
+                    let reason = "it gave no reason, and may run an older version".into();
+                    gathered.missing.push(MissingBroker { broker, reason });
+                }
                 Err(problem) => gathered.missing.push(MissingBroker { broker, reason: problem.detail }),
             }
         }

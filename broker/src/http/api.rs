@@ -213,6 +213,12 @@ impl Backend for Caller {
         self.services.local.broker.is_metadata_stale()
     }
 
+    fn corrupt_leaders(&self, topic: &str) -> usize {
+        let Ok(view) = self.services.local.broker.view(&self.context) else { return 0 };
+        let records = view.visible_topic(topic).into_iter().flat_map(|topic| &topic.partitions);
+        records.filter(|record| record.leader.is_some_and(|leader| record.unfit.contains(leader))).count()
+    }
+
     fn topology(&self) -> Result<Topology, Status> {
         let broker = &self.services.local.broker;
         let view = broker.view(&self.context).map_err(unavailable)?;

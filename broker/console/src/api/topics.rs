@@ -52,6 +52,8 @@ pub(crate) struct TopicSummary {
     pub(crate) offline_partitions: usize,
     /// Partitions with fewer in-sync replicas than the replication factor.
     pub(crate) under_replicated_partitions: usize,
+    /// Partitions whose leader has corrupt or missing records.
+    pub(crate) corrupt_partitions: usize,
     /// Present if the request asks for it or sorts by it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) usage: Option<Usage>,
@@ -156,6 +158,7 @@ impl Caller {
         TopicSummary {
             offline_partitions: routes.iter().filter(|route| route.leader < 0).count(),
             under_replicated_partitions: routes.iter().filter(is_short).count(),
+            corrupt_partitions: self.backend.corrupt_leaders(&topic.name),
             ..topic
         }
     }

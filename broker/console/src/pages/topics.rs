@@ -64,6 +64,9 @@ fn state(topic: &TopicSummary, observed: &Availability) -> Markup {
             (badge(Tone::Critical, format!("{} unwritable", outage.unwritable.len())))
             @if !outage.unreadable.is_empty() { " " (badge(Tone::Critical, format!("{} offline", outage.unreadable.len()))) }
         },
+        (None, _) if topic.corrupt_partitions > 0 => {
+            badge(Tone::Critical, format!("{} corrupt", topic.corrupt_partitions))
+        }
         (None, 0) => no_known_fault(observed),
         (None, short) => badge(Tone::Warning, format!("{short} under-replicated")),
     }
