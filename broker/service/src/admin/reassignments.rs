@@ -330,6 +330,8 @@ fn drain_progress(image: &ClusterState, broker: BrokerId) -> DrainProgress {
         | Reason::Recovering { .. }
         | Reason::NoCompleteReplica { .. } => true,
         Reason::BrokerDown { broker } | Reason::Disk { broker, .. } => record.adding.contains(*broker),
+        // A corrupt replica leads only if no other can, and a copy cannot pass its unreadable records.
+        Reason::Damaged { broker, .. } => record.leader == Some(*broker),
         _ => false,
     };
     for (id, topic) in &image.topics {

@@ -69,6 +69,23 @@ fn sole_replica_on_a_dead_broker_blocks_drain_but_can_be_reassigned() {
 }
 
 #[test]
+fn corrupt_sole_replica_keeps_a_drain_from_starting() {
+    let (mut state, broker) = (three_brokers(), BrokerId(1));
+    reassign_to(&mut state, &[1], &[1]);
+    assert!(check_drain(&state, broker).unwrap().is_none());
+    let report = Command::ReportFitness {
+        partition: PARTITION,
+        broker,
+        broker_epoch: epoch(&state, 1),
+        partition_epoch: state.partition(PARTITION).unwrap().partition_epoch,
+        fitness: cairn_metadata::ReplicaHealth::Damaged,
+    };
+    apply(&mut state, &report);
+    let progress = check_drain(&state, broker).unwrap().expect("rejected");
+    assert!(matches!(progress.reasons.as_slice(), [(_, _, Reason::Damaged { .. })]), "{progress:?}");
+}
+
+#[test]
 fn drain_to_a_fenced_broker_is_reported_as_stuck() {
     let mut state = three_brokers();
     reassign_to(&mut state, &[1], &[1]);
