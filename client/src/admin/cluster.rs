@@ -204,7 +204,12 @@ fn merge(status: &mut v1::StatusResponse, mut report: v1::StatusResponse) {
         std::mem::swap(status, &mut report);
     }
     if let Some(loss) = report.quorum_loss.take().filter(|_| status.quorum_loss.is_none()) {
-        report.problems.push(format!("{}. {}", loss.reason, loss.advice));
+        // That broker's own advice includes a recovery, which would split a cluster that still has its quorum.
+        report.problems.push(format!(
+            "a broker has had no contact with the quorum for {} s, although another has: check the network between the \
+             brokers with `cairn doctor`",
+            loss.silent_for_ms / 1000
+        ));
     }
     for reported in report.brokers.into_iter().filter(|broker| !broker.version.is_empty()) {
         if let Some(known) = status.brokers.iter_mut().find(|known| known.broker_id == reported.broker_id) {
@@ -244,6 +249,7 @@ mod tests {
         let loss =
             v1::QuorumLoss { reason: "no majority".into(), advice: "Start 2.".into(), ..Default::default() };
         merge(&mut status, v1::StatusResponse { quorum_loss: Some(loss), ..response(7, 0) });
-        assert_eq!(status.problems, ["no majority. Start 2."]);
+        let [problem] = &status.problems[..] else { panic!("{status:?}") };
+        assert!(problem.contains("no contact with the quorum") && !problem.contains("Start 2"), "{problem}");
     }
 }
