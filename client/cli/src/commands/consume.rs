@@ -14,6 +14,7 @@ use args::Selection;
 use buffer::{BUFFER_BYTES, flush, ready_now};
 use cairn_client::{ConsumeError, Consumer, OffsetAt, RecordRun, StartAt};
 use cairn_values::{Position, ProbableTime};
+use group_end::note_open_transaction;
 use limit::ReadLimit;
 use render::Renderer;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -118,12 +119,6 @@ async fn ends(
         return Err(position::time_as_offset("--until", &probable));
     }
     Ok(ends)
-}
-
-fn note_open_transaction(session: &Session, topic: &str, partition: u32, offset: i64) {
-    session.output.print_note(&format!(
-        "note: an open transaction holds back {topic}/{partition} from offset {offset}; see: cairn transaction list --partitions"
-    ));
 }
 
 fn start_at(start: Position) -> StartAt {

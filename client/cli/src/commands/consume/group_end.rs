@@ -1,9 +1,15 @@
 //! Decides when `consume --group --exit-at-end` has read its partitions up to their ends at startup.
 
-use super::{args::Selection, limit::Partition, note_open_transaction};
+use super::{args::Selection, limit::Partition};
 use crate::support::{failure::Failure, session::Session};
 use cairn_client::{GroupConsumer, Isolation, OffsetAt};
 use std::{collections::BTreeMap, sync::Arc};
+
+pub(super) fn note_open_transaction(session: &Session, topic: &str, partition: u32, offset: i64) {
+    session.output.print_note(&format!(
+        "note: an open transaction holds back {topic}/{partition} from offset {offset}; see: cairn transaction list --partitions"
+    ));
+}
 
 pub(super) struct GroupEnd<'a> {
     session: &'a Session,
