@@ -98,10 +98,14 @@ fn new_voters(snapshot: &Snapshot, usable: Vec<&cairn_proto::v1::BrokerStatus>) 
     (chosen.len() == 3).then_some(fixes)
 }
 
+/// An isolated host sees the same as one whose peers are dead. A recovery there would split the cluster.
+const WITHOUT_QUORUM: &str = "If it is running, this host may be the one that is cut off: run the doctor from another. \
+    If it cannot return, start the other voters first, or see docs/operate/recovery.md.";
+
 /// Advises on a broker that cannot return. Moving its replicas needs a controller, leaders, and a broker that lacks them.
 pub(crate) fn replacement_advice(snapshot: &Snapshot, id: u32) -> String {
     let steps = match snapshot.view.as_ref().filter(|view| view.controller >= 0) {
-        None => "start the other voters first, or see docs/operate/recovery.md".into(),
+        None => return WITHOUT_QUORUM.into(),
         Some(view) if view.partitions_without_leader > 0 => {
             "see \"A partition without a leader\" in docs/operate/operations.md".into()
         }

@@ -298,6 +298,7 @@ fn directories_text(brokers: &[BrokerStatus]) -> String {
     for broker in brokers {
         for directory in &broker.directories {
             let health = match (directory.healthy, directory.problem.as_str()) {
+                (true, "") if directory.free_bytes == 0 => "full",
                 (true, "") => "ok",
                 (false, "") => "failed",
                 (_, problem) => problem,

@@ -104,7 +104,7 @@ pub(super) fn missing(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence(health.missing_directories.iter().map(|path| format!("{path} has no cairn.meta")))
             .impact("its replicas there do not survive a restart, and records without another replica may be lost")
             .remedy(
-                "If the directory was moved or unmounted, put it back and restart the broker. If it was deleted, see \"Replacing a disk\" in docs/operate/operations.md: a restarted broker copies its replicas from the others.",
+                "If the directory was moved or unmounted, put it back and restart the broker. If it was deleted, see \"Replacing a disk\" in docs/operate/operations.md: a restarted broker copies its replicas from the others, but an extra directory first needs `cairn cluster declare-lost`.",
                 "cairn cluster health --wait 10m",
             )
     });

@@ -34,7 +34,7 @@ pub(super) fn mismatch(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence([actual].into_iter().chain(lines))
             .impact("if the listed voters are another cluster, clients see different topics and records there")
             .remedy(
-                "To join the listed voters, start the broker with a new, empty --data-dir. To grow this cluster, start them. Otherwise set --quorum to the current voters.",
+                "To grow this cluster, start the listed voters. To join them instead, keep this directory and start the broker with a new, empty --data-dir. Otherwise set --quorum to the current voters.",
                 "cairn cluster status",
             ),
     ]

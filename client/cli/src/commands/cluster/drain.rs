@@ -59,7 +59,7 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     let state = if left == 0 { "drained" } else { "draining" };
     session.output.print(&json!({ "broker": broker, "state": state, "partitions": left }), || match left {
         0 => format!(
-            "broker {broker} is drained: stop it permanently, then run: cairn cluster remove-broker {broker}\n"
+            "broker {broker} is drained: to remove it, and to move its vote if it has one, run: cairn cluster decommission {broker}\n"
         ),
         left => format!(
             "broker {broker} is draining, {} left; check progress with: cairn cluster status\n",

@@ -27,6 +27,21 @@ pub(crate) struct HealthArgs {
     /// Keep checking for this long (90s, 5m, 2h) until the cluster is healthy, also while no broker can be reached
     #[arg(long, value_name = "DURATION")]
     wait: Option<DurationArg>,
+    /// Also require this many registered brokers, because a broker that has not joined yet is not reported as down
+    #[arg(long, value_name = "N")]
+    min_brokers: Option<usize>,
+}
+
+impl HealthArgs {
+    fn problems(&self, status: &ClusterStatus) -> Vec<Problem> {
+        let (mut found, joined) = (problems(status), status.brokers.len());
+        if let Some(expected) = self.min_brokers.filter(|expected| joined < *expected) {
+            let message =
+                format!("only {joined} of {expected} brokers joined: start the others, and check their logs");
+            found.push(Problem { kind: "broker", message });
+        }
+        found
+    }
 }
 
 /// One reason why the cluster is not healthy.
@@ -45,7 +60,7 @@ pub(crate) async fn run(args: &HealthArgs, global: &GlobalArgs, output: Output) 
     let result = loop {
         let result = check(global).await;
         let summary = match &result {
-            Ok(status) => first_problem(status),
+            Ok(status) => args.problems(status).into_iter().next().map(|problem| problem.message),
             Err(failure) if failure.exit == Exit::Usage => None,
             Err(failure) => Some(failure.message.clone()),
         };
@@ -62,7 +77,7 @@ pub(crate) async fn run(args: &HealthArgs, global: &GlobalArgs, output: Output) 
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     drop(progress);
-    report(&result?, args.wait, output)
+    report(&result?, args, output)
 }
 
 /// Uses a new client each time, so that no reconnect backoff delays the result after a broker has started.
@@ -85,13 +100,13 @@ pub(crate) fn first_problem(status: &ClusterStatus) -> Option<String> {
     problems(status).into_iter().next().map(|problem| problem.message)
 }
 
-fn report(status: &ClusterStatus, wait: Option<DurationArg>, output: Output) -> Result<(), Failure> {
-    let problems = problems(status);
+fn report(status: &ClusterStatus, args: &HealthArgs, output: Output) -> Result<(), Failure> {
+    let problems = args.problems(status);
     output.print(&report_json(status, &problems), || report_text(status, &problems))?;
     if problems.is_empty() {
         return Ok(());
     }
-    let waited = wait.map(|span| format!(" after {} s", span.0.as_secs())).unwrap_or_default();
+    let waited = args.wait.map(|span| format!(" after {} s", span.0.as_secs())).unwrap_or_default();
     Err(Failure::failed(format!("the cluster is not healthy{waited}"))
         .advise("see the details with: cairn cluster status"))
 }
@@ -143,7 +158,7 @@ fn broker_problem(broker: &BrokerStatus) -> Option<String> {
     let id = broker.broker_id;
     if broker.fenced && broker.draining && broker.replicas == 0 {
         Some(format!(
-            "broker {id} is drained and not running. Remove it with: cairn cluster remove-broker {id}"
+            "broker {id} is drained and not running. Remove it with: cairn cluster decommission {id}"
         ))
     } else if broker.fenced {
         Some(format!(
@@ -184,6 +199,14 @@ mod tests {
 
     fn kinds(status: &ClusterStatus) -> Vec<&'static str> {
         problems(status).iter().map(|problem| problem.kind).collect()
+    }
+
+    #[test]
+    fn broker_that_has_not_joined_is_a_problem_only_if_it_is_expected() {
+        let status = healthy();
+        let count = |min_brokers| HealthArgs { wait: None, min_brokers }.problems(&status).len();
+        let joined = status.brokers.len();
+        assert_eq!([None, Some(joined), Some(joined + 1)].map(count), [0, 0, 1]);
     }
 
     #[test]
