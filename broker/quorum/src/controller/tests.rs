@@ -375,7 +375,10 @@ async fn unreachable_controller_steps_down_without_fencing() {
         assert!(timeout(TIMEOUT, elected).await.is_ok(), "another one leads");
     }
     cluster.create_topic().await;
-    assert_eq!(cluster.any().metadata.image().index.get(), index.get() + 1, "nothing else has happened");
+    let image = cluster.any().metadata.image();
+    assert_eq!(live_count(&image), 3, "no broker is fenced");
+    // Besides the topic, one proposal may be repeated. Fencing and unfencing a broker would take two entries.
+    assert!(image.index.get() <= index.get() + 2, "no broker was fenced in between");
     for broker in 1..=3 {
         cluster.kill(broker).await;
     }
