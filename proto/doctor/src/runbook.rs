@@ -62,11 +62,11 @@ mod tests {
 
     #[test]
     fn lines_are_joined_and_links_become_paths() {
-        let text = "\nSee `x[5m]` and\n[a](b.md#c).\n\n1. [d](#e)\n2. **Read**\n   [f](../g.md).\n";
+        let text = "\nSee `x[5m]` and\n[a](memory.md#connections).\n\n1. [d](#disk-full)\n2. **Read**\n   [f](../README.md).\n";
         let expected = [
-            "See `x[5m]` and a (docs/operate/b.md#c).",
-            "1. d (docs/operate/runbook.md#e)",
-            "2. Read f (docs/g.md).",
+            "See `x[5m]` and a (docs/operate/memory.md#connections).",
+            "1. d (docs/operate/runbook.md#disk-full)",
+            "2. Read f (docs/README.md).",
         ];
         assert_eq!(paragraphs(text), expected);
     }
