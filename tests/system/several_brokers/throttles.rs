@@ -92,6 +92,8 @@ async fn health_and_doctor_name_the_throttle_that_pauses_a_catch_up() -> Result<
     set_rate(&cluster, 3, "follower", Some("0")).await?;
     block_in_place(|| cluster.stop(3))?;
     client.producer().build().await?.send(Record::to("t").value("missed")).await?.await?;
+    // A replica that was caught up within the last half second is joining the ISR, and no throttle applies to it.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     let _third = cluster.command_of(3)?.launch_at(&cluster.addresses()[2])?;
     eventually("the health check names the throttle", async || {
         let output = block_in_place(|| cairn.run(["cluster", "health"]))?;
