@@ -57,6 +57,8 @@ async fn impossible_drain_reports_stuck_partitions_and_does_not_start() -> Resul
     let error = serde_json::from_str::<Value>(&errors)?["error"].take();
     ensure!(error["partitions"] == 2 && error["refused"][0]["topic"] == "t", "{error}");
     ensure!(succeed(&cairn, "cluster drain 3 --no-wait")?["state"] == "in use");
+    let cancel = run(&cairn, "cluster drain 3 --cancel")?.expect_code(0)?;
+    ensure!(cancel.text()?.starts_with("no drain to cancel"), "{}", cancel.text()?);
     // A released client never cancels, and polls until all remaining partitions are stuck.
     let client = cairn_client::Client::builder(cluster.addresses()[..1].to_vec()).build().await?;
     let progress = client.admin().drain_broker(3, true).await?;

@@ -40,9 +40,10 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Result<(), Failu
     let first = progress.held;
     if args.cancel {
         let value = json!({ "broker": broker, "state": "in use", "partitions": first });
+        let outcome = if before.draining { "cancelled the drain" } else { "no drain to cancel" };
         return session
             .output
-            .print(&value, || format!("cancelled the drain: broker {broker} keeps {}\n", partitions(first)));
+            .print(&value, || format!("{outcome}: broker {broker} keeps {}\n", partitions(first)));
     }
     if !before.draining
         && let Some(failure) = cancel_if_stuck(broker, &progress, session).await?
