@@ -1,14 +1,27 @@
 """Starts and stops the clusters under test, on loopback."""
 
+import contextlib
+import json
+import os
+import re
 import subprocess
+import sys
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 LAUNCHER = ROOT / "tests/interop/kafka/launcher.py"
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+LOAD = TARGET / "interop/go/load"
+FLOOD = TARGET / "flood/release/flood"
 KAFKA_PORT = 19092
 CAIRN_PORT = 19500
+
+
+def progress(message: str) -> None:
+    print(f"{time.strftime('%T')} {message}", file=sys.stderr)
 
 
 def run(*command: str | Path) -> str:
@@ -24,32 +37,135 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
+def wait_until(condition: Callable[[], object], event: str, seconds: float = 60) -> None:
+    deadline = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {event}")
+        time.sleep(0.05)
+
+
 class Cluster(ABC):
     """Brokers numbered from 1."""
 
-    size: int
     addresses: str
-    pids: dict[int, int]
+    # The generator's command for writing to this cluster.
+    write_command = "produce"
+
+    def __init__(self, size: int, directory: Path) -> None:
+        self.size, self.directory = size, directory
+        self.pids: dict[int, int] = {}
+        self.processes: list[subprocess.Popen[bytes]] = []
+        directory.mkdir()
 
     def cpu_seconds(self) -> float:
         return sum(map(cpu_seconds, self.pids.values()))
 
-    @abstractmethod
-    def resume(self, broker: int) -> None:
-        """Starts a killed broker again."""
+    def spawn(self, broker: int, *command: str | Path) -> None:
+        with open(self.directory / f"{broker}.out", "a") as log:
+            self.processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+        self.pids[broker] = self.processes[-1].pid
 
-    @abstractmethod
+    def start(self) -> None:
+        for broker in range(1, self.size + 1):
+            self.resume(broker)
+
     def close(self) -> None:
         """Kills the brokers."""
+        for process in self.processes:
+            process.kill()
+            process.wait()
+
+    def has_files(self, topic: str) -> bool:
+        return any(f"{topic}-" in name for _, directories, _ in os.walk(self.directory) for name in directories)
+
+    @abstractmethod
+    def resume(self, broker: int) -> None:
+        """Starts a broker that is not running."""
+
+    @abstractmethod
+    def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
+        """Creates a topic with a replica on every broker, and waits until it accepts records."""
+
+    @abstractmethod
+    def delete(self, topic: str, partitions: int) -> None:
+        """Deletes a topic. The brokers may remove its files later."""
+
+    @abstractmethod
+    def leader_ports(self, topic: str, partitions: int) -> list[int]:
+        """The client port of each partition's leader."""
+
+    @abstractmethod
+    def end_offsets(self, topic: str, partitions: int) -> list[int]:
+        """Each partition's log end offset. Empty if the cluster keeps no logs."""
 
 
-class Kafka(Cluster):
-    """Apache Kafka with its default settings."""
+class Floor(Cluster):
+    """A server that only syncs requests and acknowledges them."""
+
+    def resume(self, broker: int) -> None:
+        self.spawn(broker, FLOOD, "floor", self.directory / "ring")
+        output = self.directory / f"{broker}.out"
+        wait_until(lambda: output.read_text().endswith("\n"), "the floor to start")
+        self.port = int(output.read_text())
+
+    def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
+        """The floor accepts any topic."""
+
+    def delete(self, topic: str, partitions: int) -> None:
+        """The floor's file has a fixed size."""
+
+    def leader_ports(self, topic: str, partitions: int) -> list[int]:
+        return [self.port] * partitions
+
+    def end_offsets(self, topic: str, partitions: int) -> list[int]:
+        return []
+
+
+class KafkaProtocolCluster(Cluster):
+    """A cluster that Kafka's clients can administer."""
+
+    def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
+        flags = [f"-brokers={self.addresses}", f"-topic={topic}", f"-partitions={partitions}", f"-replicas={self.size}"]
+        run(LOAD, *flags, "create", f"min.insync.replicas={min(self.size, 2)}", *settings)
+
+    def delete(self, topic: str, partitions: int) -> None:
+        run(LOAD, f"-brokers={self.addresses}", f"-topic={topic}", "delete")
+
+    def leader_ports(self, topic: str, partitions: int) -> list[int]:
+        metadata = json.loads(run("kcat", "-LJ", "-b", self.addresses, "-t", topic))
+        ports = {broker["id"]: int(broker["name"].split(":")[-1]) for broker in metadata["brokers"]}
+        leaders = {each["partition"]: each["leader"] for each in metadata["topics"][0]["partitions"]}
+        return [ports[leaders[partition]] for partition in range(partitions)]
+
+    def end_offsets(self, topic: str, partitions: int) -> list[int]:
+        output = run("kcat", "-Q", "-b", self.addresses, *(f"-t{topic}:{partition}:-1" for partition in range(partitions)))
+        offsets = dict(re.findall(r"\[(\d+)\] offset (\d+)", output))
+        return [int(offsets[str(partition)]) for partition in range(partitions)]
+
+
+class Kafka(KafkaProtocolCluster):
+    """Apache Kafka with its default settings, except that it removes a deleted topic's files at once."""
 
     def __init__(self, size: int, directory: Path) -> None:
-        self.size, self.launcher = size, ["env", f"KAFKA_PEER_DIR={directory}", str(LAUNCHER)]
-        self.addresses = run(*self.launcher, "start", "--brokers", str(size), "--port", str(KAFKA_PORT)).strip()
+        super().__init__(size, directory)
+        self.launcher = ["env", f"KAFKA_PEER_DIR={directory}", str(LAUNCHER)]
+
+    def start(self) -> None:
+        settings = ["--set=log.segment.delete.delay.ms=100", "--set=log.initial.task.delay.ms=100"]
+        self.addresses = run(*self.launcher, "start", "--brokers", str(self.size), "--port", str(KAFKA_PORT), *settings).strip()
         self.read_pids()
+
+    def compiler_seconds(self) -> dict[int, float]:
+        """The CPU time of each thread of the JIT compilers, by thread id."""
+        threads = {}
+        for task in (task for pid in self.pids.values() for task in Path(f"/proc/{pid}/task").iterdir()):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                name, fields = (task / "stat").read_text().rsplit(")", 1)
+                if "CompilerThre" in name:
+                    user, system = fields.split()[11:13]
+                    threads[int(task.name)] = (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        return threads
 
     def read_pids(self) -> None:
         self.pids = {int(number): int(pid) for number, pid in map(str.split, run(*self.launcher, "pids").splitlines())}
@@ -62,19 +178,25 @@ class Kafka(Cluster):
         run(*self.launcher, "clean")
 
 
-class Cairn(Cluster):
+class Cairn(KafkaProtocolCluster):
     """Cairn with its default settings. `broker` is the command that starts one, and `index` selects the ports."""
 
     def __init__(self, size: int, directory: Path, broker: list[str], index: int) -> None:
-        self.size, self.directory, self.broker = size, directory, broker
+        super().__init__(size, directory)
+        self.broker = broker
         self.ports = {number: CAIRN_PORT + 30 * index + 10 * (number - 1) for number in range(1, size + 1)}
         self.addresses = ",".join(f"127.0.0.1:{port + 2}" for port in self.ports.values())
         self.grpc_address = f"127.0.0.1:{self.ports[1] + 1}"
-        self.pids = {}
-        self.processes: list[subprocess.Popen[bytes]] = []
-        directory.mkdir()
-        for number in self.ports:
-            self.resume(number)
+        # The log directories of each topic. Their names are numbers.
+        self.logs: dict[str, set[Path]] = {}
+
+    def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
+        before = set(self.directory.glob("*/data/logs/*"))
+        super().create(topic, partitions, settings)
+        self.logs[topic] = set(self.directory.glob("*/data/logs/*")) - before
+
+    def has_files(self, topic: str) -> bool:
+        return any(log.exists() for log in self.logs[topic])
 
     def resume(self, broker: int) -> None:
         command = [*self.broker, f"--broker-id={broker}", f"--data-dir={self.directory / str(broker)}", "--listen-http=off"]
@@ -84,11 +206,4 @@ class Cairn(Cluster):
         command.append("--group-initial-rebalance-delay-ms=0")
         if self.size > 1:
             command.append("--quorum=" + ",".join(f"{number}@127.0.0.1:{port + 3}" for number, port in self.ports.items()))
-        with open(self.directory / f"{broker}.log", "a") as log:
-            self.processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
-        self.pids[broker] = self.processes[-1].pid
-
-    def close(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        self.spawn(broker, *command)

@@ -1,10 +1,11 @@
-"""The workloads. Each runs once against one system and returns its figures, by their labels in the report."""
+"""The workloads with real clients. Each runs once against one system and returns its figures, by their labels in the report."""
 
 import contextlib
 import itertools
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import time
@@ -12,15 +13,26 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from clusters import LAUNCHER, ROOT, Cairn, Cluster, cpu_seconds, run
+from clusters import (
+    LAUNCHER,
+    LOAD,
+    TARGET,
+    Cairn,
+    Cluster,
+    cpu_seconds,
+    progress,
+    run,
+    wait_until,
+)
 
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-LOAD = TARGET / "interop/go/load"
 PYTHON = TARGET / "interop/venv/bin/python"
 MIB = 1 << 20
 TOPIC_NUMBERS = itertools.count()
 
 Figures = dict[str, float]
+
+# The columns of the report that are not Cairn.
+KAFKA, SYNCED_KAFKA, FLOOR, NATS, SYNCED_NATS = "Kafka", "Kafka, synced", "floor", "NATS", "NATS, synced"
 
 
 @dataclass(frozen=True)
@@ -43,16 +55,31 @@ class Run:
     cairn: Path
     scratch: Path
 
+    def wait_until_idle(self) -> None:
+        """Syncs, and waits a few seconds at most until the brokers use little CPU time and no disk space is being freed."""
+        cluster, interval = self.system.cluster, 0.1
+        for _ in range(30):
+            cpu, free = cluster.cpu_seconds(), shutil.disk_usage(self.scratch).free
+            run("sync", "-f", self.scratch)
+            time.sleep(interval)
+            if cluster.cpu_seconds() - cpu < interval / 4 and shutil.disk_usage(self.scratch).free - free < MIB:
+                return
+
     @contextlib.contextmanager
     def topic(self, partitions: int) -> Iterator[str]:
-        """Creates a topic with a replica on every broker. Syncs first, so that no earlier run's dirty pages slow this one."""
+        """A new topic. Afterwards, waits for the removal of its files and syncs, so that the next system has the disk to itself."""
         name, cluster = f"bench-{next(TOPIC_NUMBERS)}", self.system.cluster
-        load = [str(LOAD), f"-brokers={cluster.addresses}", f"-topic={name}"]
-        settings = [f"min.insync.replicas={min(cluster.size, 2)}", *self.system.settings]
-        run(*load, f"-partitions={partitions}", f"-replicas={cluster.size}", "create", *settings)
-        run("sync", "-f", self.scratch)
-        yield name
-        run(*load, "delete")
+        cluster.create(name, partitions, self.system.settings)
+        self.wait_until_idle()
+        try:
+            yield name
+        finally:
+            cluster.delete(name, partitions)
+            try:
+                wait_until(lambda: not cluster.has_files(name), f"{self.system.name} to remove the files of {name}", seconds=5)
+            except TimeoutError as error:
+                progress(f"warning: {error}")
+            self.wait_until_idle()
 
     @contextlib.contextmanager
     def load(self, topic: str, flags: dict[str, object], waits: bool = True) -> Iterator[Figures]:
@@ -91,9 +118,9 @@ class Run:
         rate = transfer()
         return {"MiB/s": rate, "broker CPU, s/GB": (self.system.cluster.cpu_seconds() - before) / (self.records * 1024e-9)}
 
-    def java_producer(self, topic: str, *settings: str) -> float:
+    def java_producer(self, topic: str) -> float:
         arguments = ["--topic", topic, "--num-records", str(self.records), "--record-size", "1024", "--throughput", "-1"]
-        properties = [f"bootstrap.servers={self.system.cluster.addresses}", "acks=all", *settings]
+        properties = [f"bootstrap.servers={self.system.cluster.addresses}", "acks=all"]
         output = run(LAUNCHER, "tool", "producer-perf", *arguments, "--command-property", *properties)
         return float(re.findall(r"\(([\d.]+) MB/sec\)", output)[-1])
 
@@ -112,10 +139,6 @@ def small(bench: Run) -> Figures:
     return select(bench.small_records(clients=64, partitions=12), "records", "broker", "client")
 
 
-def lone(bench: Run) -> Figures:
-    return select(bench.small_records(clients=1, partitions=1), "p50", "p99,")
-
-
 def fixed_rate(bench: Run) -> Figures:
     return select(bench.small_records(clients=8, partitions=12, rate=1000), "p")
 
@@ -130,9 +153,7 @@ def many_partitions(bench: Run) -> Figures:
 
 def own_producer(bench: Run, partitions: int = 16) -> Figures:
     with bench.topic(partitions) as topic:
-        if isinstance(bench.system.cluster, Cairn):
-            return bench.bulk(lambda: bench.rust_producer(topic))
-        return bench.bulk(lambda: bench.java_producer(topic, "batch.size=262144", "linger.ms=5"))
+        return bench.bulk(lambda: bench.rust_producer(topic))
 
 
 def bulk_partitions(bench: Run) -> Figures:
@@ -144,25 +165,26 @@ def java_producer(bench: Run) -> Figures:
         return bench.bulk(lambda: bench.java_producer(topic))
 
 
-def librdkafka(bench: Run) -> Figures:
+def librdkafka_producer(bench: Run, topic: str) -> float:
     lines = bench.scratch / "lines"
     if not lines.exists():
         with open(lines, "w") as file:
             file.writelines(os.urandom(512).hex() + "\n" for _ in range(bench.records))
+        run("sync", lines)
+    started, settings = time.monotonic(), ["-X", "acks=all", "-X", "queue.buffering.max.messages=1000000"]
+    run("kcat", "-qP", "-b", bench.system.cluster.addresses, "-t", topic, *settings, "-l", lines)
+    return bench.records * 1024 / MIB / (time.monotonic() - started)
+
+
+def librdkafka(bench: Run) -> Figures:
     with bench.topic(12) as topic:
-
-        def produce() -> float:
-            started, settings = time.monotonic(), ["-X", "acks=all", "-X", "queue.buffering.max.messages=1000000"]
-            run("kcat", "-qP", "-b", bench.system.cluster.addresses, "-t", topic, *settings, "-l", lines)
-            return bench.records * 1024 / MIB / (time.monotonic() - started)
-
-        return bench.bulk(produce)
+        return bench.bulk(lambda: librdkafka_producer(bench, topic))
 
 
 def java_consumer(bench: Run) -> Figures:
     with bench.topic(12) as topic:
-        own = bench.rust_producer if isinstance(bench.system.cluster, Cairn) else bench.java_producer
-        own(topic)
+        librdkafka_producer(bench, topic)
+        bench.wait_until_idle()
 
         def consume() -> float:
             arguments = ["--bootstrap-server", bench.system.cluster.addresses, "--topic", topic, "--timeout", "60000"]
@@ -214,36 +236,3 @@ def failover(bench: Run) -> Figures:
         cluster.resume(int(leader))
         time.sleep(3)
     return {"pause, ms": float(pause) * 1000}
-
-
-@dataclass(frozen=True)
-class Workload:
-    """One table of the report."""
-
-    title: str
-    brokers: int
-    measure: Callable[[Run], Figures]
-    # Whether Kafka takes part with its defaults, and with a sync after every append.
-    has_kafka: bool = True
-    has_synced_kafka: bool = True
-
-
-SMALL = "64 franz-go clients, one 200-byte record at a time"
-LONE = "one franz-go client, one record at a time"
-# Failover comes last, because a restarted JVM is cold.
-WORKLOADS = {
-    "small-1": Workload(f"One broker: {SMALL}", 1, small),
-    "lone-1": Workload(f"One broker: {LONE}", 1, lone),
-    "java-1": Workload("One broker: `producer-perf`", 1, java_producer),
-    "librdkafka-1": Workload("One broker: librdkafka's producer", 1, librdkafka),
-    "own-1": Workload("One broker: each system's own producer, 256 KiB batches", 1, own_producer),
-    "consume-1": Workload("One broker: `consumer-perf`", 1, java_consumer, has_synced_kafka=False),
-    "partitions-1": Workload("One broker: eight franz-go clients, many partitions", 1, many_partitions, False, False),
-    "bulk-partitions-1": Workload("One broker: the Rust producer, many partitions", 1, bulk_partitions, False, False),
-    "small-3": Workload(f"Three replicas: {SMALL}", 3, small),
-    "lone-3": Workload(f"Three replicas: {LONE}", 3, lone),
-    "fixed-rate-3": Workload("Three replicas: 1,000 records/s from eight clients", 3, fixed_rate),
-    "java-3": Workload("Three replicas: `producer-perf`", 3, java_producer),
-    "catch-up-3": Workload("Three replicas: a broker catches up", 3, catch_up, False, False),
-    "failover-3": Workload("Three replicas: the leader is killed under librdkafka", 3, failover, has_synced_kafka=False),
-}
