@@ -9,6 +9,8 @@ use cairn_record::{Batch, BatchHeader, HEADER_BYTES};
 
 /// Bytes checked for residency, or loaded, at a time.
 const PREFAULT_BYTES: u64 = 1 << 20;
+/// Recently written bytes whose headers are read through one slice of the file.
+const HEADERS_WINDOW_BYTES: usize = 16 << 10;
 
 /// A position that does not hold the expected batch.
 #[derive(Clone, Debug)]
@@ -94,12 +96,14 @@ pub(crate) struct Walk<'a, P: ?Sized = dyn DiskFile> {
     pub(crate) offset: Offset,
     /// Bytes below this position are safe to access.
     ready: u64,
+    /// The slice that held the last header, and its position.
+    window: (u64, Bytes),
 }
 
 impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     pub(crate) fn new(file: &'a P, byte_range: ByteRange) -> Self {
         let ByteRange { position, offset, .. } = byte_range;
-        Self { file, byte_range, position, offset, ready: position }
+        Self { file, byte_range, position, offset, ready: position, window: (0, Bytes::new()) }
     }
 
     fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
@@ -156,6 +160,26 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         Ok(())
     }
 
+    /// Returns the bytes of the next header, if the window has them.
+    fn header_bytes(&self) -> Option<&[u8]> {
+        let skipped = usize::try_from(self.position.checked_sub(self.window.0)?).ok()?;
+        self.window.1.get(skipped..)?.get(..HEADER_BYTES)
+    }
+
+    /// Moves the window to the next header. `left` bytes of the range remain.
+    fn move_window(&mut self, left: u64) -> Result<(), WalkError> {
+        self.make_ready(HEADER_BYTES as u64)?;
+        let length = usize::try_from(left).unwrap_or(usize::MAX).min(HEADERS_WINDOW_BYTES);
+        let is_trusted = self.position >= self.byte_range.trusted_from;
+        let bytes = match is_trusted.then(|| self.file.slice(self.position, length)) {
+            Some(Ok(bytes)) => bytes,
+            // A file that is shorter than its published length may still have this header.
+            _ => self.slice(HEADER_BYTES)?,
+        };
+        self.window = (self.position, bytes);
+        Ok(())
+    }
+
     /// Returns the next batch's header without advancing, or `None` at the end.
     pub(crate) fn peek(&mut self) -> Result<Option<BatchHeader>, WalkError> {
         let left = self.byte_range.limit.saturating_sub(self.position);
@@ -165,9 +189,11 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
         if left < HEADER_BYTES as u64 {
             return Err(self.bad(None, format!("the remaining {left} bytes are too short for a batch")));
         }
-        self.make_ready(HEADER_BYTES as u64)?;
-        let bytes = self.slice(HEADER_BYTES)?;
-        let header = BatchHeader::parse(&bytes).map_err(|error| self.bad(None, error.to_string()))?;
+        if self.header_bytes().is_none() {
+            self.move_window(left)?;
+        }
+        let bytes = self.header_bytes().unwrap_or_default();
+        let header = BatchHeader::parse(bytes).map_err(|error| self.bad(None, error.to_string()))?;
         if header.total_bytes() as u64 > left {
             let bytes = header.total_bytes();
             return Err(
