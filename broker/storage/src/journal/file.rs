@@ -80,10 +80,11 @@ impl UnfinishedFile {
 
     /// Writes and syncs up to `bytes_max` of zeros. Returns `true` if more remain.
     pub(super) fn write_zeros(&mut self, bytes_max: u64) -> DiskResult<bool> {
-        let zeros = AlignedBuffer::new(ZERO_BYTES)?;
+        // Large enough for a huge page, which the device receives as one range instead of hundreds.
+        let zeros = AlignedBuffer::new(2 * ZERO_BYTES)?;
         let end = self.bytes.min(self.written.saturating_add(bytes_max));
         while self.written < end {
-            let length = usize::try_from(self.bytes - self.written).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
+            let length = usize::try_from(end - self.written).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
             self.file.write_at(self.written, &[zeros.as_slice().get(..length).unwrap_or_default()])?;
             self.written += length as u64;
         }

@@ -8,6 +8,8 @@ use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 
 /// Bytes of zeros per call.
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The same while producers write, but slowly enough that there is no hurry. It delays them less.
+const SMALL_CHUNK_BYTES: u64 = 256 << 10;
 /// Maximum pieces per round, enough for the largest file.
 const CHUNKS_MAX: u64 = 64;
 /// Free files to keep ready: one for the next generation, and one for control frames and the next startup.
@@ -22,6 +24,8 @@ pub(super) struct Preparation {
     pub(super) last_bytes: u64,
     /// The ring's written bytes at the last round.
     pub(super) bytes_seen: u64,
+    /// How many of the next chunks are small.
+    pub(super) small_chunks: u64,
 }
 
 impl Shared {
@@ -68,8 +72,9 @@ impl Shared {
         let written_since = written - std::mem::replace(&mut preparation.bytes_seen, written);
         let is_short = ring.free_count() == 0 || ring.needed_bytes().is_some();
         let room = if is_short { 0 } else { ring.append_room() };
-        let chunks = (2 * written_since * CHUNKS_MAX).checked_div(room);
-        chunks.unwrap_or(CHUNKS_MAX).clamp(1, CHUNKS_MAX)
+        let (chunks, are_small) = pace(written_since, room);
+        preparation.small_chunks = if are_small { chunks } else { 0 };
+        chunks
     }
 
     fn prepare_chunk(&self, preparation: &mut Preparation) -> DiskResult<bool> {
@@ -82,7 +87,9 @@ impl Shared {
                 Some(created.map_err(|error| DiskError { kind: DiskErrorKind::NoSpace, ..error })?);
             return Ok(true);
         };
-        if unfinished.write_zeros(CHUNK_BYTES)? {
+        let chunk_bytes = if preparation.small_chunks > 0 { SMALL_CHUNK_BYTES } else { CHUNK_BYTES };
+        preparation.small_chunks = preparation.small_chunks.saturating_sub(1);
+        if unfinished.write_zeros(chunk_bytes)? {
             return Ok(true);
         }
         let Some(unfinished) = preparation.unfinished.take() else { return Ok(false) };
@@ -111,8 +118,31 @@ impl Shared {
     }
 }
 
+/// Returns a round's number of chunks and whether they are small, from the bytes `written` since the last round and the ring's `room`.
+fn pace(written: u64, room: u64) -> (u64, bool) {
+    let bytes_max = CHUNKS_MAX * CHUNK_BYTES;
+    let due = written.saturating_mul(2 * bytes_max).checked_div(room).unwrap_or(bytes_max).min(bytes_max);
+    let are_small = written > 0 && due <= 2 * CHUNK_BYTES;
+    ((due / if are_small { SMALL_CHUNK_BYTES } else { CHUNK_BYTES }).max(1), are_small)
+}
+
 /// A generous allowance for the header and the control frame reserve: [`super::kept_bytes`] for a file of this size,
 /// plus some blocks.
 pub(super) fn extra_bytes(needed: u64) -> u64 {
     (needed / 3).clamp(16 << 10, 2 << 20) + (64 << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_are_small_only_beside_slow_appends() {
+        let room = 64 << 20;
+        assert_eq!(pace(0, room), (1, false));
+        assert_eq!(pace(4096, room), (1, true));
+        assert_eq!(pace(512 << 10, room), (4, true));
+        assert_eq!(pace(4 << 20, room), (8, false));
+        assert_eq!(pace(4096, 0), (CHUNKS_MAX, false));
+    }
 }
