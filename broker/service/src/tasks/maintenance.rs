@@ -1,4 +1,4 @@
-//! The broker's maintenance thread: retention, write-back, journal preparation and checkpoints. It sleeps until work is
+//! The broker's maintenance thread: retention, write buffers, journal preparation and checkpoints. It sleeps until work is
 //! due or data is written, so on an idle broker it sleeps indefinitely.
 
 use parking_lot::{Condvar, Mutex};

@@ -329,7 +329,6 @@ impl Engine {
         body: FrameBody,
         location: BatchLocation,
     ) -> Result<u64, StoreFailure> {
-        self.work.schedule_write_back(log, state);
         // A marker's outcome is in its record, and replay reads no segment.
         let is_marker = matches!(&body, FrameBody::Append { batch, .. } if batch.header().is_control());
         let in_place_allowed =

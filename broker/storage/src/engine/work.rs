@@ -1,7 +1,6 @@
 //! Work that logs and recovery request from background maintenance. They record it here, and the next maintenance round
 //! picks it up, so neither depends on the compactor or the scrubber.
 
-use crate::{segment::Segment, state::LogState};
 use cairn_base::ids::LogId;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
@@ -9,14 +8,9 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-/// Write-back of a segment starts when this many bytes are pending.
-pub(crate) const WRITE_BACK_BYTES: u64 = 1 << 20;
-
 /// The maintenance requests of one store.
 #[derive(Default)]
 pub(crate) struct PendingWork {
-    /// Logs with enough new data to start write-back.
-    write_backs: Mutex<Vec<LogId>>,
     compaction_candidates: Mutex<BTreeSet<LogId>>,
     is_checkpoint_requested: AtomicBool,
     /// Whether any log has a segment.
@@ -25,20 +19,6 @@ pub(crate) struct PendingWork {
 }
 
 impl PendingWork {
-    /// Called after an append, with the log's state locked. Queues the log for write-back once enough data is pending,
-    /// so that the frequent rounds need not scan all logs.
-    pub(super) fn schedule_write_back(&self, log: LogId, state: &mut LogState) {
-        let needs_write_back = |active: &Segment| active.bytes - active.written_back >= WRITE_BACK_BYTES;
-        if !state.write_back_due && state.segments.last().is_some_and(needs_write_back) {
-            state.write_back_due = true;
-            self.write_backs.lock().push(log);
-        }
-    }
-
-    pub(crate) fn take_write_backs(&self) -> Vec<LogId> {
-        std::mem::take(&mut *self.write_backs.lock())
-    }
-
     /// Marks a compacted log as possibly due. Call it after adding a segment or changing the log's options, floor or
     /// target.
     pub(crate) fn schedule_compaction(&self, log: LogId) {

@@ -8,13 +8,18 @@ use super::{
     frame_codec::{FramePosition, encode, encoded_bytes},
     header::GenerationEnd,
     in_place::InPlace,
-    queue::Queued,
+    queue::{BatchLocation, Queued},
     ring::Ring,
     shared::Shared,
+    write_back::WriteBack,
 };
+use crate::segment::files::OpenSegment;
 use cairn_base::ids::{LogId, Offset};
 use cairn_disk::{AlignedBuffer, DiskResult};
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+};
 
 /// The size of a commit group, in the queue's accounting.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +51,7 @@ pub(super) struct Committer {
     /// The log ends after all groups that are written but not synced.
     unsynced: Vec<(LogId, JournalEnd)>,
     in_place: InPlace,
+    write_back: WriteBack<Weak<OpenSegment>>,
 }
 
 impl Committer {
@@ -56,6 +62,7 @@ impl Committer {
             ends: Vec::new(),
             unsynced: Vec::new(),
             in_place: InPlace::default(),
+            write_back: WriteBack::default(),
         })
     }
 
@@ -79,9 +86,20 @@ impl Committer {
                 if shared.queue.lock().is_sync_due(shared.clock.now()) {
                     self.sync(shared)?;
                 }
+                self.start_write_back(shared)?;
             }
         }
         Ok(true)
+    }
+
+    /// Runs after the group's listeners were notified, when the disk is most likely to be idle.
+    fn start_write_back(&mut self, shared: &Shared) -> DiskResult<()> {
+        while let Some((segment, range)) = self.write_back.next_due() {
+            let Some(segment) = segment.upgrade() else { continue };
+            let start = || segment.file.start_writeback(range.start, range.end - range.start);
+            shared.timer.write(&*shared.clock, start)?;
+        }
+        Ok(())
     }
 
     /// Dequeues as many frames as fit in one group and in the current file. Switches to another file first if not even
@@ -110,6 +128,7 @@ impl Committer {
                     &mut self.group,
                     &mut queue.frames,
                     &self.in_place,
+                    &mut self.write_back,
                     &ring,
                     shared.options.group_bytes_max,
                     shared.block_bytes,
@@ -234,6 +253,7 @@ fn take_group(
     group: &mut Vec<Frame>,
     frames: &mut VecDeque<Queued>,
     in_place: &InPlace,
+    write_back: &mut WriteBack<Weak<OpenSegment>>,
     ring: &Ring,
     group_bytes_max: usize,
     block: u64,
@@ -249,6 +269,12 @@ fn take_group(
         (taken.bytes, taken.written) = (taken.bytes + frame_bytes, written);
         taken.ring_bytes += (frame_bytes as u64).next_multiple_of(block);
         has_appends = appends;
+        if let FrameBody::Append { position, batch, .. } = &queued.frame.body
+            && let Some(BatchLocation::Written(segment)) = &queued.location
+            && !in_place.is_in_place(queued)
+        {
+            write_back.record(segment, *position, batch.total_bytes() as u64);
+        }
         group.extend(frames.pop_front().map(|queued| in_place.frame_of(queued)));
     }
     taken

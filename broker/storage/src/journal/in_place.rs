@@ -68,7 +68,7 @@ impl InPlace {
         self.0.is_empty()
     }
 
-    fn is_in_place(&self, queued: &Queued) -> bool {
+    pub(super) fn is_in_place(&self, queued: &Queued) -> bool {
         matches!(queued.location, Some(BatchLocation::Synced))
             || !self.0.is_empty() && location_of(queued).is_some_and(|(key, ..)| self.0.contains_key(&key))
     }

@@ -31,6 +31,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod write_back;
 
 pub(crate) use check::check;
 pub use fuzz::fuzz_journal_frame;

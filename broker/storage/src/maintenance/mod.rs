@@ -1,4 +1,4 @@
-//! Background maintenance. Each round starts write-back, prepares the journal's next file, writes a checkpoint if one
+//! Background maintenance. Each round flushes write buffers, prepares the journal's next file, writes a checkpoint if one
 //! is due, removes files made obsolete by durable frames, and runs one step each of compaction and scrubbing. If
 //! nothing changed, a round does nothing and schedules no further round.
 
@@ -8,7 +8,7 @@ mod scrub;
 
 use crate::{
     CommitDriver, StoreFailure,
-    engine::{Engine, NO_SPACE_BACKOFF, deletions::PendingDeletion, work::WRITE_BACK_BYTES},
+    engine::{Engine, NO_SPACE_BACKOFF, deletions::PendingDeletion},
     segment::layout::{LOGS_DIRECTORY, LogFile},
 };
 use cairn_base::ids::LogId;
@@ -55,8 +55,7 @@ impl Maintenance {
         if let Some(failure) = engine.journal.failure() {
             return Err(failure);
         }
-        let mut busy = write_back(engine).map_err(|error| engine.fail(error))?;
-        busy |=
+        let mut busy =
             engine.files.write_buffers.maintain(engine.clock.now()).map_err(|error| engine.fail(error))?;
         let mut out_of_space = false;
         if engine.work.take_checkpoint_request() || engine.checkpoint_is_urgent() {
@@ -67,6 +66,8 @@ impl Maintenance {
         let mut more = true;
         while more && engine.journal.wants_prepare() && chunks > 0 {
             chunks -= 1;
+            // Only a blocked writer checkpoints now. Each of its many syncs would wait for a chunk.
+            drop(engine.checkpoint.lock());
             more = engine.prepare()?;
         }
         // If the journal still needs a file and preparation cannot continue, the disk is full.
@@ -112,32 +113,6 @@ impl Maintenance {
         }
         Ok(engine.has_pending_deletions())
     }
-}
-
-/// Starts write-back of recently appended data. Returns whether there was any.
-fn write_back(engine: &Engine) -> DiskResult<bool> {
-    let mut any = false;
-    for log in engine.work.take_write_backs() {
-        let Some(core) = engine.logs.read().get(&log).cloned() else { continue };
-        let mut waiting = Vec::new();
-        let mut state = core.state.lock();
-        state.write_back_due = false;
-        for segment in &mut state.segments {
-            let (from, bytes) = (segment.written_back, segment.bytes - segment.written_back);
-            if bytes >= WRITE_BACK_BYTES
-                && let Some(open) = segment.open.upgrade()
-            {
-                segment.written_back = segment.bytes;
-                waiting.push((open, from, bytes));
-            }
-        }
-        drop(state);
-        for (open, from, bytes) in waiting {
-            any = true;
-            open.file.start_writeback(from, bytes)?;
-        }
-    }
-    Ok(any)
 }
 
 /// Removes a file unless a segment uses its name again. Locks the log so that no such segment is created

@@ -62,8 +62,6 @@ pub(crate) struct Segment {
     pub(crate) filled_to: u64,
     /// Published bytes that have been synced.
     pub(crate) synced_bytes: u64,
-    /// Published bytes for which write-back was started.
-    pub(crate) written_back: u64,
     /// This process wrote the bytes from this position on through the page cache.
     pub(crate) fresh_from: u64,
     /// Increases with each file that takes this segment's name.
@@ -91,7 +89,6 @@ impl Segment {
             is_on_reserve: false,
             filled_to: 0,
             synced_bytes: 0,
-            written_back: 0,
             fresh_from: 0,
             generation: 0,
             open: Weak::new(),
@@ -293,7 +290,6 @@ impl Segment {
             index_complete: index_on_disk == 0,
             index_on_disk,
             synced_bytes: length,
-            written_back: length,
             fresh_from: length,
             ..segment
         })

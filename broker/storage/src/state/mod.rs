@@ -67,8 +67,6 @@ pub(crate) struct LogState {
     pub(crate) suspect: bool,
     /// Whether the log is marked as changed for the next checkpoint.
     pub(crate) dirty: bool,
-    /// Whether the log is queued for write-back in the next maintenance round.
-    pub(crate) write_back_due: bool,
     pub(crate) activity: LogActivity,
     /// Counts files created in or removed from the log's directory. `dir_changes_synced` is the count that a directory sync
     /// has covered.
@@ -112,7 +110,6 @@ impl LogState {
             reused_by: None,
             suspect: false,
             dirty: false,
-            write_back_due: false,
             activity: LogActivity::default(),
             dir_changes: 0,
             dir_changes_synced: 0,
@@ -268,7 +265,6 @@ impl LogState {
             last.end = end;
             last.bytes = position;
             last.synced_bytes = last.synced_bytes.min(position);
-            last.written_back = last.written_back.min(position);
             last.fresh_from = last.fresh_from.min(position);
         }
         self.end = end;

@@ -122,7 +122,6 @@ impl Output {
         segment.first_append_ms = first_append_ms;
         segment.allocated = segment.bytes;
         segment.synced_bytes = segment.bytes;
-        segment.written_back = segment.bytes;
         segment.fresh_from = segment.bytes;
         Ok(segment)
     }
