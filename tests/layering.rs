@@ -38,6 +38,7 @@ const CRATES: &[Layers] = &[
             &["connection", "metering"],
             &[
                 "call",
+                "close_reason",
                 "config_resource",
                 "dispatch",
                 "error_code",
@@ -47,6 +48,7 @@ const CRATES: &[Layers] = &[
                 "leader_hint",
                 "mutation_quota",
                 "names",
+                "timer",
             ],
         ],
     },

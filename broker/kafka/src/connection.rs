@@ -3,20 +3,23 @@
 
 use super::{
     Shared,
-    call::{Body, DispatchError},
-    dispatch::{Reply, Request, Throttle},
-    frame_reader::{FrameError, FrameReader, ReadLimits, ReceivedFrame},
+    call::{Body, Call, DispatchError},
+    close_reason::CloseReason,
+    dispatch::{Reply, Request, Throttle, context},
+    frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
+    timer::LazyTimer,
 };
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{BufMut as _, BytesMut};
 use cairn_base::clock::Monotonic;
-use cairn_proto::kafka::{DecodeError, ExtendedRequest};
+use cairn_proto::kafka::ExtendedRequest;
 use cairn_service::{
-    AdmissionError, Principal, Session,
-    security::{Client, LoginError, SessionEnd},
+    AdmissionError, Context, Principal,
+    security::Client,
     socket::{Socket, accept_client},
 };
-use std::{collections::VecDeque, future::pending, io, sync::Arc, time::Duration};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use std::{collections::VecDeque, future::pending, io, pin::pin, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -24,96 +27,14 @@ use tokio_util::sync::CancellationToken;
 const PENDING_MAX: usize = 256;
 /// Responses that are ready together are written together, up to about this size.
 const REPLY_BYTES: usize = 64 << 10;
-/// The client id follows the API key, the version and the correlation id.
-const CLIENT_ID_POSITION: usize = 8;
-const CLIENT_ID_BYTES_LOGGED: usize = 255;
 /// How long a connection stays open after a failed login. Some clients drop an error response that arrives together with the close.
 const FAILED_LOGIN_LINGER: Duration = Duration::from_millis(500);
 /// For this long, a new connection to a cut-off broker may request metadata, so that the client learns the other brokers.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(1);
 
-/// Why a connection ended other than by an orderly close.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CloseReason {
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error(transparent)]
-    Dispatch(#[from] DispatchError),
-    #[error("{error}; the client id is {client_id:?}")]
-    Unsupported { error: DispatchError, client_id: String },
-    #[error(
-        "cannot decode a request of API {api} version {version}: {error}; the client id is {client_id:?}"
-    )]
-    Undecodable { api: i16, version: i16, error: Box<DecodeError>, client_id: String },
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("the client is not reading responses")]
-    WriteTimeout,
-    #[error("this broker is cut off from the cluster, so the client should use another one")]
-    CutOff,
-    #[error("the client disconnected")]
-    Disconnected,
-    #[error("the client did not log in in time (handshake-timeout-ms)")]
-    LoginOverdue,
-    #[error("the client must log in first: configure it for SASL")]
-    NotLoggedIn,
-    #[error("{0}")]
-    Sasl(String),
-    #[error(transparent)]
-    Login(#[from] LoginError),
-    #[error(transparent)]
-    Session(#[from] SessionEnd),
-}
-
-impl CloseReason {
-    /// Adds the client id to the error of an unsupported or undecodable request.
-    fn from_request(error: DispatchError, request: &[u8]) -> Self {
-        match error {
-            DispatchError::Unsupported { .. } => {
-                Self::Unsupported { error, client_id: client_id(request).unwrap_or_default() }
-            }
-            DispatchError::Decode(error) => {
-                let mut header = request;
-                Self::Undecodable {
-                    api: header.try_get_i16().unwrap_or(-1),
-                    version: header.try_get_i16().unwrap_or(-1),
-                    error: Box::new(error),
-                    client_id: client_id(request).unwrap_or_default(),
-                }
-            }
-            error => Self::Dispatch(error),
-        }
-    }
-
-    /// Whether a request was unsupported or undecodable, stalled, lacked a login, or exceeded a configurable size or count limit.
-    fn needs_warning(&self) -> bool {
-        matches!(
-            self,
-            Self::Frame(
-                FrameError::TooLarge { .. }
-                    | FrameError::Length { .. }
-                    | FrameError::BeforeLogin(_)
-                    | FrameError::Stalled
-                    | FrameError::Rejected(AdmissionError::LimitExceeded { .. })
-            ) | Self::Dispatch(DispatchError::Rejected(AdmissionError::LimitExceeded { .. }))
-                | Self::Unsupported { .. }
-                | Self::Undecodable { .. }
-                | Self::NotLoggedIn
-                | Self::Sasl(_)
-        )
-    }
-}
-
 fn decode(frame: ReceivedFrame) -> Result<Request, CloseReason> {
     let bytes = frame.bytes.clone();
     Request::decode(frame).map_err(|error| CloseReason::from_request(error, &bytes))
-}
-
-/// Reads the client id, which has the same position and encoding in the header of every API and version.
-fn client_id(request: &[u8]) -> Option<String> {
-    let (length, rest) = request.get(CLIENT_ID_POSITION..)?.split_first_chunk()?;
-    let length = usize::try_from(i16::from_be_bytes(*length)).ok()?;
-    Some(String::from_utf8_lossy(rest.get(..length.min(CLIENT_ID_BYTES_LOGGED))?).into_owned())
 }
 
 /// The state of one client connection.
@@ -128,10 +49,17 @@ pub(super) struct Connection {
     /// While this is set, no request is read.
     throttle: Option<Box<Throttle>>,
     pending: VecDeque<PendingProduce>,
+    /// Times out the oldest pending request.
+    produce_timer: LazyTimer,
+    /// The principal and the latest client id.
+    context: Arc<Context>,
     draining: CancellationToken,
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
 }
+
+/// The part of a request's handling that waits. Boxed to keep an idle connection's future small.
+type Remainder<'a> = BoxFuture<'a, Result<(), CloseReason>>;
 
 /// The next event on the connection.
 enum Event {
@@ -149,7 +77,9 @@ impl Connection {
             idle_timeout: options.idle_timeout,
             frame_timeout: options.request_timeout,
         };
-        let frames = FrameReader::new(limits, options.connections.handshake_timeout);
+        let [idle_timer, produce_timer] =
+            std::array::from_fn(|_| LazyTimer::new(Arc::clone(shared.broker.clock())));
+        let frames = FrameReader::new(limits, options.connections.handshake_timeout, idle_timer);
         // A token of its own, because every wait takes its token's lock.
         let draining = shared.broker.admission().draining().child_token();
         Self {
@@ -161,6 +91,8 @@ impl Connection {
             frames,
             throttle: None,
             pending: VecDeque::new(),
+            produce_timer,
+            context: context(Principal::Anonymous),
             draining,
             consumer: None,
         }
@@ -192,7 +124,10 @@ impl Connection {
             let mut connection = Box::new(Self::new(Arc::clone(shared), stream, Arc::clone(&client)));
             while client.session().is_none() {
                 let request = connection.next_login_request().await?;
-                let handled = connection.handle(request, None).await;
+                let handled = match connection.start(request)? {
+                    Some(rest) => rest.await,
+                    None => Ok(()),
+                };
                 if let Err(CloseReason::Login(_)) = handled {
                     let _ =
                         timeout(FAILED_LOGIN_LINGER, connection.frames.disconnected(&mut connection.stream))
@@ -220,27 +155,44 @@ impl Connection {
     }
 
     async fn serve(&mut self) -> Result<(), CloseReason> {
+        let (shared, draining) = (Arc::clone(&self.shared), self.draining.clone());
         loop {
             let session = self.client.session().ok_or(CloseReason::NotLoggedIn)?;
-            match self.next_event(&session).await? {
-                Event::Completed => self.send_completed().await?,
-                Event::Resumed => self.throttle = None,
-                // Boxed to keep an idle connection's future small.
-                Event::Received(Some(frame)) => Box::pin(self.handle(decode(frame)?, Some(session))).await?,
-                // A half-closed client still receives the responses to its in-flight requests.
-                Event::Received(None) | Event::Closing => return self.flush_pending().await,
+            self.context = context(Principal::Session(Arc::clone(&session)));
+            // Created once for each login, because registering these waits costs more than a small request.
+            let mut closing =
+                pin!(draining.run_until_cancelled(shared.broker.security().user_deleted(&session)));
+            loop {
+                let frame = match self.next_event(closing.as_mut()).await? {
+                    Event::Completed => {
+                        self.send_completed().await?;
+                        continue;
+                    }
+                    Event::Resumed => {
+                        self.throttle = None;
+                        continue;
+                    }
+                    Event::Received(Some(frame)) => frame,
+                    // A half-closed client still receives the responses to its in-flight requests.
+                    Event::Received(None) | Event::Closing => return self.flush_pending().await,
+                };
+                let Some(rest) = self.start(decode(frame)?)? else { continue };
+                rest.await?;
+                if !self.client.session().is_some_and(|current| Arc::ptr_eq(&current, &session)) {
+                    break;
+                }
             }
         }
     }
 
     /// Waits until the oldest request completes, a new one arrives, a pause ends, or the connection must close.
-    async fn next_event(&mut self, session: &Session) -> Result<Event, CloseReason> {
-        let Self { shared, stream, frames, pending: in_flight, draining, throttle, .. } = self;
+    async fn next_event(&mut self, closing: impl Future) -> Result<Event, CloseReason> {
+        let Self { shared, stream, frames, pending: in_flight, produce_timer, throttle, .. } = self;
         let (may_read, busy) = (in_flight.len() < PENDING_MAX && throttle.is_none(), !in_flight.is_empty());
         let (broker, security) = (&shared.broker, shared.broker.security());
         let completed = async {
             match in_flight.front_mut() {
-                Some(oldest) => oldest.wait(broker).await,
+                Some(oldest) => oldest.wait(produce_timer).await,
                 None => pending().await,
             }
         };
@@ -253,63 +205,63 @@ impl Connection {
         tokio::select! {
             biased;
             () = completed => Ok(Event::Completed),
-            () = draining.cancelled() => Ok(Event::Closing),
+            _ = closing => Ok(Event::Closing),
             frame = frames.next(stream, broker.admission(), busy), if may_read => Ok(Event::Received(frame?)),
             () = resumed => Ok(Event::Resumed),
-            () = security.user_deleted(session) => Ok(Event::Closing),
         }
     }
 
-    async fn handle(&mut self, request: Request, session: Option<Arc<Session>>) -> Result<(), CloseReason> {
+    /// Starts a request. Returns what must complete before the next one starts, which for most produce requests is nothing.
+    fn start(&mut self, request: Request) -> Result<Option<Remainder<'_>>, CloseReason> {
         if let Body::Extended(
             sasl @ (ExtendedRequest::SaslHandshake(_) | ExtendedRequest::SaslAuthenticate(_)),
         ) = &request.body
         {
             let (header, sasl) = (request.header, sasl.clone());
-            drop(request);
-            self.flush_pending().await?;
-            return Box::pin(self.log_in(header, sasl)).await;
+            return Ok(Some(Box::pin(async move {
+                self.flush_pending().await?;
+                self.log_in(header, sasl).await
+            })));
         }
-        let principal = match session {
-            Some(session) => {
-                if let Err(end) = self.shared.broker.security().check_session(&session) {
-                    self.flush_pending().await?;
-                    return Err(end.into());
-                }
-                Principal::Session(session)
-            }
-            None if request.is_api_versions() => Principal::Anonymous,
-            None => return Err(CloseReason::NotLoggedIn),
-        };
-        // Clients send these requests on any open connection, and no error code makes them choose another.
-        let broker = &self.shared.broker;
-        if broker.is_cut_off()
-            && request.is_for_any_broker()
-            && broker.clock().now().since(self.opened) >= CUT_OFF_GRACE
-        {
-            self.flush_pending().await?;
-            return Err(CloseReason::CutOff);
+        if let Err(reason) = self.check(&request) {
+            return Ok(Some(Box::pin(async move { self.flush_pending().await.and(Err(reason)) })));
         }
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }
-        match request.start(&self.shared, principal, self.number).await? {
-            (Reply::Pending(produce), throttle) => {
+        Ok(match request.start(&self.shared, &mut self.context, self.number)? {
+            Reply::Pending(produce, throttle) => {
                 self.pending.push_back(produce);
-                self.apply_throttle(throttle).await;
-                Ok(())
+                throttle.is_some().then(|| self.apply_throttle(throttle).map(Ok).boxed())
             }
-            (Reply::Deferred(call, body), _) => {
-                self.flush_pending().await?;
-                let (frame, throttle) = tokio::select! {
-                    biased;
-                    response = call.respond(body) => response?,
-                    () = self.frames.disconnected(&mut self.stream) => return Err(CloseReason::Disconnected),
-                };
-                self.apply_throttle(throttle).await;
-                self.write(frame).await
-            }
+            Reply::Deferred(call, body) => Some(Box::pin(self.respond(call, body))),
+        })
+    }
+
+    /// Fails if the connection must close instead of serving this request.
+    fn check(&self, request: &Request) -> Result<(), CloseReason> {
+        let broker = &self.shared.broker;
+        match self.context.principal.session() {
+            Some(session) => broker.security().check_session(session)?,
+            None if request.is_api_versions() => {}
+            None => return Err(CloseReason::NotLoggedIn),
         }
+        // Clients send these requests on any open connection, and no error code makes them choose another.
+        let is_stuck = request.is_for_any_broker()
+            && broker.is_cut_off()
+            && broker.clock().now().since(self.opened) >= CUT_OFF_GRACE;
+        if is_stuck { Err(CloseReason::CutOff) } else { Ok(()) }
+    }
+
+    async fn respond(&mut self, call: Call, body: Body) -> Result<(), CloseReason> {
+        self.flush_pending().await?;
+        let (frame, throttle) = tokio::select! {
+            biased;
+            response = call.respond(body) => response?,
+            () = self.frames.disconnected(&mut self.stream) => return Err(CloseReason::Disconnected),
+        };
+        self.apply_throttle(throttle).await;
+        self.write(frame).await
     }
 
     async fn apply_throttle(&mut self, throttle: Option<Box<Throttle>>) {
@@ -339,7 +291,7 @@ impl Connection {
     /// Waits for all in-flight requests and writes their responses.
     async fn flush_pending(&mut self) -> Result<(), CloseReason> {
         while let Some(oldest) = self.pending.front_mut() {
-            oldest.wait(&self.shared.broker).await;
+            oldest.wait(&mut self.produce_timer).await;
             self.send_completed().await?;
         }
         Ok(())
@@ -348,6 +300,18 @@ impl Connection {
     /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
     /// idle timeout, or for the request timeout if its next request holds memory.
     pub(super) async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), CloseReason> {
+        // A small response nearly always fits in the socket's buffer, and then needs no timer.
+        if bytes.has_remaining()
+            && bytes.chunk().len() == bytes.remaining()
+            && let Some(count) = self.stream.write(bytes.chunk()).now_or_never()
+        {
+            bytes.advance(count?);
+        }
+        if !bytes.has_remaining()
+            && let Some(flushed) = self.stream.flush().now_or_never()
+        {
+            return Ok(flushed?);
+        }
         let options = &self.shared.options;
         let limit = if self.frames.holds_memory() { options.request_timeout } else { options.idle_timeout };
         while bytes.has_remaining() {

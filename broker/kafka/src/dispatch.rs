@@ -52,7 +52,7 @@ pub(super) struct Request {
 /// How a request gets its response.
 pub(super) enum Reply {
     /// A produce request whose batches are in flight.
-    Pending(PendingProduce),
+    Pending(PendingProduce, Option<Box<Throttle>>),
     /// A request to handle after the earlier ones.
     Deferred(Call, Body),
 }
@@ -81,7 +81,8 @@ impl Request {
             Reader::new(frame.bytes, decoded_bytes_max.min(DECODED_BYTES_MAX)).ignoring_trailing_bytes();
         let header = RequestHeader::decode(&mut reader)?;
         let RequestHeader { api_key, correlation_id, api_version: version, .. } = header;
-        let body = match (header.api().filter(|api| handlers::serves(*api)), header.extended_api()) {
+        let api = header.api().filter(|api| handlers::serves(*api));
+        let body = match (api, api.map_or_else(|| header.extended_api(), |_| None)) {
             (Some(api), _) => Body::Original(RequestBody::decode(api, version, &mut reader)?),
             (None, Some(api)) if handlers::SERVED_EXTENDED.contains(&api) => {
                 Body::Extended(ExtendedRequest::decode(api, version, &mut reader)?)
@@ -125,15 +126,25 @@ impl Request {
         }
     }
 
+    /// Gives `context` this request's client id. A client rarely changes it, so its requests share one context.
+    fn update_context(&self, context: &mut Arc<Context>) {
+        let client_id = self.client_id.as_deref().unwrap_or_default();
+        if *context.client_id != *client_id {
+            let client_id: String = client_id.chars().take(CLIENT_ID_CHARACTERS_MAX).collect();
+            Arc::make_mut(context).client_id = client_id.into();
+        }
+    }
+
     /// Starts the request. Produce batches are passed to their partitions before this returns.
-    pub(super) async fn start(
+    pub(super) fn start(
         self,
         shared: &Arc<Shared>,
-        principal: Principal,
+        context: &mut Arc<Context>,
         connection: u64,
-    ) -> Result<(Reply, Option<Box<Throttle>>), DispatchError> {
-        let Self { header, body, api, client_id, bytes, memory } = self;
-        let (context, security) = (context(client_id, principal), shared.broker.security());
+    ) -> Result<Reply, DispatchError> {
+        self.update_context(context);
+        let Self { header, body, api, bytes, memory, .. } = self;
+        let security = shared.broker.security();
         let request = match body {
             Body::Original(RequestBody::Produce(request)) => request.into(),
             Body::Extended(ExtendedRequest::Produce(request)) => request.into(),
@@ -141,7 +152,7 @@ impl Request {
                 let (shared, memory) = (Arc::clone(shared), Mutex::new(memory));
                 let call = Call {
                     shared,
-                    context,
+                    context: Context::clone(context),
                     version: header.version,
                     correlation_id: header.correlation_id,
                     connection,
@@ -149,15 +160,14 @@ impl Request {
                     memory,
                     is_stale: AtomicBool::new(false),
                 };
-                return Ok((Reply::Deferred(call, body), None));
+                return Ok(Reply::Deferred(call, body));
             }
         };
-        let (pending, delay) = security
-            .run_metered(&context, async { produce::start(&shared.broker, &context, header, request) })
-            .await;
-        let delay = delay.max(security.charge_bytes(&context, QuotaKey::ProducerByteRate, bytes));
-        let throttle = Throttle::new(shared, &context, delay, header.version < PRODUCE_PAUSES_SINCE);
-        Ok((Reply::Pending(pending?.throttled_for(delay)), throttle))
+        let (pending, delay) =
+            security.call_metered(context, || produce::start(&shared.broker, context, header, request));
+        let delay = delay.max(security.charge_bytes(context, QuotaKey::ProducerByteRate, bytes));
+        let throttle = Throttle::new(shared, context, delay, header.version < PRODUCE_PAUSES_SINCE);
+        Ok(Reply::Pending(pending?.throttled_for(delay), throttle))
     }
 }
 
@@ -205,8 +215,7 @@ impl Call {
     }
 }
 
-fn context(client_id: Option<String>, principal: Principal) -> Context {
-    let client_id = client_id.unwrap_or_default();
-    let client_id = client_id.chars().take(CLIENT_ID_CHARACTERS_MAX).collect::<String>();
-    Context { principal, client_id: client_id.into(), listener: ListenerKind::Kafka, deadline: None }
+/// Returns the context for the requests of `principal` on one connection.
+pub(super) fn context(principal: Principal) -> Arc<Context> {
+    Arc::new(Context { principal, client_id: "".into(), listener: ListenerKind::Kafka, deadline: None })
 }

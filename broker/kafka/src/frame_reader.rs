@@ -2,6 +2,7 @@
 //! allocation of exactly its length, after it passes the size limit and admission. Timeouts apply before the first
 //! frame, within a frame and between frames.
 
+use super::timer::LazyTimer;
 use bytes::{Buf as _, Bytes, BytesMut};
 use cairn_proto::kafka::ApiKey;
 use cairn_service::{
@@ -10,6 +11,7 @@ use cairn_service::{
     socket::{Socket, poll_readable, set_receive_buffer},
 };
 use std::{
+    cell::Cell,
     future::poll_fn,
     io,
     pin::{Pin, pin},
@@ -19,7 +21,7 @@ use std::{
 use tokio::{
     io::AsyncReadExt as _,
     net::TcpStream,
-    time::{Sleep, sleep, timeout},
+    time::{Sleep, sleep},
 };
 
 /// The size of the length prefix of a frame.
@@ -41,6 +43,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const TLS_HELLO: &[u8] = &[0x16, 3];
 /// The largest request that carries no batches.
 pub(super) const CALL_BYTES_MAX: usize = 4 << 20;
+
+thread_local! {
+    /// An empty read-ahead buffer. Most connections need one only while they are polled, so they share memory that is in the CPU's cache.
+    static SPARE_BUFFER: Cell<BytesMut> = Cell::default();
+}
 
 /// A complete request, without its length prefix.
 #[derive(Debug)]
@@ -97,7 +104,6 @@ struct FrameHead {
 }
 
 /// Reads one connection.
-#[derive(Debug)]
 pub(super) struct FrameReader {
     limits: ReadLimits,
     buffer: BytesMut,
@@ -105,6 +111,7 @@ pub(super) struct FrameReader {
     memory: Option<MemoryPermit>,
     /// The deadline for the frame at the front, or for the connection's first frame.
     deadline: Option<Pin<Box<Sleep>>>,
+    idle_timer: LazyTimer,
     /// The next stall check of an admitted frame.
     next_check: Option<Pin<Box<Sleep>>>,
     /// The checks since the socket was last readable.
@@ -115,13 +122,14 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     /// Creates a reader. The first frame must arrive within `handshake_timeout`.
-    pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration) -> Self {
+    pub(super) fn new(limits: ReadLimits, handshake_timeout: Duration, idle_timer: LazyTimer) -> Self {
         let deadline = Some(Box::pin(sleep(handshake_timeout)));
         Self {
             limits,
             buffer: BytesMut::new(),
             memory: None,
             deadline,
+            idle_timer,
             next_check: None,
             silent_checks: 0,
             socket_buffer_bytes: None,
@@ -278,9 +286,12 @@ impl FrameReader {
             return;
         }
         // Allocate the exact size, because growing in place would double it.
-        let mut larger = BytesMut::with_capacity(capacity);
+        let spare = (capacity == READ_AHEAD_BYTES).then(|| SPARE_BUFFER.take());
+        let mut larger = spare
+            .filter(|spare| spare.capacity() == capacity)
+            .unwrap_or_else(|| BytesMut::with_capacity(capacity));
         larger.extend_from_slice(&self.buffer);
-        self.buffer = larger;
+        recycle(std::mem::replace(&mut self.buffer, larger));
     }
 
     /// Reads the available bytes. Returns `false` at the end of the stream.
@@ -294,24 +305,23 @@ impl FrameReader {
         if self.deadline.is_none() && !self.buffer.is_empty() {
             self.deadline = Some(Box::pin(sleep(self.limits.frame_timeout)));
         }
-        let idle_timeout = (self.deadline.is_none() && !may_idle).then_some(self.limits.idle_timeout);
-        let read = poll_fn(|context| match self.poll_read(stream, head, context) {
+        let idle_timeout = self.limits.idle_timeout;
+        let idle_end =
+            (self.deadline.is_none() && !may_idle).then(|| self.idle_timer.deadline_after(idle_timeout));
+        let count = poll_fn(|context| match self.poll_read(stream, head, context) {
             Poll::Ready(count) => Poll::Ready(count.map_err(FrameError::Io)),
             Poll::Pending if admission.is_some_and(|admission| self.check_for_stall(admission, context)) => {
                 Poll::Ready(Err(FrameError::Stalled))
             }
-            Poll::Pending => self
-                .deadline
-                .as_mut()
-                .map_or(Poll::Pending, |end| end.as_mut().poll(context))
-                .map(|()| Err(FrameError::TimedOut)),
-        });
-        let count = match idle_timeout {
-            Some(idle_timeout) => {
-                timeout(idle_timeout, read).await.map_err(|_elapsed| FrameError::Idle(idle_timeout))??
-            }
-            None => read.await?,
-        };
+            Poll::Pending => match (&mut self.deadline, idle_end) {
+                (Some(end), _) => end.as_mut().poll(context).map(|()| Err(FrameError::TimedOut)),
+                (None, Some(end)) => pin!(self.idle_timer.until(end))
+                    .poll(context)
+                    .map(|()| Err(FrameError::Idle(idle_timeout))),
+                (None, None) => Poll::Pending,
+            },
+        })
+        .await?;
         if (self.buffer.len() - count) / PROGRESS_BYTES < self.buffer.len() / PROGRESS_BYTES {
             self.deadline = None;
         }
@@ -352,7 +362,15 @@ impl FrameReader {
     /// An idle connection holds no buffer.
     fn release_buffer(&mut self) {
         if self.buffer.is_empty() {
-            self.buffer = BytesMut::new();
+            recycle(std::mem::take(&mut self.buffer));
         }
+    }
+}
+
+/// Keeps a read-ahead buffer for this thread's next read, and frees any other buffer.
+fn recycle(mut buffer: BytesMut) {
+    buffer.clear();
+    if buffer.try_reclaim(READ_AHEAD_BYTES) && buffer.capacity() == READ_AHEAD_BYTES {
+        SPARE_BUFFER.set(buffer);
     }
 }

@@ -10,6 +10,7 @@
 //! size limit and admission. Malformed input closes its own connection and affects no other.
 
 mod call;
+mod close_reason;
 mod config_resource;
 mod connection;
 mod dispatch;
@@ -22,6 +23,7 @@ mod login;
 mod metering;
 mod mutation_quota;
 mod names;
+mod timer;
 
 use cairn_base::clock::Monotonic;
 use cairn_service::{
@@ -29,7 +31,8 @@ use cairn_service::{
     accept::{ConnectionLimits, accept_clients},
     socket::BoundListener,
 };
-use connection::{CloseReason, Connection};
+use close_reason::CloseReason;
+use connection::Connection;
 use fetch_sessions::FetchSessions;
 use futures_util::future::BoxFuture;
 use metering::ApiMeters;

@@ -3,7 +3,8 @@
 
 use super::{
     call::{Body, DispatchError, ReplyHeader},
-    connection::{CloseReason, Connection},
+    close_reason::CloseReason,
+    connection::Connection,
 };
 use bytes::{Buf as _, Bytes};
 use cairn_proto::{

@@ -8,6 +8,7 @@ use crate::{
     error_code::{ToErrorCode, api_error},
     leader_hint::LeaderHints,
     names::{RequestedTopic, partition},
+    timer::LazyTimer,
 };
 use bytes::Bytes;
 use cairn_access::Operation;
@@ -47,7 +48,7 @@ pub(crate) struct PendingProduce {
     deadline: Monotonic,
     /// How long a quota pauses the client, from `received_at` on.
     throttle: Duration,
-    context: Context,
+    context: Arc<Context>,
     batches: PendingBatches,
     topics: Vec<PendingTopic>,
 }
@@ -61,7 +62,7 @@ struct PendingTopic {
 /// Validates the request and passes its batches to their partitions.
 pub(crate) fn start(
     broker: &Broker,
-    context: &Context,
+    context: &Arc<Context>,
     reply_header: ReplyHeader,
     request: versions::Request,
 ) -> Result<PendingProduce, DispatchError> {
@@ -73,7 +74,7 @@ pub(crate) fn start(
         .map(|id| view.permissions.check(Access::transactional_id(Operation::Write, id)));
     let acks = transaction.transpose().map_err(api_error).and_then(|_| acks(request.acks));
     let rules = Rules { version: reply_header.version };
-    let mut batches = Vec::new();
+    let mut batches = Vec::with_capacity(request.topics.iter().map(|(_, partitions)| partitions.len()).sum());
     let mut topics = Vec::with_capacity(request.topics.len());
     for (requested, partition_data) in request.topics {
         let (topic, unknown) = match &requested {
@@ -111,9 +112,9 @@ pub(crate) fn start(
         reply_header,
         no_ack: request.acks == 0,
         received_at,
-        deadline: deadline(broker, request.timeout_ms),
+        deadline: Monotonic(received_at.0.saturating_add(timeout(broker, request.timeout_ms))),
         throttle: Duration::ZERO,
-        context: context.clone(),
+        context: Arc::clone(context),
         batches,
         topics,
     })
@@ -125,8 +126,12 @@ impl PendingProduce {
     }
 
     /// Waits until all batches complete or the client's timeout expires. Cancel-safe.
-    pub(crate) async fn wait(&mut self, broker: &Broker) {
-        self.batches.wait(self.deadline.since(broker.clock().now())).await;
+    pub(crate) async fn wait(&mut self, timer: &mut LazyTimer) {
+        tokio::select! {
+            biased;
+            () = self.batches.completed() => {}
+            () = timer.until(self.deadline) => {}
+        }
     }
 
     /// Whether every batch has completed.
@@ -196,11 +201,10 @@ fn acks(acks: i16) -> Result<Acks, ApiError> {
     }
 }
 
-/// The request's deadline. Without a client timeout, the broker's request timeout applies.
-fn deadline(broker: &Broker, timeout_ms: i32) -> Monotonic {
+/// Without a client timeout, the broker's request timeout applies.
+fn timeout(broker: &Broker, timeout_ms: i32) -> Duration {
     let timeout = u64::try_from(timeout_ms).ok().filter(|timeout_ms| *timeout_ms > 0);
-    let timeout = timeout.map_or(broker.limits().request_timeout, Duration::from_millis);
-    Monotonic(broker.clock().now().0.saturating_add(timeout))
+    timeout.map_or(broker.limits().request_timeout, Duration::from_millis)
 }
 
 fn resolve_partition(

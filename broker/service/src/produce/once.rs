@@ -6,8 +6,12 @@
 use crate::{Access, AdmissionError, Broker, Context};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use parking_lot::Mutex;
-use std::{sync::Arc, time::Duration};
-use tokio::sync::oneshot;
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Poll, Waker},
+    time::Duration,
+};
 
 type Outcome = Result<Produced, ProduceError>;
 
@@ -15,7 +19,6 @@ type Outcome = Result<Produced, ProduceError>;
 #[derive(Debug)]
 pub struct PendingBatches {
     shared: Arc<Mutex<Shared>>,
-    complete: oneshot::Receiver<()>,
 }
 
 #[derive(Debug)]
@@ -23,7 +26,7 @@ struct Shared {
     outcomes: Vec<Option<Outcome>>,
     missing: usize,
     /// Taken when the last batch completes.
-    on_complete: Option<oneshot::Sender<()>>,
+    on_complete: Option<Waker>,
 }
 
 impl Broker {
@@ -49,18 +52,16 @@ impl Broker {
     ) -> Result<PendingBatches, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
         let admitted = self.clock().now();
-        let (sender, complete) = oneshot::channel();
         let missing = requests.len();
         let outcomes = (0..missing).map(|_| None).collect();
-        let on_complete = (missing > 0).then_some(sender);
-        let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete }));
+        let shared = Arc::new(Mutex::new(Shared { outcomes, missing, on_complete: None }));
         for (index, request) in requests.into_iter().enumerate() {
             let shared = Arc::clone(&shared);
             self.append(request, writer.cloned(), admitted, move |outcome| {
                 record_outcome(&shared, index, outcome)
             });
         }
-        Ok(PendingBatches { shared, complete })
+        Ok(PendingBatches { shared })
     }
 
     /// Records that a listener rejected a batch, so that no later batch of its producer is appended before it.
@@ -77,20 +78,28 @@ fn record_outcome(shared: &Mutex<Shared>, index: usize, outcome: Outcome) {
     shared.missing = shared.missing.saturating_sub(1);
     let finished = if shared.missing == 0 { shared.on_complete.take() } else { None };
     drop(shared);
-    if let Some(sender) = finished {
-        // The send fails if the client has disconnected.
-        let _ = sender.send(());
+    if let Some(waker) = finished {
+        waker.wake();
     }
 }
 
 impl PendingBatches {
     /// Waits until every batch has completed, or for at most `timeout`. Cancel-safe.
     pub async fn wait(&mut self, timeout: Duration) {
-        if self.is_complete() {
-            return;
-        }
-        // A dropped sender means that there was nothing to wait for.
-        let _ = tokio::time::timeout(timeout, &mut self.complete).await;
+        let _ = tokio::time::timeout(timeout, self.completed()).await;
+    }
+
+    /// Waits until every batch has completed. Cancel-safe.
+    pub async fn completed(&mut self) {
+        poll_fn(|context| {
+            let mut shared = self.shared.lock();
+            if shared.missing == 0 {
+                return Poll::Ready(());
+            }
+            shared.on_complete.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Whether every batch has completed.

@@ -186,6 +186,15 @@ impl Security {
         (output, if is_metered { self.charge_time(context, working) } else { Duration::ZERO })
     }
 
+    /// Like [`Self::run_metered`], for a request that does not wait.
+    #[doc(hidden)]
+    pub fn call_metered<T>(&self, context: &Context, request: impl FnOnce() -> T) -> (T, Duration) {
+        let started = self.quota(context, QuotaKey::RequestPercentage).map(|_| self.0.clock.now());
+        let output = request();
+        let working = started.map(|started| self.0.clock.now().since(started));
+        (output, working.map_or(Duration::ZERO, |working| self.charge_time(context, working)))
+    }
+
     /// Returns when a pause of `delay` from now ends, or `None` if there is no pause.
     #[doc(hidden)]
     pub fn pause_for(&self, delay: Duration) -> Option<Monotonic> {
