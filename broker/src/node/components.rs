@@ -74,7 +74,7 @@ pub(super) fn broker(
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
     let (coordinator, groups) = Coordinator::new(parts);
     let (replicas, waker) = (setup.replicas.clone(), maintenance.clone());
-    replicas.wake_on_pushes(move || waker.wake());
+    replicas.set_maintenance_waker(move || waker.wake());
     let thread = maintenance
         .start(move || replicas.maintain())
         .map_err(|error| StartError::Process(format!("cannot start the maintenance thread: {error}")))?;

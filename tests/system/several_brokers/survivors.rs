@@ -1,9 +1,10 @@
-//! Reads and deletions on the brokers that remain after others were killed.
+//! Reads and deletions on brokers that are idle, or that remain after others were killed.
 
 use super::{cairn, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::Client;
 use cairn_tests::mirror::write;
+use std::time::Duration;
 
 /// Creates the topic `t` with ten records, and returns its leader.
 async fn fill(client: &Client) -> Result<u8> {
@@ -39,4 +40,21 @@ async fn new_leader_deletes_all_acknowledged_records() -> Result<()> {
         eventually("a deletion", async || Ok(Some(admin.delete_records("t", 0, None).await?))).await?;
     assert_eq!(start, 10);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_brokers_remove_a_deleted_topic_before_their_next_retention_check() -> Result<()> {
+    let fixture = fixture()?;
+    let cluster = start_three(&fixture)?;
+    let client = cluster.client().await?;
+    fill(&client).await?;
+    let logs = || {
+        (1..=3).map(|id| Ok(cluster.data(id)?.join("data/logs").read_dir()?.count())).sum::<Result<usize>>()
+    };
+    // Lets the maintenance threads fall asleep. They wake by themselves after 30 s.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    ensure!(logs()? >= 2, "the replicas have no directories");
+    client.admin().delete_topic("t").await?;
+    let removed = eventually("removed logs", async || Ok((logs()? == 0).then_some(())));
+    tokio::time::timeout(Duration::from_secs(20), removed).await.context("a broker kept the log's files")?
 }

@@ -161,6 +161,8 @@ impl Replicas {
                 newer
             });
         }
+        // The image may have deleted logs, and only maintenance frees their space.
+        self.inner.table.request_maintenance();
         applied.commands
     }
 

@@ -53,9 +53,7 @@ impl ReplicaReceiver {
             }
             effects.run();
         }
-        if let Some(wake) = table.on_pushes.get() {
-            wake();
-        }
+        table.request_maintenance();
         // A client is waiting for this deletion, and the follower may report it only once it is durable.
         let mut effects = Effects::default();
         for partition in deletes {
@@ -75,10 +73,10 @@ impl Drop for ReplicaReceiver {
 }
 
 impl Replicas {
-    /// Registers the function that schedules [`Replicas::maintain`] after a leader's pushes. Without it, a broker that
-    /// only follows would never compact, and would hold the cleaning floor back. Only the first call counts.
-    pub fn wake_on_pushes(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.inner.table.on_pushes.get_or_init(|| Box::new(wake));
+    /// Registers the function that schedules [`Replicas::maintain`] after a leader's pushes and after each image. Without it, a broker
+    /// that no client writes to would neither compact nor remove deleted logs. Only the first call counts.
+    pub fn set_maintenance_waker(&self, wake: impl Fn() + Send + Sync + 'static) {
+        self.inner.table.maintenance_waker.get_or_init(|| Box::new(wake));
     }
 
     /// Opens the follower's end of a connection to a leader, and ends any earlier connection to it. Each partition

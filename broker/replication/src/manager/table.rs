@@ -21,8 +21,8 @@ pub(crate) struct ReplicaTable {
     with_records: Mutex<BTreeSet<LogId>>,
     /// A counter that increases when corruption is found.
     pub(crate) damage_events: watch::Sender<u64>,
-    /// See [`Replicas::wake_on_pushes`](crate::Replicas::wake_on_pushes).
-    pub(crate) on_pushes: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// See [`Replicas::set_maintenance_waker`](crate::Replicas::set_maintenance_waker).
+    pub(crate) maintenance_waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,13 @@ impl ReplicaTable {
             has_several_stores,
             with_records: Mutex::default(),
             damage_events,
-            on_pushes: OnceLock::new(),
+            maintenance_waker: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn request_maintenance(&self) {
+        if let Some(wake) = self.maintenance_waker.get() {
+            wake();
         }
     }
 
