@@ -11,7 +11,7 @@ mod partitions;
 mod probe;
 
 use anyhow::{Context as _, Result, ensure};
-use cairn_benches::figures::percentile_us;
+use cairn_benches::{figures::percentile_us, program};
 use cairn_client::{Client, ClusterStatus, NewTopic};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
@@ -88,7 +88,10 @@ fn start_three_brokers(fixture: &Fixture) -> Result<Cluster> {
 }
 
 fn new_fixture() -> Result<Fixture> {
-    Fixture::new(env!("CARGO_BIN_EXE_bench-cairn-broker"), env!("CARGO_BIN_EXE_bench-cairn"))
+    Fixture::new(
+        &program("cairn-broker", env!("CARGO_BIN_EXE_bench-cairn-broker")),
+        &program("cairn", env!("CARGO_BIN_EXE_bench-cairn")),
+    )
 }
 
 /// Polls the cluster status until `find` returns a value.

@@ -2,6 +2,7 @@
 //! line.
 
 use anyhow::{Context as _, bail};
+use cairn_benches::program;
 use cairn_tests::process::{BrokerCommand, BrokerProcess};
 use serde_json::Value;
 use std::{
@@ -34,19 +35,15 @@ impl Machine {
         Ok(tempfile::tempdir_in(self.scratch.path())?)
     }
 
-    /// The command that starts a broker on a data directory. `CAIRN_BIN` may name a directory with another build's broker.
+    /// The command that starts a broker on a data directory.
     pub(crate) fn broker(&self, data_directory: &Path) -> BrokerCommand {
-        let other = std::env::var_os("CAIRN_BIN").map(|directory| Path::new(&directory).join("cairn-broker"));
-        BrokerCommand::new(
-            other.unwrap_or_else(|| env!("CARGO_BIN_EXE_bench-cairn-broker").into()),
-            data_directory,
-        )
+        BrokerCommand::new(program("cairn-broker", env!("CARGO_BIN_EXE_bench-cairn-broker")), data_directory)
     }
 }
 
 /// Runs the command line against a broker and returns its JSON output.
 pub(crate) fn cairn(broker: &BrokerProcess, arguments: &[&str]) -> anyhow::Result<Value> {
-    let output = Command::new(env!("CARGO_BIN_EXE_bench-cairn"))
+    let output = Command::new(program("cairn", env!("CARGO_BIN_EXE_bench-cairn")))
         .args(["--broker", broker.grpc_address(), "--output", "json"])
         .args(arguments)
         .stdin(Stdio::null())

@@ -5,3 +5,8 @@
 pub mod raw_disk;
 
 pub use cairn_tests::{figures, process_usage};
+
+/// Returns the program `name` in the directory `CAIRN_BIN`, or else `built`, which Cargo built with the benchmark.
+pub fn program(name: &str, built: &str) -> String {
+    std::env::var("CAIRN_BIN").map_or_else(|_| built.into(), |directory| format!("{directory}/{name}"))
+}
