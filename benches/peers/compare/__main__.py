@@ -58,6 +58,8 @@ def parse() -> argparse.Namespace:
     peers = [] if options.peers == "none" else options.peers.split(",")
     if unknown := [peer for peer in peers if peer not in PEERS]:
         parser.error(f"unknown peer {unknown[0]}: choose from {', '.join(PEERS)}")
+    if options.write and (options.also or set(peers) != set(PEERS)):
+        parser.error("--write replaces whole tables, so it needs all peers and no --also")
     options.peers = {PEERS[peer] for peer in peers}
     return options
 
