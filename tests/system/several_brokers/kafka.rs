@@ -331,3 +331,58 @@ async fn stopping_leader_redirects_a_consumer_before_it_closes_the_connection() 
     );
     Ok(())
 }
+
+/// The requests of a connection share one timer, so each timeout here follows a longer or a shorter one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_produce_request_expires_after_its_own_timeout() -> Result<()> {
+    let fixture = fixture()?;
+    // A paused follower stays in the ISR, and no timeout of the broker ends a request.
+    let options = ClusterOptions::of(3)
+        .expecting_warnings()
+        .argument("--session-timeout-ms", "10m")
+        .argument("--reconnect-grace-ms", "10m")
+        .argument("--replica-lag-time-ms", "1h")
+        .argument("--request-timeout-ms", "1h");
+    let cluster = Cluster::start(&fixture, &options)?;
+    let client = cluster.client().await?;
+    let topic = cairn_client::NewTopic::named("t").partitions(1).replication_factor(3);
+    client.admin().create_topic(topic.config("min.insync.replicas", "3")).await?;
+    client.close().await;
+    wait_until_served(&cluster).await?;
+    let metadata = connect(&cluster, 1).await?.call(12, &metadata_request("t")).await?;
+    let leader = metadata.topics[0].partitions[0].leader_id;
+    // A leader that loses the quorum fails its requests early, so the controller keeps running.
+    let needed = [leader, metadata.controller_id];
+    let follower =
+        cluster.ids().into_iter().find(|id| !needed.contains(&i32::from(*id))).context("a follower")?;
+    let mut connection = connect(&cluster, usize::try_from(leader)?).await?;
+    let hour = Duration::from_secs(3600);
+    assert_eq!(produce_within(&mut connection, hour).await?, ErrorCode::NONE);
+
+    cluster.pause(follower, true)?;
+    let paused = Instant::now();
+    for timeout in [200, 1000, 200].map(Duration::from_millis) {
+        let mut code = ErrorCode::NONE;
+        // The follower may acknowledge batches until the signal has stopped all its threads.
+        while code == ErrorCode::NONE && paused.elapsed() < super::TIMEOUT {
+            code = produce_within(&mut connection, timeout).await?;
+        }
+        assert_eq!(code, ErrorCode::REQUEST_TIMED_OUT, "with a timeout of {timeout:?}");
+    }
+    cluster.pause(follower, false)?;
+    assert_eq!(produce_within(&mut connection, hour).await?, ErrorCode::NONE);
+    Ok(())
+}
+
+/// Produces one record and returns the error code. Fails if the request times out early.
+async fn produce_within(connection: &mut KafkaConnection, timeout: Duration) -> Result<ErrorCode> {
+    let request = ProduceRequest { timeout_ms: i32::try_from(timeout.as_millis())?, ..produce_request()? };
+    let started = Instant::now();
+    let response = connection.call(11, &request).await?;
+    let (code, elapsed) = (response.responses[0].partition_responses[0].error_code, started.elapsed());
+    ensure!(
+        code != ErrorCode::REQUEST_TIMED_OUT || elapsed >= timeout,
+        "a timeout of {timeout:?} expired after {elapsed:?}"
+    );
+    Ok(code)
+}
