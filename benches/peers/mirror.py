@@ -105,6 +105,7 @@ def start(stack: ExitStack, binaries: Path) -> tuple[Copier, Copier]:
     target = Cairn(1, scratch / "target", [str(binaries / "cairn-broker")], 9)
     stack.callback(target.close)
     for cluster in (source, target):
+        cluster.start()
         try:
             AdminClient({"bootstrap.servers": cluster.addresses, "log_level": 0}).list_topics(timeout=60)
         except KafkaException:
