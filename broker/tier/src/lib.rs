@@ -1,0 +1,1 @@
+//! Tiered storage: uploads, remote reads, backup and restore.
