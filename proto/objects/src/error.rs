@@ -1,0 +1,78 @@
+//! The error of a request to a store.
+
+use std::fmt;
+use std::ops::Range;
+
+/// The class of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ErrorKind {
+    /// The store exists, and the object does not. A missing bucket or folder is [`Self::Unavailable`].
+    NotFound,
+    /// The credentials are missing or wrong, or lack a permission.
+    Denied,
+    /// The store is out of space or over its quota.
+    Full,
+    /// The store did not respond in time.
+    Timeout,
+    /// The object is shorter than the requested range.
+    Corrupt,
+    /// Any other failure: the store is unreachable, overloaded or missing.
+    Unavailable,
+}
+
+impl ErrorKind {
+    /// Every kind.
+    pub const ALL: [Self; 6] = [Self::NotFound, Self::Denied, Self::Full, Self::Timeout, Self::Corrupt, Self::Unavailable];
+
+    /// The name in metrics and JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NotFound => "not_found",
+            Self::Denied => "denied",
+            Self::Full => "full",
+            Self::Timeout => "timeout",
+            Self::Corrupt => "corrupt",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+impl fmt::Display for ErrorKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.as_str())
+    }
+}
+
+/// A failed request. The message names the operation and the object, and contains no credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    kind: ErrorKind,
+    message: String,
+}
+
+impl Error {
+    /// Creates an error. `message` must not contain credentials.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    /// The class of the failure.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    pub(crate) fn not_found() -> Self {
+        Self::new(ErrorKind::NotFound, "the object does not exist")
+    }
+
+    pub(crate) fn too_short(range: &Range<u64>) -> Self {
+        Self::new(ErrorKind::Corrupt, format!("the object is shorter than {} bytes", range.end))
+    }
+
+    /// Puts the operation and the object or prefix before the message.
+    pub(crate) fn during(self, operation: &str, name: &str) -> Self {
+        let name = if name.is_empty() { "the store" } else { name };
+        Self::new(self.kind, format!("cannot {operation} {name}: {}", self.message))
+    }
+}

@@ -1,0 +1,48 @@
+//! The interface that every backend implements.
+
+use std::fmt::Debug;
+use std::ops::Range;
+use std::pin::Pin;
+
+use bytes::Bytes;
+
+use crate::Error;
+
+/// A request in flight. Dropping it abandons the request, which may still take effect.
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// An entry of a listing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Object {
+    /// The full name, as passed to [`Store::put`].
+    pub name: String,
+    /// The size in bytes.
+    pub size: u64,
+}
+
+/// A set of named objects.
+///
+/// A name is a sequence of segments joined by `/`. A prefix consists of whole segments, so `a/1` does not cover `a/10/x`.
+/// A prefix may end in `/`, and the empty prefix covers everything.
+///
+/// Each call is one attempt with a timeout, and the caller retries. A failed `put` or `delete` may still take effect later.
+pub trait Store: Debug + Send + Sync + 'static {
+    /// Stores the concatenation of `parts` atomically and durably, replacing any object of that name.
+    fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()>;
+
+    /// Reads a whole object.
+    fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes>;
+
+    /// Reads exactly the bytes in `range`. Fails with [`crate::ErrorKind::Corrupt`] if the object is too short.
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes>;
+
+    /// Lists the objects at any depth below `prefix`, in no particular order.
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>>;
+
+    /// Lists the segments that follow `prefix` and have objects below them, in no particular order. With the object `a/b/c`,
+    /// the prefix `a` yields `b`.
+    fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>>;
+
+    /// Deletes an object. Succeeds if it does not exist.
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()>;
+}
