@@ -22,7 +22,8 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// Every kind.
-    pub const ALL: [Self; 6] = [Self::NotFound, Self::Denied, Self::Full, Self::Timeout, Self::Corrupt, Self::Unavailable];
+    pub const ALL: [Self; 6] =
+        [Self::NotFound, Self::Denied, Self::Full, Self::Timeout, Self::Corrupt, Self::Unavailable];
 
     /// The name in metrics and JSON.
     pub fn as_str(self) -> &'static str {
@@ -60,6 +61,10 @@ impl Error {
     /// The class of the failure.
     pub fn kind(&self) -> ErrorKind {
         self.kind
+    }
+
+    pub(crate) fn unavailable(problem: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Unavailable, problem.to_string())
     }
 
     pub(crate) fn not_found() -> Self {

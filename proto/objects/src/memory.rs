@@ -87,7 +87,8 @@ impl Store for MemoryStore {
 
     fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>> {
         self.request("list", prefix, move |objects| {
-            let segments: BTreeSet<_> = objects.keys().filter_map(|name| Some(below(name, prefix)?.split_once('/')?.0)).collect();
+            let segments: BTreeSet<_> =
+                objects.keys().filter_map(|name| Some(below(name, prefix)?.split_once('/')?.0)).collect();
             Ok(segments.into_iter().rev().map(str::to_owned).collect())
         })
     }

@@ -40,7 +40,7 @@ pub trait Store: Debug + Send + Sync + 'static {
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>>;
 
     /// Lists the segments that follow `prefix` and have objects below them, in no particular order. With the object `a/b/c`,
-    /// the prefix `a` yields `b`.
+    /// the prefix `a` yields `b`. A store that has directories may also report an empty one.
     fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>>;
 
     /// Deletes an object. Succeeds if it does not exist.

@@ -1,0 +1,44 @@
+//! Opens the store at a location.
+
+use std::sync::Arc;
+
+use crate::cloud::{Cloud, Settings};
+use crate::folder::Folder;
+use crate::location::{Location, Target};
+use crate::store::Store;
+
+/// An open store. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Backend {
+    store: Arc<dyn Store>,
+    cloud: Option<Arc<Cloud>>,
+}
+
+impl Backend {
+    /// Reads the files that `settings` names, so it blocks. It does not contact the store.
+    ///
+    /// # Errors
+    /// The credentials are missing or malformed, or a file cannot be read.
+    pub fn open(location: &Location, settings: Settings) -> Result<Self, String> {
+        Ok(match &location.0 {
+            Target::Folder(root) => Self { store: Arc::new(Folder::new(root)), cloud: None },
+            Target::Bucket(bucket) => {
+                let cloud = Arc::new(Cloud::open(bucket.clone(), settings)?);
+                Self { store: Arc::<Cloud>::clone(&cloud), cloud: Some(cloud) }
+            }
+        })
+    }
+
+    /// The store. Its connections run on the Tokio runtime that polls its requests.
+    pub fn store(&self) -> Arc<dyn Store> {
+        Arc::clone(&self.store)
+    }
+
+    /// Reads the credentials and CA files again, and returns whether they have changed. Blocks.
+    ///
+    /// # Errors
+    /// As for [`Self::open`]. The store then keeps its previous credentials.
+    pub fn reload(&self) -> Result<bool, String> {
+        self.cloud.as_ref().map_or(Ok(false), |cloud| cloud.reload())
+    }
+}

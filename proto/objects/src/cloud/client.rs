@@ -1,0 +1,169 @@
+//! A provider's client with one set of credentials, and the requests that differ between providers.
+//!
+//! Each upload carries the CRC that its provider verifies, which is much cheaper to compute than MD5 or SHA-256.
+
+use std::str::FromStr;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use crc_fast::CrcAlgorithm;
+use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::{Request, http::request};
+use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::azure::{AzureAuthorizer, AzureCredentialProvider, MicrosoftAzureBuilder};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::{ObjectStore, ObjectStoreExt as _, PutOptions, PutPayload, path::Path};
+use url::Url;
+
+use super::{access::Access, failure::of_library, transport::Transport};
+use crate::Error;
+use crate::location::{Bucket, Provider};
+
+pub(super) struct Client {
+    pub(super) library: Box<dyn ObjectStore>,
+    dialect: Dialect,
+    secrets: Vec<String>,
+}
+
+enum Dialect {
+    S3,
+    Gcs,
+    Azure(Box<Container>),
+}
+
+/// Sends Azure's writes directly. `object_store` sends no checksum, and deletes only through batch requests.
+struct Container {
+    url: String,
+    account: String,
+    credentials: AzureCredentialProvider,
+    transport: Transport,
+}
+
+impl Client {
+    pub(super) fn new(bucket: &Bucket, access: &Access, transport: Transport) -> Result<Self, String> {
+        // The library's message may quote a part of the value.
+        let (library, dialect) = build(bucket, access, transport).map_err(|_quoting| {
+            let name = access.credentials.first().map_or("a credential", |(name, _)| name);
+            format!("{name} does not hold or name a valid key: copy it again from the provider")
+        })?;
+        let secrets = access.credentials.iter().filter(|(name, _)| !name.ends_with("_FILE"));
+        Ok(Self { library, dialect, secrets: secrets.map(|(_, value)| value.clone()).collect() })
+    }
+
+    pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
+        let mut options = PutOptions::default();
+        match &self.dialect {
+            Dialect::S3 => {}
+            Dialect::Gcs => {
+                let [_, _, _, _, checksum @ ..] = crc(CrcAlgorithm::Crc32Iscsi, &payload).to_be_bytes();
+                let value = format!("crc32c={}", BASE64_STANDARD.encode(checksum));
+                let mut headers = HeaderMap::new();
+                headers.insert("x-goog-hash", value.parse().map_err(Error::unavailable)?);
+                options.extensions.insert(headers);
+            }
+            Dialect::Azure(container) => {
+                let checksum = BASE64_STANDARD.encode(crc(CrcAlgorithm::Crc64Nvme, &payload).to_le_bytes());
+                let request = Request::put(container.url_of(path)?)
+                    .header(CONTENT_LENGTH, payload.content_length())
+                    .header("x-ms-blob-type", "BlockBlob")
+                    .header("x-ms-content-crc64", checksum);
+                return container.send(request, payload).await;
+            }
+        }
+        self.library.put_opts(path, payload, options).await.map(drop).map_err(of_library)
+    }
+
+    pub(super) async fn delete(&self, path: &Path) -> Result<(), Error> {
+        match &self.dialect {
+            Dialect::Azure(container) => {
+                container.send(Request::delete(container.url_of(path)?), PutPayload::new()).await
+            }
+            Dialect::S3 | Dialect::Gcs => self.library.delete(path).await.map_err(of_library),
+        }
+    }
+
+    /// Removes credentials that a server or the library has repeated. Very short ones would match ordinary words.
+    pub(super) fn redact(&self, error: &Error) -> Error {
+        let secrets = self.secrets.iter().filter(|secret| secret.len() >= 8);
+        Error::new(
+            error.kind(),
+            secrets.fold(error.to_string(), |message, secret| message.replace(secret, "[redacted]")),
+        )
+    }
+}
+
+fn build(
+    bucket: &Bucket,
+    access: &Access,
+    transport: Transport,
+) -> object_store::Result<(Box<dyn ObjectStore>, Dialect)> {
+    Ok(match bucket.provider {
+        Provider::S3 => {
+            let mut builder = with_credentials(AmazonS3Builder::with_config, access)?
+                .with_http_connector(transport)
+                .with_endpoint(&access.endpoint)
+                .with_region(&access.scope)
+                .with_bucket_name(&bucket.name)
+                .with_disable_bulk_delete(true);
+            if !bucket.uses_sha256 {
+                builder = builder.with_unsigned_payload(true).with_checksum_algorithm(Checksum::CRC64NVME);
+            }
+            (Box::new(builder.build()?), Dialect::S3)
+        }
+        Provider::Gcs => {
+            let builder = with_credentials(GoogleCloudStorageBuilder::with_config, access)?
+                .with_http_connector(transport)
+                .with_base_url(&access.endpoint)
+                .with_bucket_name(&bucket.name);
+            (Box::new(builder.build()?), Dialect::Gcs)
+        }
+        Provider::Azure => {
+            let library = with_credentials(MicrosoftAzureBuilder::with_config, access)?
+                .with_http_connector(transport.clone())
+                .with_endpoint(access.endpoint.clone())
+                .with_account(&access.scope)
+                .with_container_name(&bucket.name)
+                .build()?;
+            let container = Container {
+                url: format!("{}/{}", access.endpoint, bucket.name),
+                account: access.scope.clone(),
+                credentials: library.credentials().clone(),
+                transport,
+            };
+            (Box::new(library), Dialect::Azure(Box::new(container)))
+        }
+    })
+}
+
+fn with_credentials<Builder: Default, Key: FromStr>(
+    set: fn(Builder, Key, String) -> Builder,
+    access: &Access,
+) -> Result<Builder, Key::Err> {
+    access.credentials.iter().try_fold(Builder::default(), |builder, (name, value)| {
+        // The library's other keys are the variables in lower case.
+        let key = if *name == "AZURE_STORAGE_KEY" { "access_key" } else { name };
+        Ok(set(builder, key.to_ascii_lowercase().parse()?, value.clone()))
+    })
+}
+
+fn crc(algorithm: CrcAlgorithm, payload: &PutPayload) -> u64 {
+    let mut digest = crc_fast::Digest::new(algorithm);
+    payload.iter().for_each(|part| digest.update(part));
+    digest.finalize()
+}
+
+impl Container {
+    fn url_of(&self, path: &Path) -> Result<String, Error> {
+        let mut url = Url::parse(&self.url).map_err(Error::unavailable)?;
+        url.path_segments_mut()
+            .map_err(|()| Error::unavailable("the endpoint has no path"))?
+            .extend(path.parts());
+        Ok(url.into())
+    }
+
+    async fn send(&self, request: request::Builder, payload: PutPayload) -> Result<(), Error> {
+        let credential = self.credentials.get_credential().await.map_err(of_library)?;
+        let mut request = request.body(payload.into()).map_err(Error::unavailable)?;
+        AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request).map_err(of_library)?;
+        self.transport.exchange(request).await.map(drop)
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests each provider against scripted responses on loopback. `.ci/extended tiering` uses real servers.
+
+#![expect(clippy::disallowed_methods, reason = "a credentials file is not broker data")]
+
+use std::time::Duration;
+
+use object_store::client::HttpRequestBody;
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::Backend;
+
+const S3: (&str, &str) = ("s3", "AWS_ACCESS_KEY_ID=hunter2id\nAWS_SECRET_ACCESS_KEY=hunter2secret");
+const AZURE: (&str, &str) = ("az", "AZURE_STORAGE_ACCOUNT=test\nAZURE_STORAGE_SAS_TOKEN=sv=1&sig=hunter2");
+const GCS: (&str, &str) =
+    ("gs", r#"{"private_key": "hunter2", "private_key_id": "", "client_email": "", "disable_oauth": true}"#);
+
+struct Fixture {
+    listener: TcpListener,
+    file: NamedTempFile,
+    backend: Backend,
+    store: Arc<dyn Store>,
+}
+
+impl Fixture {
+    async fn new((scheme, credentials): (&str, &str), options: &str) -> Self {
+        let (listener, file) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), NamedTempFile::new().unwrap());
+        std::fs::write(&file, credentials).unwrap();
+        let url = format!("{scheme}://logs/main?endpoint=http://{}{options}", listener.local_addr().unwrap());
+        let settings = Settings { credentials_file: Some(file.path().into()), ..Settings::default() };
+        let backend = Backend::open(&url.parse().unwrap(), settings).unwrap();
+        Self { listener, file, store: backend.store(), backend }
+    }
+
+    async fn receive(&self) -> (String, BufReader<TcpStream>) {
+        let (mut request, mut socket) =
+            (String::new(), BufReader::new(self.listener.accept().await.unwrap().0));
+        while socket.read_line(&mut request).await.unwrap() > 2 {}
+        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        (&mut socket).take(length.unwrap_or(0)).read_to_string(&mut request).await.unwrap();
+        (request, socket)
+    }
+
+    /// Responds to one request and returns it. Headers may follow the status.
+    async fn respond(&self, status: &str, body: &str) -> String {
+        let (request, mut socket) = self.receive().await;
+        let head =
+            format!("HTTP/1.1 {status}\r\nconnection: close\r\netag: 1\r\ncontent-length: {}", body.len());
+        socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        request
+    }
+
+    async fn upload(&self) -> String {
+        let (result, request) = tokio::join!(
+            self.store.put("a", vec!["1234".into(), "56789".into()]),
+            self.respond("200 OK", "")
+        );
+        result.unwrap();
+        request
+    }
+}
+
+/// The expected values are the standard check values of the algorithms.
+#[tokio::test]
+async fn upload_carries_the_checksum_of_its_provider() {
+    for (provider, options, header) in [
+        (S3, "", "x-amz-checksum-crc64nvme: rosUhgp5mIg="),
+        (S3, "&checksum=sha256", "x-amz-content-sha256: 15e2b0d3c33891eb"),
+        (GCS, "", "x-goog-hash: crc32c=4waSgw=="),
+        (AZURE, "", "x-ms-content-crc64: iJh5CoYUi64="),
+    ] {
+        let request = Fixture::new(provider, options).await.upload().await.replace("%2F", "/");
+        assert!(
+            request.starts_with("PUT /logs/main/a") && request.ends_with("\r\n\r\n123456789"),
+            "{request}"
+        );
+        assert!(request.contains(header), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn rejections_are_classified_and_quote_no_credentials() {
+    for provider in [S3, GCS, AZURE] {
+        let fixture = Fixture::new(provider, "").await;
+        assert!(!format!("{:?}", fixture.backend).contains("hunter2"));
+        for (status, code, kind) in [
+            ("404", "NoSuchKey", ErrorKind::NotFound),
+            ("404 \r\nx-ms-error-code: BlobNotFound", "", ErrorKind::NotFound),
+            ("404", "NoSuchBucket", ErrorKind::Unavailable),
+            ("404", "", ErrorKind::Unavailable),
+            ("403", "SignatureDoesNotMatch", ErrorKind::Denied),
+            ("403", "QuotaExceeded", ErrorKind::Full),
+            ("507", "", ErrorKind::Full),
+            ("503", "SlowDown", ErrorKind::Unavailable),
+        ] {
+            let body = format!("<Error><Code>{code}</Code><Message>hunter2</Message></Error>");
+            let (store, respond) = (&fixture.store, || fixture.respond(status, &body));
+            let errors = [
+                tokio::join!(store.get("a"), respond()).0.err(),
+                tokio::join!(store.put("a", Vec::new()), respond()).0.err(),
+                tokio::join!(store.list("a"), respond()).0.err(),
+            ];
+            for error in errors.map(Option::unwrap) {
+                assert!(error.kind() == kind && !error.to_string().contains("hunter2"), "{code}: {error:?}");
+            }
+            let deleted = tokio::join!(store.delete("a"), respond()).0.map_err(|error| error.kind());
+            assert_eq!(deleted, if kind == ErrorKind::NotFound { Ok(()) } else { Err(kind) });
+        }
+    }
+}
+
+#[tokio::test]
+async fn range_beyond_the_object_is_corrupt() {
+    let fixture = Fixture::new(S3, "").await;
+    for status in ["206 \r\ncontent-range: bytes 2-3/4", "416"] {
+        let (result, _) = tokio::join!(fixture.store.get_range("a", 2..9), fixture.respond(status, "cd"));
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Corrupt);
+    }
+}
+
+#[tokio::test]
+async fn reload_takes_new_keys_and_survives_a_broken_file() {
+    let fixture = Fixture::new(S3, "").await;
+    assert_eq!(fixture.backend.reload(), Ok(false));
+    std::fs::write(&fixture.file, "AWS_ACCESS_KEY_ID=new").unwrap();
+    assert!(fixture.backend.reload().unwrap_err().contains("AWS_SECRET_ACCESS_KEY"));
+    assert!(fixture.upload().await.contains("Credential=hunter2id/"));
+    std::fs::write(&fixture.file, "AWS_ACCESS_KEY_ID=new\nAWS_SECRET_ACCESS_KEY=x").unwrap();
+    assert_eq!(fixture.backend.reload(), Ok(true));
+    assert!(fixture.upload().await.contains("Credential=new/"));
+}
+
+#[tokio::test]
+async fn request_is_repeated_after_a_closed_connection() {
+    let fixture = Fixture::new(S3, "").await;
+    let server = async {
+        drop(fixture.receive().await);
+        fixture.respond("200 OK", "abc").await
+    };
+    assert_eq!(tokio::join!(fixture.store.get("a"), server).0.unwrap(), "abc");
+}
+
+#[tokio::test]
+async fn stalled_response_times_out() {
+    for sent in ["", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nabc"] {
+        let fixture = Fixture::new(S3, "").await;
+        let mut transport = Transport::new(&Authorities::default()).unwrap();
+        transport.reads.timeout = Duration::from_millis(100);
+        let url = format!("http://{}", fixture.listener.local_addr().unwrap());
+        let request = hyper::Request::get(url).body(HttpRequestBody::empty()).unwrap();
+        let server = async {
+            let (_, mut socket) = fixture.receive().await;
+            let _ = socket.write_all(sent.as_bytes()).await;
+            std::future::pending::<std::convert::Infallible>().await
+        };
+        tokio::select! {
+            result = transport.exchange(request) => assert_eq!(result.unwrap_err().kind(), ErrorKind::Timeout),
+            never = server => match never {},
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Sends the HTTP requests of `object_store` with hyper.
+//!
+//! A request times out when it stops making progress, so a large upload survives a slow link. A rejection becomes an [`Error`]
+//! here, so that its body, which may quote credentials, goes no further.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_tls::Authorities;
+use futures_util::future::{Either, select};
+use http_body_util::{BodyExt as _, combinators::BoxBody};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
+use hyper::{Method, Response};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{self, connect};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use tokio::sync::Notify;
+
+use super::failure;
+use crate::Error;
+use crate::limits::{self, Limit, within};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// An upload reports progress after each part, so parts must be small.
+pub(super) const PART_BYTES_MAX: usize = 256 << 10;
+/// Above the size of any object that Cairn writes.
+const RESPONSE_BYTES_MAX: usize = 2 << 30;
+
+#[derive(Clone, Debug)]
+pub(super) struct Transport {
+    client: legacy::Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>,
+    pub(super) reads: Limit,
+    writes: Limit,
+}
+
+impl Transport {
+    pub(super) fn new(authorities: &Authorities) -> Result<Self, String> {
+        let tls = authorities.client_builder().map_err(|error| error.to_string())?.with_no_client_auth();
+        let mut tcp = connect::HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(tcp);
+        let client = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(limits::READ_CONNECTIONS)
+            .http1_max_buf_size(128 << 10)
+            .build(connector);
+        Ok(Self {
+            client,
+            reads: Limit::reads(limits::READ_CONNECTIONS),
+            writes: Limit::writes(limits::WRITE_CONNECTIONS),
+        })
+    }
+
+    /// Returns a successful response with its whole body. Adds the headers in the request's extensions, after any signature.
+    pub(super) async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, Error> {
+        let limit = if request.method() == Method::GET { &self.reads } else { &self.writes };
+        let _slot = limit.admit().await?;
+        let unsigned = request.extensions_mut().remove::<HeaderMap>().unwrap_or_default();
+        request.headers_mut().extend(unsigned);
+        request
+            .headers_mut()
+            .insert(USER_AGENT, HeaderValue::from_static(concat!("cairn/", env!("CARGO_PKG_VERSION"))));
+        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let response = match self.send(request.clone(), limit.timeout).await? {
+            // The server may have been closing an idle connection. All requests are idempotent.
+            Err(error) if !error.is_connect() => self.send(request, limit.timeout).await?,
+            response => response,
+        };
+        let (head, body) = response.map_err(|error| failure::of_connection(&server, &error))?.into_parts();
+        let body = receive(&server, body, limit.timeout).await;
+        if !head.status.is_success() {
+            return Err(failure::of_response(&server, &head, &body.unwrap_or_default()));
+        }
+        Ok(Response::from_parts(head, body?.into()))
+    }
+
+    /// Waits for the head of the response. The outer error is a timeout.
+    async fn send(
+        &self,
+        request: HttpRequest,
+        timeout: Duration,
+    ) -> Result<Result<Response<Incoming>, legacy::Error>, Error> {
+        let progress = Arc::new(Notify::new());
+        let reporter = Arc::clone(&progress);
+        let report = move |frame| {
+            reporter.notify_one();
+            frame
+        };
+        // The wrapper hides the body's length, and only uploads are sure to have it in a header.
+        let is_upload = request.method() == Method::PUT;
+        let request =
+            request.map(|body| if is_upload { body.map_frame(report).boxed() } else { body.boxed() });
+        let mut response = self.client.request(request);
+        loop {
+            let progressed = pin!(progress.notified());
+            if let Either::Left((response, _)) = within(timeout, select(&mut response, progressed)).await? {
+                return Ok(response);
+            }
+        }
+    }
+}
+
+/// Reads a body into an allocation of its own size, so that a cache can account for it.
+async fn receive(server: &str, mut body: Incoming, timeout: Duration) -> Result<Bytes, Error> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut bytes = Vec::new();
+    bytes.try_reserve_exact(announced.min(RESPONSE_BYTES_MAX)).map_err(Error::unavailable)?;
+    while let Some(frame) = within(timeout, body.frame()).await? {
+        let frame = frame.map_err(|error| failure::of_connection(server, &error))?;
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if announced.max(bytes.len()) > RESPONSE_BYTES_MAX {
+            return Err(Error::unavailable(format!("the response of {server} is too large")));
+        }
+    }
+    Ok(bytes.into())
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl HttpService for Transport {
+    fn call<'a, 'future>(
+        &'a self,
+        request: HttpRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'future>>
+    where
+        'a: 'future,
+        Self: 'future,
+    {
+        // `object_store` never retries an error of this kind.
+        Box::pin(async move {
+            self.exchange(request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
+        })
+    }
+}
