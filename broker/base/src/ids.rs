@@ -168,6 +168,10 @@ uuid_id!(
     /// Identifies one run of a broker process. A retried registration carries the same id.
     IncarnationId
 );
+uuid_id!(
+    /// The id in a remote store's marker object. It proves that two brokers see the same store.
+    StoreId
+);
 
 /// A partition, identified by topic id and index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -54,6 +54,8 @@ pub enum Feature {
     GroupPrincipals,
     /// The metadata stores the quota `controller_mutation_rate`.
     MutationQuota,
+    /// Tiered storage: `remote.storage.enable=true`, and pointers and restores in commands and snapshots.
+    Tiering,
 }
 
 impl Feature {
@@ -77,6 +79,7 @@ impl Feature {
             | Self::Kafka44Settings
             | Self::GroupPrincipals
             | Self::MutationQuota
+            | Self::Tiering
             | Self::StreamKeepalives => 3,
         })
     }

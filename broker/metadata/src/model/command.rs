@@ -2,7 +2,8 @@
 //! earlier versions stay readable permanently. An unknown format or command prevents startup.
 
 use crate::{
-    BrokerSet, DiskCondition, Durability, LogEnd, NamedEndpoints, Registration, ReplicaHealth, SecurityChange,
+    BrokerSet, DiskCondition, Durability, LogEnd, NamedEndpoints, Registration, ReplicaHealth, RestoreStep,
+    SecurityChange, TierCommit, TierStart, TieringChange,
 };
 use cairn_base::{
     ids::{
@@ -334,6 +335,24 @@ pub enum Command {
         /// The broker to remove.
         broker: BrokerId,
     },
+    /// Commits uploads to the remote store. Stale entries are ignored.
+    CommitTiers {
+        /// The leader of the partitions.
+        broker: BrokerId,
+        /// One entry per partition.
+        commits: Vec<TierCommit>,
+    },
+    /// Deletes the oldest records of partitions that use the remote store, without accessing it. Stale entries are ignored.
+    RaiseTierStarts {
+        /// The leader of the partitions.
+        broker: BrokerId,
+        /// One entry per partition.
+        starts: Vec<TierStart>,
+    },
+    /// Records the remote store, a finished cleanup or an adoption.
+    AlterTiering(TieringChange),
+    /// Restores a part of another cluster's backup.
+    Restore(RestoreStep),
     /// Raises the cluster's feature level.
     RaiseLevel {
         /// The new level.

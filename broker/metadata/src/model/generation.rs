@@ -1,5 +1,6 @@
 //! Each recovery starts a new generation, and each generation has its own range of every number that the metadata hands out.
-//! A generation is therefore not stored anywhere: any index, broker epoch, log id or producer id reveals it.
+//! A generation is therefore not stored anywhere: any index, broker epoch or log id reveals it. A restore also moves
+//! the producer ids to a later range.
 
 use std::fmt;
 
@@ -8,6 +9,8 @@ use std::fmt;
 const COUNTER_BITS: u32 = 40;
 /// Raft terms, leader epochs and partition epochs have only 31 bits, so they skip this many values per generation.
 const EPOCH_GAP: i32 = 1 << 20;
+/// The upper bound of the epochs in a snapshot or a restore, far below overflow.
+pub(crate) const EPOCH_MAX: i32 = i32::MAX / 2;
 
 /// How often a cluster has been recovered. A new cluster has generation 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -26,6 +26,8 @@ pub enum MetadataPlant {
     SettingNotGated,
     /// The store may write a level's formats before `cairn.meta` records that level.
     DirectoryMarkedLate,
+    /// A tier pointer moves although the proposer no longer leads in that epoch.
+    TierEpochUnchecked,
 }
 
 /// Whether `$holder.plant` enables this variant of `MetadataPlant`. Constant `false` without the feature

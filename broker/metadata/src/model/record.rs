@@ -3,7 +3,7 @@
 
 use crate::{
     BrokerSet, ConfigError, Leaderless, TopicConfig,
-    topic_config::{self, TopicDefaults},
+    topic_config::{self, TierSettings, TopicDefaults},
 };
 use cairn_base::ids::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, LogId, MetadataIndex, Offset,
@@ -318,6 +318,10 @@ impl Topic {
     /// The settings are invalid. The state machine never stores such a topic.
     pub fn config(&self) -> Result<TopicConfig, ConfigError> {
         TopicConfig::with_defaults(&self.configs, &self.defaults)
+    }
+
+    pub(crate) fn tier_settings(&self) -> TierSettings<'_> {
+        TierSettings { own: &self.configs, defaults: &self.defaults }
     }
 
     /// Whether the named boolean setting is in force.

@@ -4,6 +4,7 @@ mod defaults;
 mod error;
 mod setting;
 mod table;
+mod tiering;
 
 pub(crate) use defaults::check_defaults;
 pub use defaults::{LARGER_UNITS, Source, TopicDefaults, Values, default_setting, parse_default};
@@ -11,7 +12,9 @@ pub use error::ConfigError;
 pub(crate) use setting::check_level;
 pub use setting::{Kind, Setting, find, normalize, setting};
 pub use table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, SETTINGS};
-pub(crate) use table::{DELETION_PROTECTION, UNCLEAN_LEADER_ELECTION};
+pub(crate) use table::{DELETION_PROTECTION, REMOTE_DELETE_ON_DISABLE, UNCLEAN_LEADER_ELECTION};
+pub(crate) use tiering::TierSettings;
+pub use tiering::{CopyLag, TierPolicy, enables_tiering};
 
 use crate::Durability;
 use cairn_record::Compression;
@@ -115,6 +118,7 @@ impl TopicConfig {
             let reason = "async acknowledges a record before it is synced";
             return conflict(FLUSH_MESSAGES, DURABILITY, reason);
         }
+        TierSettings { own, defaults }.check()?;
         let policy = |word: &str| items(value(CLEANUP_POLICY)).any(|item| item == word);
         Ok(Self {
             retention_ms: unless_negative(number(RETENTION_MS)),

@@ -43,11 +43,21 @@ pub enum ConfigError {
         /// The cluster's level.
         level: FeatureLevel,
     },
-    /// The topic would rely on tiered storage.
+    /// The topic would rely on a remote store that the brokers lack.
     #[error(
-        "remote.storage.enable cannot be true, because Cairn has no tiered storage and would keep all records on the brokers' disks: remove the setting, and choose a retention that fits those disks"
+        "remote.storage.enable cannot be true, because this cluster has no tiered storage: start every broker with --remote-store URL, or remove the setting"
     )]
     NoTieredStorage,
+    /// Turning tiering off needs the user's consent.
+    #[error(
+        "turning remote.storage.enable off deletes the topic's records in the remote store: confirm it with remote.log.delete.on.disable=true, or keep them readable and stop uploads with remote.log.copy.disable=true"
+    )]
+    DisablesTiering,
+    /// Compaction cannot be turned on or off while the replicas may lack records.
+    #[error(
+        "cleanup.policy cannot gain or lose compact, because some records may exist only in the remote store: copy them to a new topic, or first delete them with remote.storage.enable=false and remote.log.delete.on.disable=true"
+    )]
+    HasRemoteRecords,
     /// The setting has no cluster-wide default.
     #[error("{name} has no cluster-wide default: set it on each topic")]
     TopicOnly {

@@ -87,6 +87,10 @@ pub fn normalize(name: &str, value: &str) -> String {
 /// Rejects a setting, or a value of it, that `level` does not allow. A reset has no `value`. Unknown names and invalid
 /// values pass, because [`Setting::check`] rejects them at every level.
 pub(crate) fn check_level(name: &str, value: Option<&str>, level: FeatureLevel) -> Result<(), ConfigError> {
+    if name == REMOTE_STORAGE_ENABLE && value == Some("true") && !level.allows(Feature::Tiering) {
+        let subject = format!("tiered storage ({name}=true)");
+        return Err(ConfigError::NeedsLevel { subject, needed: Feature::Tiering.level(), level });
+    }
     let Some(setting) = find(name).filter(|setting| !level.allows(setting.feature)) else { return Ok(()) };
     let subject = match (setting.level_one, value) {
         (None, _) => name.to_owned(),
@@ -102,11 +106,8 @@ impl Setting {
     /// Validates a [normalized](normalize) value for this setting.
     ///
     /// # Errors
-    /// The value is invalid, or asks for a feature that Cairn lacks.
+    /// The value is invalid.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
-        if self.name == REMOTE_STORAGE_ENABLE && value == "true" {
-            return Err(ConfigError::NoTieredStorage);
-        }
         if self.kind.allows(value) {
             return Ok(());
         }

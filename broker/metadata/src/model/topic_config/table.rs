@@ -37,6 +37,12 @@ pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 /// Makes the metadata state machine reject the topic's deletion.
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
 pub(super) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
+pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
+pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
+pub(crate) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+pub(super) const REMOTE_COPY_LAG_MS: &str = "remote.copy.lag.ms";
+pub(super) const REMOTE_COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
 
 const WEEK_MS: &str = "604800000";
 /// Kafka's value for "unlimited".
@@ -45,7 +51,6 @@ const POLICIES: &[&str] = &["delete", "compact"];
 const CODECS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
 
 const NO_LEVEL: &str = "No effect: a broker that compresses a batch uses the codec's default level.";
-const NO_TIERED_STORAGE: &str = "No effect: it applies only to tiered storage.";
 
 const fn long_from(min: i64) -> Kind {
     Number { min, max: i64::MAX }
@@ -172,7 +177,23 @@ pub const SETTINGS: &[Setting] = &[
         "Legacy: sets message.timestamp.before.max.ms and message.timestamp.after.max.ms, unless they are set beside it.")
         .broker("log.message.timestamp.difference.max.ms").hidden(),
     new(REMOTE_STORAGE_ENABLE, Boolean, "false",
-        "Must be false, because Cairn has no tiered storage."),
+        "Whether records are uploaded to the brokers' remote-store; a compacted topic is only backed up there, and stays complete on the brokers."),
+    new(LOCAL_RETENTION_MS, long_from(-2), "-2",
+        "In a tiered topic, brokers delete uploaded segments that are older than this, in milliseconds; -2 for retention.ms, -1 for never.")
+        .broker("log.local.retention.ms"),
+    new(LOCAL_RETENTION_BYTES, long_from(-2), "-2",
+        "In a tiered topic, brokers delete uploaded segments while a replica is larger than this, in bytes; -2 for retention.bytes, -1 for no limit.")
+        .broker("log.local.retention.bytes"),
+    new(REMOTE_COPY_DISABLE, Boolean, "false",
+        "Whether a tiered topic's uploads and local retention are paused; its uploaded records stay readable."),
+    new(REMOTE_DELETE_ON_DISABLE, Boolean, "false",
+        "Whether remote.storage.enable may be turned off, which deletes the topic's records in the remote store."),
+    new(REMOTE_COPY_LAG_MS, long_from(-1), "0",
+        "A tiered topic's records are not uploaded before they reach this age or remote.copy.lag.bytes, in milliseconds; 0 for no delay, -1 for the local retention.")
+        .broker("log.remote.copy.lag.ms").needs(Kafka44Settings),
+    new(REMOTE_COPY_LAG_BYTES, long_from(-1), "-1",
+        "A tiered topic's records are not uploaded before this many newer bytes follow them or they reach remote.copy.lag.ms; 0 for no delay, -1 for the local retention.")
+        .broker("log.remote.copy.lag.bytes").needs(Kafka44Settings),
 
     new("compression.gzip.level", GzipLevel, "-1", NO_LEVEL).same_broker_name(),
     new("compression.lz4.level", Number { min: 1, max: 17 }, "9", NO_LEVEL).same_broker_name(),
@@ -192,14 +213,6 @@ pub const SETTINGS: &[Setting] = &[
     new("preallocate", Boolean, "false",
         "No effect: the broker always allocates disk space ahead of its writes.")
         .broker("log.preallocate"),
-    new("local.retention.ms", long_from(-2), "-2", NO_TIERED_STORAGE).broker("log.local.retention.ms"),
-    new("local.retention.bytes", long_from(-2), "-2", NO_TIERED_STORAGE).broker("log.local.retention.bytes"),
-    new("remote.log.copy.disable", Boolean, "false", NO_TIERED_STORAGE),
-    new("remote.log.delete.on.disable", Boolean, "false", NO_TIERED_STORAGE),
-    new("remote.copy.lag.ms", long_from(-1), "0", NO_TIERED_STORAGE)
-        .broker("log.remote.copy.lag.ms").needs(Kafka44Settings),
-    new("remote.copy.lag.bytes", long_from(-1), "-1", NO_TIERED_STORAGE)
-        .broker("log.remote.copy.lag.bytes").needs(Kafka44Settings),
     new("max.decompressed.message.bytes", Number { min: 1, max: 2_147_483_639 }, "2147483639",
         "No effect: the broker's decompressed-bytes-max limits the batches of all topics.")
         .same_broker_name().needs(Kafka44Settings),

@@ -130,7 +130,6 @@ fn values_that_kafka_allows_are_accepted_in_normal_form() {
     assert_eq!(parse("retention.bytes", "-7").expect("valid").retention_bytes, None);
     let largest = parse("max.message.bytes", "2147483647").expect("valid");
     assert_eq!(largest.max_message_bytes, MAX_MESSAGE_BYTES_MAX);
-    assert_eq!(parse("remote.storage.enable", "true"), Err(ConfigError::NoTieredStorage));
 }
 
 #[test]
