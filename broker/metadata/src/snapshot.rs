@@ -12,15 +12,15 @@
 //! level 3 format 4.
 
 use crate::{
-    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, Topic,
-    group_config,
-    model::{command::format_at, topic_name},
+    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, TieringState,
+    Topic, group_config,
+    model::{command::format_at, generation::EPOCH_MAX, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values, check_defaults},
 };
 use cairn_base::{
     ids::{BrokerId, ClusterId, DirectoryId, LogId, MetadataIndex, ProducerId},
-    levels::FeatureLevel,
+    levels::{Feature, FeatureLevel},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc};
@@ -33,8 +33,7 @@ const FORMAT_WITHOUT_POSITION: u32 = 1;
 const MAGIC: &[u8; 8] = b"CAIRNSNP";
 /// The size of the header before the JSON.
 pub const HEADER_BYTES: usize = 24;
-/// Upper bounds for the epochs and counters in a snapshot, far below overflow.
-const EPOCH_MAX: i32 = i32::MAX / 2;
+/// The upper bound of the counters in a snapshot, far below overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
 #[derive(Serialize)]
@@ -61,6 +60,8 @@ struct SnapshotRef<'a, P> {
     balancer: BalancerState,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     decommissioned: BTreeMap<BrokerId, &'a Vec<DirectoryId>>,
+    #[serde(skip_serializing_if = "TieringState::is_unused")]
+    tiering: &'a TieringState,
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<&'a P>,
 }
@@ -90,6 +91,8 @@ struct SnapshotBody<P> {
     balancer: BalancerState,
     #[serde(default)]
     decommissioned: BTreeMap<BrokerId, Vec<DirectoryId>>,
+    #[serde(default)]
+    tiering: TieringState,
     log: Option<P>,
 }
 
@@ -125,6 +128,7 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         security: &state.security,
         balancer: state.balancer,
         decommissioned: state.decommissioned.iter().map(|(id, directories)| (*id, directories)).collect(),
+        tiering: &state.tiering,
         log,
     };
     let mut json = Vec::new();
@@ -222,6 +226,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         security,
         balancer,
         decommissioned,
+        tiering,
         log: _,
     } = body;
     if next_log.get() > NUMBER_MAX || index.get() > NUMBER_MAX || next_producer.get() < 0 {
@@ -250,6 +255,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         security: Arc::new(security),
         balancer,
         decommissioned: decommissioned.into_iter().collect(),
+        tiering: Arc::new(tiering),
         ..ClusterState::new()
     };
     for mut topic in topics {
@@ -258,7 +264,23 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         state.put_topic(Arc::new(topic));
     }
     state.deleted = deleted.into_iter().map(|topic| (topic.id, Arc::new(topic))).collect();
+    check_tiering(&state)?;
     Ok(state)
+}
+
+fn check_tiering(state: &ClusterState) -> Result<(), String> {
+    if !state.tiering.is_unused() && !state.feature_level.allows(Feature::Tiering) {
+        return Err("its feature level has no tiered storage".into());
+    }
+    match state
+        .tiering
+        .pointers
+        .iter()
+        .find(|(partition, pointer)| !state.allows_pointer(**partition, pointer))
+    {
+        None => Ok(()),
+        Some((partition, pointer)) => Err(format!("the tier pointer of {partition} is invalid: {pointer:?}")),
+    }
 }
 
 fn check_topic(topic: &Topic, state: &ClusterState) -> Result<(), String> {

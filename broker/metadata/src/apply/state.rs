@@ -5,7 +5,7 @@ pub(crate) mod feature_level;
 
 use crate::{
     BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SecurityState,
-    Topic,
+    TieringState, Topic,
     model::{command::Rules, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values},
@@ -57,6 +57,8 @@ pub struct ClusterState {
     pub balancer: BalancerState,
     /// The data directories of each decommissioned broker, until a new broker registers with its id.
     pub decommissioned: OrdMap<BrokerId, Vec<DirectoryId>>,
+    /// What the remote store holds.
+    pub tiering: Arc<TieringState>,
     /// The number of partitions in all topics.
     pub partition_count: usize,
     /// Topics by their name as it appears in metrics, which must be unique.
@@ -94,6 +96,7 @@ impl ClusterState {
             security: Arc::default(),
             balancer: BalancerState::default(),
             decommissioned: OrdMap::new(),
+            tiering: Arc::default(),
             partition_count: 0,
             collisions: OrdMap::new(),
             rules: Rules::default(),
@@ -164,6 +167,12 @@ impl ClusterState {
             return Err(Rejection::NotFormed);
         }
         self.check_level(command)?;
+        if matches!(
+            command,
+            Command::CreateTopic { .. } | Command::AlterTopic { .. } | Command::DeleteTopic { .. }
+        ) {
+            self.check_not_restoring()?;
+        }
         match command {
             Command::FormCluster { .. } => Err(Rejection::AlreadyFormed),
             Command::RegisterBroker(registration) => self.register_broker(registration),
@@ -189,6 +198,10 @@ impl ClusterState {
             Command::ReportListeners { broker, epoch, named } => {
                 self.report_listeners(*broker, *epoch, named)
             }
+            Command::CommitTiers { broker, commits } => Ok(self.commit_tiers(*broker, commits)),
+            Command::RaiseTierStarts { broker, starts } => Ok(self.raise_tier_starts(*broker, starts)),
+            Command::AlterTiering(change) => self.alter_tiering(change),
+            Command::Restore(step) => self.restore(step),
             Command::RaiseLevel { level, brokers } => self.raise_level(*level, brokers),
             _ => self.execute_multi_broker(command),
         }

@@ -153,6 +153,7 @@ impl ClusterState {
         let requested = topic.new_partition_replica_count();
         let factor = usize::try_from(requested).unwrap_or(usize::MAX);
         let mut given = assignment.iter();
+        let leader_epoch = self.first_leader_epoch(topic);
         for _ in 0..count {
             let log = self.next_log;
             let Some(replicas) = given.next().cloned().or_else(|| placer.place(factor, log.get())) else {
@@ -160,7 +161,7 @@ impl ClusterState {
             };
             self.next_log = log.next();
             let record = self.with_context(topic, |context| new_partition(log, replicas, config, context));
-            topic.partitions.push_back(Arc::new(record));
+            topic.partitions.push_back(Arc::new(PartitionRecord { leader_epoch, ..record }));
         }
         Ok(())
     }
@@ -214,12 +215,13 @@ impl ClusterState {
     }
 
     /// Validates the topic's changed settings or defaults, and applies them to its partitions.
-    pub(super) fn reconfigure_partitions(&self, topic: &mut Topic) -> Result<TopicConfig, ConfigError> {
+    pub(super) fn reconfigure_partitions(&mut self, topic: &mut Topic) -> Result<TopicConfig, ConfigError> {
         let config = topic.config()?;
         topic.partitions = self.with_context(topic, |context| {
             let reconfigure = |partition: &Arc<PartitionRecord>| reconfigured(partition, &config, context);
             topic.partitions.iter().map(reconfigure).collect()
         });
+        self.reconfigure_tier(topic)?;
         Ok(config)
     }
 
@@ -228,6 +230,7 @@ impl ClusterState {
         if topic.is_enabled(topic_config::DELETION_PROTECTION) {
             return Err(Rejection::TopicProtected { name: topic.name.clone() });
         }
+        self.delete_tier(&topic);
         // Wait for all brokers: a former replica may still have a log.
         let remaining = self.brokers.keys().copied().collect();
         let logs = topic.partitions.iter().map(|partition| partition.log).collect();

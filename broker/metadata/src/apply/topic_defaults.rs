@@ -132,11 +132,14 @@ impl ClusterState {
         Ok(Some(defaults))
     }
 
-    /// Rejects defaults that conflict with each other or with a topic's own settings.
+    /// Rejects defaults that conflict with each other, with a topic's own settings or with its tiered records.
     fn check_conflicts(&self, defaults: &TopicDefaults) -> Result<(), ConfigError> {
         TopicConfig::with_defaults(&Values::new(), defaults)?;
-        for topic in self.topics.values().filter(|topic| !topic.internal && !topic.configs.is_empty()) {
-            TopicConfig::with_defaults(&topic.configs, defaults).map_err(|conflict| {
+        let defaults = Arc::new(defaults.clone());
+        let may_conflict = |topic: &Topic| !topic.configs.is_empty() || self.tier_kind(topic).is_some();
+        for topic in self.topics.values().filter(|topic| !topic.internal && may_conflict(topic)) {
+            let changed = Topic { defaults: Arc::clone(&defaults), ..Topic::clone(topic) };
+            changed.config().and_then(|_| self.check_tier_change(topic, &changed)).map_err(|conflict| {
                 ConfigError::InTopic { topic: topic.name.clone(), conflict: conflict.into() }
             })?;
         }

@@ -134,7 +134,11 @@ pub fn recover(
     adopt_unknown_logs(&mut state, survivor)?;
     state.index = MetadataIndex(generation.first());
     state.next_log = LogId(generation.first());
-    state.next_producer = ProducerId(generation.first().cast_signed());
+    state.next_producer = first_producer_id(stored, generation);
+    if stored.tiering.store.is_some() || stored.topics.values().any(|topic| stored.tier_kind(topic).is_some())
+    {
+        state.tiering_mut().is_recovered = true;
+    }
     state.brokers = stored
         .brokers
         .iter()
@@ -177,6 +181,13 @@ pub fn recover(
         partitions,
     };
     Ok((state, plan))
+}
+
+/// The producer ids of a restored cluster are ahead of its generation, and stay as far ahead.
+fn first_producer_id(stored: &ClusterState, generation: Generation) -> ProducerId {
+    let issued = Generation::of(stored.next_producer.get().unsigned_abs());
+    let ahead = issued.0.saturating_sub(Generation::of(stored.index.get()).0);
+    ProducerId(Generation(generation.0 + ahead).first().cast_signed())
 }
 
 /// A generation after every one that has left a trace in the survivor's directory.

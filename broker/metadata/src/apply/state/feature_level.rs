@@ -51,14 +51,8 @@ impl ClusterState {
             }
             Command::AlterTopicDefaults { set, reset } => self.check_settings(set, reset),
             Command::ReportTopicDefaults { values, .. } => self.check_settings(values, &[]),
-            Command::AlterThrottles { .. } if !self.feature_level.allows(Feature::ReplicationThrottles) => {
-                let (needed, level) = (Feature::ReplicationThrottles.level(), self.feature_level);
-                Err(ConfigError::NeedsLevel { subject: "a throttle".into(), needed, level }.into())
-            }
-            Command::AlterGroup { .. } if !self.feature_level.allows(Feature::ConsumerGroups) => {
-                let (needed, level) = (Feature::ConsumerGroups.level(), self.feature_level);
-                Err(ConfigError::NeedsLevel { subject: "a group setting".into(), needed, level }.into())
-            }
+            Command::AlterThrottles { .. } => self.require(Feature::ReplicationThrottles, "a throttle"),
+            Command::AlterGroup { .. } => self.require(Feature::ConsumerGroups, "a group setting"),
             Command::AlterSecurity(_) | Command::ReportListeners { .. }
                 if !self.feature_level.allows(Feature::Security) =>
             {
@@ -83,6 +77,10 @@ impl ClusterState {
                 Err(ConfigError::NeedsLevel { subject: "controller_mutation_rate".into(), needed, level }
                     .into())
             }
+            Command::CommitTiers { .. }
+            | Command::RaiseTierStarts { .. }
+            | Command::AlterTiering(_)
+            | Command::Restore(_) => self.require(Feature::Tiering, "tiered storage"),
             Command::AlterBalancer { .. }
             | Command::StartRebalance { .. }
             | Command::FinishRebalance { .. }
@@ -97,6 +95,14 @@ impl ClusterState {
                 )))
             }
             _ => Ok(()),
+        }
+    }
+
+    fn require(&self, feature: Feature, subject: &str) -> Result<(), Rejection> {
+        let (needed, level) = (feature.level(), self.feature_level);
+        match level.allows(feature) {
+            true => Ok(()),
+            false => Err(ConfigError::NeedsLevel { subject: subject.into(), needed, level }.into()),
         }
     }
 
