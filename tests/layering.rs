@@ -24,7 +24,11 @@ const CRATES: &[Layers] = &[
     },
     Layers {
         source_directory: "client/checker/src/",
-        layers: &[&["transaction_workload"], &["workload"], &["history", "relay", "stopwatch"]],
+        layers: &[
+            &["transaction_workload"],
+            &["workload"],
+            &["history", "object_server", "relay", "stopwatch"],
+        ],
     },
     Layers {
         source_directory: "broker/src/",
@@ -94,7 +98,7 @@ const CRATES: &[Layers] = &[
     },
     Layers {
         source_directory: "broker/metadata/src/",
-        layers: &[&["controller", "snapshot", "testing"], &["apply"], &["model"]],
+        layers: &[&["backup", "controller", "snapshot", "testing"], &["apply"], &["model"]],
     },
     Layers {
         source_directory: "broker/storage/src/",

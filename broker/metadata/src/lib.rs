@@ -8,6 +8,7 @@
 //!   epochs.
 
 mod apply;
+mod backup;
 mod controller;
 mod model;
 pub mod snapshot;
@@ -15,6 +16,7 @@ pub mod snapshot;
 pub mod testing;
 
 pub use apply::state::ClusterState;
+pub use backup::{Backup, BackupDecodeError};
 pub use controller::explain::{Reason, explain};
 pub use controller::fence_gate::{CallBacks, FenceDecision, FenceGate};
 pub use controller::liveness::{DiskLoad, Heartbeat, Liveness, LivenessOptions, SessionStatus};
@@ -37,7 +39,12 @@ pub use model::record::{
 };
 pub use model::registration::Registration;
 pub use model::rejection::Rejection;
+pub use model::restore::{Restore, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic};
 pub use model::security::{QuotaValues, Quotas, SecurityChange, SecurityState, User};
-pub use model::topic_config::{CleanupPolicy, ConfigError, TimestampType, TopicConfig};
+pub use model::tiering::{
+    AdoptedPointer, ObjectId, TierBase, TierCleanup, TierCommit, TierKind, TierPointer, TierStart,
+    TieringChange, TieringState,
+};
+pub use model::topic_config::{CleanupPolicy, ConfigError, CopyLag, TierPolicy, TimestampType, TopicConfig};
 pub use model::topic_name::{NAME_LENGTH_MAX as TOPIC_NAME_LENGTH_MAX, TopicNameError, is_topic_name};
 pub use model::{generation::Generation, group_config, log_deletion, throttles, topic_config};

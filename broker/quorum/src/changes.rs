@@ -9,7 +9,9 @@ mod partitions;
 mod tests;
 
 use cairn_base::ids::{BrokerId, MetadataIndex, TopicId};
-use cairn_metadata::{ClusterState, Command, DiskCondition, Registration, Topic, topic_config::Values};
+use cairn_metadata::{
+    ClusterState, Command, DiskCondition, Registration, TieringState, Topic, topic_config::Values,
+};
 
 /// One event. `docs/operate/monitoring.md` lists the kinds and their fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -138,6 +140,7 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
             with_differences(change, before.throttles.of(*broker), after.throttles.of(*broker))
         }
         Command::AlterBalancer { .. } => balancer_altered(before, after),
+        Command::AlterTiering(_) | Command::Restore(_) => tiering_changed(&before.tiering, &after.tiering),
         Command::RaiseLevel { .. } => Some(Change {
             before: Some(before.feature_level.to_string()),
             after: Some(after.feature_level.to_string()),
@@ -232,6 +235,21 @@ fn balancer_altered(before: &ClusterState, after: &ClusterState) -> Option<Chang
     };
     let change = Change::new("balancer_altered", "the balancer's settings changed");
     with_differences(change, &values(before), &values(after))
+}
+
+fn tiering_changed(before: &TieringState, after: &TieringState) -> Option<Change> {
+    if before.needs_adoption() && !after.needs_adoption() {
+        return Some(Change::new("tier_adopted", "the cluster adopted its objects in the remote store"));
+    }
+    let restore = after.restore.as_ref()?;
+    let change = match &before.restore {
+        None => Change::new("restore_started", "restore from a backup started"),
+        Some(earlier) if !earlier.is_finished() && restore.is_finished() => {
+            Change::new("restore_finished", "restore from a backup finished")
+        }
+        Some(_) => return None,
+    };
+    Some(Change { after: Some(format!("source={}", restore.source)), ..change })
 }
 
 fn rebalance_changed(before: &ClusterState, after: &ClusterState) -> Option<Change> {
