@@ -14,7 +14,6 @@ const CONSTANTS: &[(&str, ConfigType, &str, &str)] = &[
     ("delete.topic.enable", ConfigType::Boolean, "true", "Topics can be deleted, unless they have deletion.protection."),
     ("listener.security.protocol.map", ConfigType::Text, "PLAINTEXT:PLAINTEXT", "The Kafka listener has no encryption or authentication."),
     ("log.cleaner.enable", ConfigType::Boolean, "true", "Compaction is always available."),
-    ("remote.log.storage.system.enable", ConfigType::Boolean, "false", "Cairn has no tiered storage."),
 ];
 
 /// A read-only setting with one value, or none.
@@ -74,8 +73,19 @@ impl Broker {
         let constant = |&(name, config_type, value, documentation): &(_, _, &str, _)| {
             computed(name, config_type, Some(value.to_owned()), ConfigSource::Default, documentation)
         };
+        let tiering = self.computed_from(
+            "remote-store",
+            "remote.log.storage.system.enable",
+            ConfigType::Boolean,
+            Some(self.tier().is_some().to_string()),
+            "Whether this broker has a store for tiered storage.",
+        );
         let constants = CONSTANTS.iter().map(constant);
-        constants.chain(self.topic_shape_configs(image)).chain(self.deployment_configs(image)).collect()
+        constants
+            .chain([tiering])
+            .chain(self.topic_shape_configs(image))
+            .chain(self.deployment_configs(image))
+            .collect()
     }
 
     fn key(&self, name: &str) -> Option<&BrokerSetting> {

@@ -3,7 +3,10 @@
 use super::{NewTopic, TopicChange, TopicError, normalized};
 use crate::Broker;
 use cairn_base::ids::TopicId;
-use cairn_metadata::{ClusterState, Command, Topic, topic_config};
+use cairn_metadata::{
+    ClusterState, Command, ConfigError, ProposeError, Topic,
+    topic_config::{self, Values},
+};
 use uuid::Uuid;
 
 impl Broker {
@@ -21,7 +24,7 @@ impl Broker {
             partitions,
             replication_factor: new.replication_factor.unwrap_or(self.limits().default_replication_factor),
             assignment: new.assignment,
-            configs: normalized(new.configs),
+            configs: self.supported_settings(image, normalized(new.configs))?,
             internal,
         })
     }
@@ -39,7 +42,17 @@ impl Broker {
         // Tools reset every setting that they know. One that the feature level lacks cannot be set, so skip it.
         let level = image.feature_level;
         reset.retain(|name| topic_config::find(name).is_none_or(|setting| setting.exists_at(level)));
-        Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set: normalized(set), reset })
+        let set = self.supported_settings(image, normalized(set))?;
+        Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset })
+    }
+
+    /// Rejects tiering without a store. The state machine cannot: it learns of a store only once a broker has reached it.
+    fn supported_settings(&self, image: &ClusterState, settings: Values) -> Result<Values, TopicError> {
+        if topic_config::enables_tiering(&settings) && self.tier().is_none() && image.tiering.store.is_none()
+        {
+            return Err(ProposeError::Rejected(ConfigError::NoTieredStorage.into()).into());
+        }
+        Ok(settings)
     }
 
     /// Checks that a topic may grow from `current` to `total` partitions. A new topic has none.
