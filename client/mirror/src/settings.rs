@@ -9,13 +9,20 @@ pub(crate) type Settings = BTreeMap<String, String>;
 /// The limit on the size of a batch.
 pub(crate) const MESSAGE_BYTES_MAX: &str = "max.message.bytes";
 
-/// These depend on a cluster's brokers, or could make the target lose records that the mirror has committed.
-const LOCAL: [&str; 6] = [
+/// These depend on a cluster's brokers or remote store, or could make the target lose records that the mirror has committed.
+const LOCAL: [&str; 13] = [
     "durability",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
+    "local.retention.bytes",
+    "local.retention.ms",
     "message.timestamp.difference.max.ms",
     "min.insync.replicas",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
     "unclean.leader.election.enable",
 ];
 
