@@ -4,7 +4,7 @@ use prost::Message as _;
 use std::{env, error::Error, fs, path::PathBuf};
 
 /// `cairn doctor --bundle` writes these messages, and those of `diagnostics.proto`, as JSON.
-const STATUS_MESSAGES: [&str; 7] = [
+const STATUS_MESSAGES: [&str; 10] = [
     "StatusResponse",
     "BrokerStatus",
     "DirectoryStatus",
@@ -12,6 +12,9 @@ const STATUS_MESSAGES: [&str; 7] = [
     "Voter",
     "QuorumLoss",
     "DegradedPartition",
+    "StoreReport",
+    "MetadataBackupReport",
+    "LocalRetention",
 ];
 
 #[expect(clippy::disallowed_methods, reason = "a build script has no Disk")]
@@ -28,6 +31,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut builder = tonic_prost_build::configure().bytes(".").skip_debug([".cairn.v1.SetPasswordRequest"]);
     for name in serializable.chain(STATUS_MESSAGES) {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[derive(serde::Serialize)]");
+    }
+    for name in ["StoreCondition", "PendingAdoption", "TierMode"] {
+        builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
     // Not among the descriptors: clients have no business there.

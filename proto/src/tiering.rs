@@ -1,0 +1,256 @@
+//! Merges the brokers' tiering reports into the status of a cluster. A value that no report has stays unknown.
+
+use crate::v1::{self, PendingAdoption, StoreCondition, TierMode};
+use serde::{Serialize, Serializer};
+use std::{collections::BTreeMap, ops::Range};
+
+macro_rules! names {
+    ($($type:ident { $($variant:ident $name:literal),* })*) => {$(
+        impl $type {
+            /// The name in all output formats.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.name())
+            }
+        }
+    )*};
+}
+
+names! {
+    StoreCondition {
+        Unchecked "unchecked", NoStore "no-store", Ok "ok", Slow "slow", Down "down", Full "full", Denied "denied",
+        Corrupt "corrupt", WrongStore "wrong-store"
+    }
+    PendingAdoption { None "none", Restored "restored", Recovered "recovered" }
+    TierMode { Local "local", Tiered "tiered", Backup "backup", Paused "paused" }
+}
+
+/// The state of tiered storage, and what a restore would lose.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct TierStatus {
+    /// The id that a restore names as its source.
+    pub cluster_id: String,
+    /// The brokers that responded, by id.
+    pub brokers: Vec<TierBroker>,
+    /// The error of each other broker.
+    pub unreachable: BTreeMap<u32, String>,
+    /// Whether the cluster waits for `cairn tier adopt`.
+    pub pending_adoption: PendingAdoption,
+    /// The age of the newest metadata backup. `None` if no controller reported one.
+    pub backup_age_ms: Option<u64>,
+    /// Whether that backup has all changes to the metadata.
+    pub backup_is_current: bool,
+    /// Prefixes in the cluster's part of the store that belong to no known topic. Brokers never delete them.
+    pub unknown_prefixes: Vec<String>,
+    /// The topics that the caller may describe, by name.
+    pub topics: Vec<TierTopic>,
+    /// The number of other topics.
+    pub hidden_topics: u32,
+}
+
+/// One broker's use of the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct TierBroker {
+    /// The broker's id.
+    pub broker_id: u32,
+    /// The store's URL. Empty if there is none, or the caller may not describe the cluster's configuration.
+    pub store: String,
+    /// The worst result of the broker's recent requests.
+    pub condition: StoreCondition,
+    /// The last error of the store, or else of an upload. Empty if there is none.
+    pub error: String,
+    /// How long the oldest unfinished upload has been due.
+    pub upload_lag_ms: u64,
+}
+
+/// What the store holds of one topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct TierTopic {
+    /// The topic's name.
+    pub name: String,
+    /// How the topic uses the store.
+    pub mode: TierMode,
+    /// All partitions, ascending.
+    pub partitions: Vec<TierPartition>,
+}
+
+/// The offsets of one partition. Those that only its leader knows are `None` if no leader responded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct TierPartition {
+    /// The partition's number.
+    pub partition: u32,
+    /// The first offset that consumers can read.
+    pub start: Option<i64>,
+    /// The first offset on the leader's disk.
+    pub local_start: Option<i64>,
+    /// The exclusive end of the committed uploads, if any are known.
+    pub remote_end: Option<i64>,
+    /// The exclusive end of the committed records.
+    pub high_watermark: Option<i64>,
+    /// The size of the records in the store.
+    pub remote_bytes: u64,
+    /// The offsets that a restore would lose. The range is empty if it would lose none, and `None` if that is unknown.
+    pub loss: Option<Range<i64>>,
+}
+
+impl TierPartition {
+    fn new(partition: u32, report: v1::TierPartitionReport, is_in_backup: Option<bool>) -> Self {
+        let loss = report.log.and_then(|log| {
+            let saved = match report.remote_end {
+                Some(end) if is_in_backup? => end.max(log.start),
+                _ => log.start,
+            };
+            Some(saved.min(log.high_watermark)..log.high_watermark)
+        });
+        Self {
+            partition,
+            start: report.log.map(|log| log.start),
+            local_start: report.log.map(|log| log.local_start),
+            remote_end: report.remote_end,
+            high_watermark: report.log.map(|log| log.high_watermark),
+            remote_bytes: report.remote_bytes,
+            loss,
+        }
+    }
+}
+
+impl TierTopic {
+    /// The number of offsets that a restore is known to lose.
+    pub fn lost_offsets(&self) -> u64 {
+        let losses = self.partitions.iter().filter_map(|partition| partition.loss.as_ref());
+        losses.map(|loss| loss.end.abs_diff(loss.start)).fold(0, u64::saturating_add)
+    }
+
+    /// Whether the loss of every partition is known.
+    pub fn is_complete(&self) -> bool {
+        self.partitions.iter().all(|partition| partition.loss.is_some())
+    }
+
+    /// The size of the records in the store, counting each once.
+    pub fn remote_bytes(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.remote_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// `reports` are ordered by the age of their metadata, newest last.
+    fn merge(newest: &v1::TierTopicReport, reports: &[&v1::TierTopicReport]) -> Self {
+        let backed_up = reports.iter().rev().find_map(|report| report.backed_up_partitions);
+        let mut best = BTreeMap::new();
+        // A deposed leader reports an outdated high watermark, so a later epoch wins even without one.
+        let rank = |report: &v1::TierPartitionReport| (report.leader_epoch, report.log.is_some());
+        for report in reports.iter().flat_map(|topic| &topic.partitions) {
+            let known = best.entry(report.partition).or_insert(*report);
+            if rank(report) >= rank(known) {
+                *known = *report;
+            }
+        }
+        let partition = |number| {
+            let report = best.get(&number).copied().unwrap_or_default();
+            TierPartition::new(number, report, backed_up.map(|count| number < count))
+        };
+        let partitions = (0..newest.partition_count).map(partition).collect();
+        Self { name: newest.name.clone(), mode: newest.mode(), partitions }
+    }
+}
+
+impl TierStatus {
+    /// The number of offsets that a restore is known to lose. Transaction markers have offsets too.
+    pub fn lost_offsets(&self) -> u64 {
+        self.topics.iter().map(TierTopic::lost_offsets).fold(0, u64::saturating_add)
+    }
+
+    /// Whether [`Self::lost_offsets`] covers every partition. Otherwise it is a lower bound.
+    pub fn is_complete(&self) -> bool {
+        !self.brokers.is_empty() && self.hidden_topics == 0 && self.topics.iter().all(TierTopic::is_complete)
+    }
+
+    /// Whether any broker that responded has a store.
+    pub fn has_store(&self) -> bool {
+        self.brokers.iter().any(|broker| broker.condition != StoreCondition::NoStore)
+    }
+
+    /// Merges the reports, each with its broker's id.
+    #[doc(hidden)]
+    pub fn merge(mut reports: Vec<(u32, v1::TierReport)>, unreachable: BTreeMap<u32, String>) -> Self {
+        reports.sort_by_key(|(_, report)| report.metadata_index);
+        let mut status = Self { unreachable, ..Self::default() };
+        let mut topics: BTreeMap<&str, Vec<&v1::TierTopicReport>> = BTreeMap::new();
+        for (broker_id, report) in &reports {
+            status.add_broker(*broker_id, report.store.clone().unwrap_or_default());
+            report.topics.iter().for_each(|topic| topics.entry(&topic.name).or_default().push(topic));
+        }
+        status.brokers.sort_by_key(|broker| broker.broker_id);
+        status.unknown_prefixes.sort();
+        status.unknown_prefixes.dedup();
+        if let Some((_, newest)) = reports.last() {
+            let merged =
+                |topic: &v1::TierTopicReport| Some(TierTopic::merge(topic, topics.get(&*topic.name)?));
+            status.topics = newest.topics.iter().filter_map(merged).collect();
+            (status.cluster_id, status.hidden_topics) = (newest.cluster_id.clone(), newest.hidden_topics);
+        }
+        status
+    }
+
+    fn add_broker(&mut self, broker_id: u32, report: v1::StoreReport) {
+        self.pending_adoption = report.adoption();
+        if let Some(backup) = report.backup {
+            (self.backup_age_ms, self.backup_is_current) = (backup.age_ms, backup.is_current);
+        }
+        self.brokers.push(TierBroker {
+            broker_id,
+            condition: report.condition(),
+            store: report.url,
+            error: if report.detail.is_empty() { report.upload_error } else { report.detail },
+            upload_lag_ms: report.upload_lag_ms,
+        });
+        self.unknown_prefixes.extend(report.unknown_prefixes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG: Option<v1::TierLogReport> =
+        Some(v1::TierLogReport { start: 5, local_start: 8, high_watermark: 20 });
+
+    #[test]
+    fn only_uploaded_records_of_a_backed_up_partition_survive() {
+        for (remote_end, is_in_backup, expected) in [
+            (Some(12), Some(true), Some(12..20)),
+            (Some(3), Some(true), Some(5..20)),
+            (Some(25), Some(true), Some(20..20)),
+            (Some(12), Some(false), Some(5..20)),
+            (Some(12), None, None),
+            (None, None, Some(5..20)),
+        ] {
+            let report = v1::TierPartitionReport { remote_end, log: LOG, ..Default::default() };
+            assert_eq!(TierPartition::new(0, report, is_in_backup).loss, expected);
+        }
+    }
+
+    #[test]
+    fn loss_is_unknown_unless_the_current_leader_responds() {
+        let report = |leader_epoch, log| {
+            let partitions = vec![v1::TierPartitionReport { leader_epoch, log, ..Default::default() }];
+            let topics = vec![v1::TierTopicReport { partition_count: 1, partitions, ..Default::default() }];
+            v1::TierReport { topics, ..Default::default() }
+        };
+        for (follower_epoch, expected) in [(4, (true, 15)), (5, (false, 0))] {
+            let reports = vec![(1, report(4, LOG)), (2, report(follower_epoch, None))];
+            let status = TierStatus::merge(reports, BTreeMap::new());
+            assert_eq!((status.is_complete(), status.lost_offsets()), expected);
+        }
+        assert!(!TierStatus::merge(Vec::new(), BTreeMap::new()).is_complete());
+    }
+}
