@@ -74,6 +74,10 @@ pub use admin::{
     TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
 pub use admin::{
+    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ReplacedLog, RestoreOptions,
+    RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
+};
+pub use admin::{
     BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,
 };
 pub use any_error::Error;
@@ -82,6 +86,8 @@ pub use cairn_access::{
     ResourceType,
 };
 pub use cairn_proto::record::{Compression, Header, Headers};
+pub use cairn_proto::tiering::{TierBroker, TierPartition, TierStatus, TierTopic};
+pub use cairn_proto::v1::{PendingAdoption, StoreCondition, TierMode};
 use channel::BrokerChannel;
 pub use channel::Channel;
 pub use client::{Client, ClientBuilder};

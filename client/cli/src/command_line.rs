@@ -16,6 +16,7 @@ use crate::{
         profile::{self, ProfileCommand},
         quota::{self, QuotaCommand},
         security::SecurityCommand,
+        tier::TierCommand,
         topic::TopicCommand,
         transaction::{self, TransactionCommand},
         user::UserCommand,
@@ -77,6 +78,9 @@ pub(crate) enum Command {
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
+    /// Show what the object store holds and what a restore would lose, and verify or adopt its objects
+    #[command(subcommand, arg_required_else_help = true)]
+    Tier(TierCommand),
     /// Copy topics and consumer group offsets to another cluster, exactly once
     #[command(after_help = mirror::EXAMPLES)]
     Mirror(Box<MirrorArgs>),

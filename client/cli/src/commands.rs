@@ -15,6 +15,7 @@ pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
 pub(crate) mod security;
+pub(crate) mod tier;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod user;

@@ -6,7 +6,7 @@ mod command_line;
 mod commands;
 mod support;
 
-pub use cairn_checker::{history, relay, transaction_workload, workload};
+pub use cairn_checker::{history, object_server, relay, transaction_workload, workload};
 
 use cairn_values::text::is_control;
 use clap::CommandFactory;
@@ -14,7 +14,8 @@ use command_line::{Command, CommandLine};
 use commands::{
     acl, apply, bench, canary, chaos,
     cluster::{self, ClusterCommand},
-    consume, doctor, group, mirror, produce, profile, quota, security, topic, transaction, user, verify,
+    consume, doctor, group, mirror, produce, profile, quota, security, tier, topic, transaction, user,
+    verify,
 };
 use std::process::ExitCode;
 use support::{
@@ -163,6 +164,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::Cluster(command) => {
             session.unless_interrupted(Box::pin(cluster::run(command, session))).await
         }
+        Command::Tier(command) => session.unless_interrupted(Box::pin(tier::run(command, session))).await,
         Command::User(command) => session.unless_interrupted(Box::pin(user::run(command, session))).await,
         Command::Acl(command) => session.unless_interrupted(Box::pin(acl::run(command, session))).await,
         Command::Quota(command) => session.unless_interrupted(Box::pin(quota::run(command, session))).await,

@@ -1,6 +1,7 @@
 //! Administers topics, groups, offsets and the cluster through unary calls, each with a timeout. A call that changes
 //! state is sent only once; if its response is lost, it fails with `AdminError::OutcomeUnknown`.
 
+mod backups;
 mod balancer;
 mod cluster;
 mod configuration;
@@ -14,10 +15,15 @@ mod reassignments;
 mod routes;
 mod security;
 mod telemetry;
+mod tiering;
 mod topic_defaults;
 mod transactions;
 mod types;
 
+pub use backups::{
+    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ReplacedLog, RestoreOptions,
+    RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
+};
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use configuration::{Change, ThrottleRates, Validation};
 pub use feature_level::{FeatureLevelStatus, LevelHold};

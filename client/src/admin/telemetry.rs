@@ -177,7 +177,7 @@ impl Admin {
     }
 
     /// Returns all registered brokers, as any one broker knows them.
-    async fn known_brokers(&self) -> Result<Vec<v1::BrokerStatus>, AdminError> {
+    pub(super) async fn known_brokers(&self) -> Result<Vec<v1::BrokerStatus>, AdminError> {
         let core = &self.handle.core;
         let request = |channel| async move { cluster_client(channel).status(v1::StatusRequest {}).await };
         let status = tokio::select! {
@@ -188,11 +188,24 @@ impl Admin {
         Ok(status.brokers)
     }
 
-    /// Calls one broker, and returns its id with the result.
     async fn call_telemetry<T, F>(
         &self,
         broker: &v1::BrokerStatus,
         request: impl FnOnce(TelemetryClient<BrokerChannel>) -> F,
+    ) -> (u32, Result<T, CallError>)
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client =
+            |channel| TelemetryClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
+        self.call_known_broker(broker, |channel| request(client(channel))).await
+    }
+
+    /// Calls one broker, and returns its id with the result.
+    pub(super) async fn call_known_broker<T, F>(
+        &self,
+        broker: &v1::BrokerStatus,
+        request: impl FnOnce(BrokerChannel) -> F,
     ) -> (u32, Result<T, CallError>)
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -203,11 +216,7 @@ impl Admin {
         let result = match core.connections.channel_to(broker.broker_id, address) {
             _ if address.is_empty() => Err(CallError::NotSent("its gRPC listener is off".into())),
             Err(error) => Err(CallError::NotSent(error.to_string())),
-            Ok(channel) => {
-                let client =
-                    TelemetryClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-                call(address, timeout, request(client)).await
-            }
+            Ok(channel) => call(address, timeout, request(channel)).await,
         };
         (broker.broker_id, result)
     }
