@@ -13,6 +13,7 @@ mod order;
 mod partitions;
 mod quorum_flag;
 mod security;
+mod tiering;
 mod traffic;
 mod transactions;
 mod voters;
@@ -40,6 +41,9 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     network::client_addresses,
     network::slow_links,
     network::clock_skew,
+    tiering::conditions,
+    tiering::corrupt_objects,
+    tiering::adoption,
     transactions::long_running,
     groups::rebalance_storms,
     groups::stalled,

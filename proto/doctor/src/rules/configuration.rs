@@ -6,7 +6,7 @@ use crate::{
     series::{float, whole},
     snapshot::Snapshot,
 };
-use cairn_proto::v1::{BrokerReport, TopicReport};
+use cairn_proto::v1::{BrokerReport, LocalRetention, TopicReport};
 use cairn_values::format::{self, counted};
 use cairn_values::text::operand;
 use std::{
@@ -30,6 +30,7 @@ const INDIVIDUAL_KEYS: &[&str] = &[
     "log-level",
     "quorum",
     "rack",
+    "remote-store",
     "security-dir",
     "stop-with-stdin",
     "tls-",
@@ -47,6 +48,8 @@ const TUNING_KEYS: &[&str] = &[
     "connections-max",
     "index-",
     "journal-",
+    "remote-cache-bytes",
+    "remote-upload-bytes-per-second",
     "request-memory-",
     "reserve-bytes",
     "scrub-",
@@ -146,13 +149,19 @@ pub(super) fn differing_settings(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// The size to which retention lets one partition grow, or `None` if nothing predicts it.
-fn retained_bytes(topic: &TopicReport, bytes_per_ms: Option<f64>) -> Option<u64> {
+/// The size to which retention lets one replica grow, or `None` if nothing predicts it.
+fn retained_bytes(
+    topic: &TopicReport,
+    local: Option<&LocalRetention>,
+    bytes_per_ms: Option<f64>,
+) -> Option<u64> {
+    let (retention_ms, retention_bytes) =
+        local.map_or((topic.retention_ms, topic.retention_bytes), |local| (local.ms, local.bytes));
     // Compaction keeps the size below what the traffic predicts.
-    let by_age = bytes_per_ms.zip(topic.retention_ms).filter(|_| !topic.compacted);
+    let by_age = bytes_per_ms.zip(retention_ms).filter(|_| !topic.compacted);
     let by_age =
         by_age.map(|(rate, age_ms)| whole(rate * float(age_ms) / f64::from(topic.partitions.max(1))));
-    by_age.into_iter().chain(topic.retention_bytes).min()
+    by_age.into_iter().chain(retention_bytes).min()
 }
 
 pub(super) fn retention_exceeds_disk(snapshot: &Snapshot) -> Vec<Finding> {
@@ -165,10 +174,12 @@ pub(super) fn retention_exceeds_disk(snapshot: &Snapshot) -> Vec<Finding> {
             }
         }
     }
+    let local =
+        |topic: &str| snapshot.health_reports().find_map(|(_, health)| health.local_retention.get(topic));
     let excess = |report: &BrokerReport| {
         let disk = report.disk.as_ref()?;
         let size = |topic: &TopicReport| {
-            let bytes = retained_bytes(topic, rates.get(topic.name.as_str()).copied())?;
+            let bytes = retained_bytes(topic, local(&topic.name), rates.get(topic.name.as_str()).copied())?;
             Some((bytes.saturating_mul(topic.local_replicas.into()), topic.name.clone()))
         };
         let sizes: Vec<(u64, String)> = report.topics.iter().filter_map(size).collect();
@@ -189,6 +200,7 @@ pub(super) fn retention_exceeds_disk(snapshot: &Snapshot) -> Vec<Finding> {
     };
     let excesses: Vec<(u32, String, String)> = snapshot.reports().filter_map(excess).collect();
     let Some((_, _, topic)) = excesses.first() else { return Vec::new() };
+    let scope = if local(topic).is_some() { "local." } else { "" };
     let brokers: Vec<u32> = excesses.iter().map(|(id, ..)| *id).collect();
     vec![
         Finding::new(
@@ -200,7 +212,7 @@ pub(super) fn retention_exceeds_disk(snapshot: &Snapshot) -> Vec<Finding> {
         .evidence(excesses.iter().map(|(_, line, _)| line.clone()))
         .impact("the disk fills before retention deletes anything")
         .remedy(
-            "Lower retention.bytes, which applies to each partition, or retention.ms, or add disk space.",
+            format!("Lower {scope}retention.bytes, which applies to each partition, or {scope}retention.ms, or add disk space."),
             format!("cairn topic describe {}", operand(topic)),
         ),
     ]

@@ -1,6 +1,7 @@
 //! Tests the rules on constructed snapshots: each cause is found, its symptoms are not, and near misses give no finding.
 
 mod observed;
+mod tiering;
 
 use super::*;
 use crate::snapshot::{ClockOffset, CoordinatedTransaction, Observation, PartitionTransaction};

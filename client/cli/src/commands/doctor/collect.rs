@@ -45,7 +45,7 @@ const NO_RESPONSE: &str = "no response within";
 enum Response {
     Status(String, Result<Box<StatusResponse>, String>),
     Report(String, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
-    Health(String, Option<HealthReport>),
+    Health(String, Option<Box<HealthReport>>),
     /// A success has the listener's protocol, if that is not Kafka's.
     KafkaConnect(String, Result<Option<&'static str>, String>),
     Transactions(String, Transactions),
@@ -177,7 +177,7 @@ impl Collector {
 
     fn query_through(&mut self, address: &str, channel: Channel) {
         let (for_health, health) = (address.to_owned(), health(channel.clone(), self.timeout));
-        self.pending.push(health.map(|found| Response::Health(for_health, found)).boxed());
+        self.pending.push(health.map(|found| Response::Health(for_health, found.map(Box::new))).boxed());
         let (for_status, for_report) = (address.to_owned(), address.to_owned());
         let status = explained_status(address.to_owned(), channel.clone(), self.timeout);
         self.pending.push(status.map(|result| Response::Status(for_status, result)).boxed());
@@ -216,7 +216,7 @@ impl Collector {
                 self.fail(address, error)
             }
             Response::Transactions(address, found) => drop(self.transactions.insert(address, found)),
-            Response::Health(address, found) => self.health.extend(found.map(|found| (address, found))),
+            Response::Health(address, found) => self.health.extend(found.map(|found| (address, *found))),
             Response::KafkaConnect(address, Ok(Some(protocol))) => {
                 self.snapshot.wrong_listeners.insert(address, protocol.into());
             }

@@ -5,7 +5,7 @@ use super::*;
 const FOREIGN: &str = "the TLS handshake failed: invalid peer certificate: UnknownIssuer";
 
 impl Snapshot {
-    fn health(&mut self, id: u32) -> &mut v1::HealthReport {
+    pub(super) fn health(&mut self, id: u32) -> &mut v1::HealthReport {
         self.brokers.get_mut(&id).unwrap().health.get_or_insert_default()
     }
 }
