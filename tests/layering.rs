@@ -68,6 +68,7 @@ const CRATES: &[Layers] = &[
                 "fixture",
                 "former_names",
                 "produce",
+                "tiering",
                 "transactions",
             ],
             &["groups", "tasks"],
@@ -85,6 +86,18 @@ const CRATES: &[Layers] = &[
     Layers {
         source_directory: "broker/telemetry/src/",
         layers: &[&["metrics", "spans"], &["filter", "https", "line", "timeline", "tracing"]],
+    },
+    Layers {
+        source_directory: "broker/tier/src/",
+        layers: &[
+            &["handle"],
+            &["marker", "reset", "restore", "upload"],
+            &["cleanup"],
+            &["context"],
+            &["options"],
+            &["read"],
+            &["error", "format", "health", "host", "status"],
+        ],
     },
     Layers {
         source_directory: "broker/replication/src/",

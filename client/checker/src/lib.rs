@@ -2,6 +2,7 @@
 //! history for lost, repeated and reordered records. `cairn verify cluster`, `cairn chaos` and the system tests use them.
 
 pub mod history;
+pub mod object_server;
 pub mod relay;
 #[doc(hidden)]
 pub mod stopwatch;
