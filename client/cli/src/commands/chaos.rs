@@ -5,6 +5,7 @@
 //! started, or heals the fault that it injected into the user's cluster.
 
 mod args;
+mod cold_reads;
 mod commands;
 mod experiment;
 mod fault;
@@ -32,6 +33,7 @@ use cairn_checker::{
     workload::{self, Workload, WorkloadOptions},
 };
 use cairn_client::Client;
+use cold_reads::ColdReader;
 use experiment::Experiment;
 use injector::Injector;
 use measurement::Measurement;
@@ -90,12 +92,14 @@ impl Run<'_> {
         let brokers: Vec<u32> = status.brokers.iter().map(|broker| broker.broker_id).collect();
         let schedule = Schedule::new(self.args, &brokers, self.seed)?;
 
-        let client = self.client.insert(session::connect(&self.global).await?);
+        let client = &self.client.insert(session::connect(&self.global).await?).clone();
         let topic = injector.configure_topic(workload::topic(&self.options));
         let replicas = client.admin().create_topic(topic).await?.replication_factor;
         let (recorder, clock) = (Recorder::default(), Stopwatch::start());
         let workload = Workload::start(client, self.options.clone(), &recorder).await?;
-        let experiment = Experiment { args: self.args, global: &self.global, workload: &workload };
+        let cold_reader = &ColdReader { client, topic: &self.options.topic, recorder: &recorder };
+        let experiment =
+            Experiment { args: self.args, global: &self.global, workload: &workload, cold_reader };
         let mut measurements = Vec::new();
         let stopped = match experiment.warm_up(&recorder).await {
             Ok(()) => self.run_schedule(&experiment, schedule, injector, &mut measurements).await.err(),

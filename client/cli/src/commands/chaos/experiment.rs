@@ -1,6 +1,13 @@
 //! Runs one experiment: injects a fault, holds it, heals it and waits for recovery, while the doctor watches the cluster.
 
-use super::{args::RunArgs, injector::Injector, measurement::Measurement, report, safety, schedule::Step};
+use super::{
+    args::RunArgs,
+    cold_reads::{ColdReader, Ranges},
+    injector::Injector,
+    measurement::Measurement,
+    report, safety,
+    schedule::Step,
+};
 use crate::{
     commands::{
         cluster::health,
@@ -11,7 +18,7 @@ use crate::{
 use cairn_checker::{history::Recorder, stopwatch::Stopwatch, workload::Workload};
 use cairn_client::ClusterStatus;
 use std::{convert::Infallible, time::Duration};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DOCTOR_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,6 +30,7 @@ pub(super) struct Experiment<'a> {
     pub(super) args: &'a RunArgs,
     pub(super) global: &'a GlobalArgs,
     pub(super) workload: &'a Workload,
+    pub(super) cold_reader: &'a ColdReader<'a>,
 }
 
 impl Experiment<'_> {
@@ -50,6 +58,12 @@ impl Experiment<'_> {
     ) -> Result<(), Failure> {
         let output = Output::new(self.global.output);
         injector.prepare(&step).await?;
+        let cold = match step.fault.of_store() {
+            Some(_) => Some(
+                self.limited("no records moved to the store", Box::pin(self.cold_reader.prepare())).await?,
+            ),
+            None => None,
+        };
         let known = warnings(self.global).await;
         let wait = self.args.recovery_timeout.0;
         let status = safety::wait_until_safe(self.global, self.args.allow_downtime, wait).await?;
@@ -66,7 +80,7 @@ impl Experiment<'_> {
         let before = self.workload.report();
         let (mut findings, clock) = (Vec::new(), Stopwatch::start());
         let recovery = tokio::select! {
-            recovery = experiment.disturb(injector, &step, &status) => recovery,
+            recovery = experiment.disturb(injector, &step, &status, cold) => recovery,
             never = watch_doctor(&global, &known, clock, &mut findings) => match never {},
         };
         if recovery.is_ok() {
@@ -91,9 +105,14 @@ impl Experiment<'_> {
         injector: &mut Injector,
         step: &Step,
         status: &ClusterStatus,
+        cold: Option<Ranges>,
     ) -> Result<Duration, Failure> {
         let clock = Stopwatch::start();
         let injected = injector.inject(step, status).await;
+        if let Some(ranges) = cold {
+            injected?;
+            return Box::pin(self.hold_store_fault(injector, step, &ranges)).await;
+        }
         if !injector.needs_healing(step) {
             injected?;
             return self.wait_for_recovery(injector, clock, step.hold).await;
@@ -105,6 +124,37 @@ impl Experiment<'_> {
         let clock = Stopwatch::start();
         injector.heal().await.and(held)?;
         self.wait_for_recovery(injector, clock, Duration::ZERO).await
+    }
+
+    /// Reads `ranges` from the faulty store. Recovery includes the rest of that read, and the delayed uploads.
+    async fn hold_store_fault(
+        &self,
+        injector: &mut Injector,
+        step: &Step,
+        ranges: &Ranges,
+    ) -> Result<Duration, Failure> {
+        let (mut read, held) = (Box::pin(self.cold_reader.read(ranges)), sleep(step.hold));
+        let (early, ()) = tokio::join!(timeout(step.hold, &mut read), held);
+        let clock = Stopwatch::start();
+        injector.heal().await?;
+        match early {
+            Ok(result) => result?,
+            Err(_elapsed) => self.limited("reads from the store did not resume", read).await?,
+        }
+        self.limited("uploads did not resume", Box::pin(self.cold_reader.wait_for_uploads())).await?;
+        self.wait_for_recovery(injector, clock, Duration::ZERO).await
+    }
+
+    /// Fails with `problem` if `work` takes longer than the recovery timeout.
+    async fn limited<T>(
+        &self,
+        problem: &str,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let limit = self.args.recovery_timeout.0;
+        timeout(limit, work)
+            .await
+            .map_err(|_elapsed| Failure::failed(format!("{problem} within {limit:?}")))?
     }
 
     async fn hold(&self, hold: Duration) -> Result<(), Failure> {

@@ -16,7 +16,7 @@ use crate::{
     },
     support::{failure::Failure, output::Output},
 };
-use cairn_checker::stopwatch::Stopwatch;
+use cairn_checker::{object_server::ObjectServer, stopwatch::Stopwatch};
 use cairn_client::NewTopic;
 use network::Network;
 use rustix::process::{Pid, Signal, kill_process};
@@ -33,6 +33,8 @@ const BASE_PORTS: Range<u16> = 12_000..28_000;
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(300);
 /// Makes the scrubber find corruption within a run, and not within a week.
 const SCRUB_FLAGS: &[&str] = &["--scrub-interval-ms", "1000"];
+/// Makes records reach the object store within seconds.
+const UPLOAD_FLAGS: &[&str] = &["--remote-upload-interval-ms", "1000"];
 /// The smallest size, so that a closed segment exists after a few seconds.
 const SEGMENT_BYTES: &str = "65536";
 const SEGMENT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,6 +48,8 @@ pub(super) struct LocalCluster {
     ports: Ports,
     output: Output,
     may_corrupt: bool,
+    /// Present if the run includes a fault of the store.
+    store: Option<ObjectServer>,
     /// The fault to heal.
     active: Option<Step>,
     /// The segment that the latest `corrupt` step chose. A repair replaces it with a file of another name.
@@ -62,14 +66,24 @@ impl LocalCluster {
         let ports = Ports::find_free_with_relays(rand::random_range(BASE_PORTS), BROKERS)?;
         let data = DataDirectory::create_new("cairn-chaos")?;
         let may_corrupt = args.fault.is_empty() || args.fault.contains(&Fault::Corrupt);
-        let flags = if may_corrupt { SCRUB_FLAGS } else { &[] };
+        let mut flags = if may_corrupt { SCRUB_FLAGS.to_vec() } else { Vec::new() };
+        let needs_store = args.fault.is_empty() || args.fault.iter().any(|fault| fault.of_store().is_some());
+        let store = needs_store.then(|| ObjectServer::start(data.path())).transpose();
+        let store =
+            store.map_err(|error| Failure::failed(format!("cannot start the object store: {error}")))?;
+        if let Some(store) = &store {
+            let credentials =
+                store.credentials().to_str().ok_or_else(|| Failure::failed("TMPDIR must be valid UTF-8"))?;
+            flags.extend(["--remote-store", store.url(), "--remote-store-credentials", credentials]);
+            flags.extend(UPLOAD_FLAGS);
+        }
         let (mut network, mut brokers) = (Network::new(ports, BROKERS), Vec::new());
         for number in 1..=BROKERS {
-            let start = || Broker::start(&program, &ports, number, data.path(), flags);
+            let start = || Broker::start(&program, &ports, number, data.path(), &flags);
             brokers.push(network.attach(number, || start().map(|mut broker| (broker.process_id(), broker)))?);
         }
         let cluster =
-            Self { brokers, network, ports, output, may_corrupt, active: None, segment: None, data };
+            Self { brokers, network, ports, output, may_corrupt, store, active: None, segment: None, data };
         let (addresses, path) = (cluster.addresses().join(","), cluster.data.path().display());
         output.print_note(&format!("starting brokers at {addresses}, with data and logs in {path}"));
         Ok(cluster)
@@ -84,7 +98,9 @@ impl LocalCluster {
     }
 
     pub(super) fn configure_topic(&self, topic: NewTopic) -> NewTopic {
-        if self.may_corrupt { topic.config("segment.bytes", SEGMENT_BYTES) } else { topic }
+        let is_tiered = self.store.is_some();
+        let topic = if is_tiered { topic.config("remote.storage.enable", "true") } else { topic };
+        if self.may_corrupt || is_tiered { topic.config("segment.bytes", SEGMENT_BYTES) } else { topic }
     }
 
     /// Chooses the segment for a `corrupt` step, and waits for one if necessary.
@@ -118,6 +134,14 @@ impl LocalCluster {
                 Ok(())
             }
             Fault::Corrupt => self.segment.as_deref().map_or(Ok(()), segment::corrupt),
+            Fault::StoreSlow
+            | Fault::StoreDown
+            | Fault::StoreFull
+            | Fault::StoreDenied
+            | Fault::StoreCorrupt => {
+                self.store.iter().for_each(|store| store.set_fault(step.fault.of_store()));
+                Ok(())
+            }
             Fault::Command => Err(Failure::usage("--local runs no commands")),
         }
     }
@@ -150,6 +174,7 @@ impl LocalCluster {
     pub(super) fn heal(&mut self) -> Result<(), Failure> {
         let Some(step) = self.active.take() else { return Ok(()) };
         self.network.restore();
+        self.store.iter().for_each(|store| store.set_fault(None));
         match step.fault {
             Fault::Pause => self.signal(&step, Signal::CONT),
             Fault::Kill | Fault::KillAll | Fault::Wipe => {

@@ -108,6 +108,9 @@ impl Report {
 
 /// Names the brokers of a step, such as `brokers 1 (controller), 3`.
 pub(super) fn target(step: &Step, controller: Option<u32>) -> String {
+    if step.fault.of_store().is_some() {
+        return "object store".into();
+    }
     let name = |id: &u32| if controller == Some(*id) { format!("{id} (controller)") } else { id.to_string() };
     let names: Vec<_> = step.brokers.iter().map(name).collect();
     format!("{} {}", if names.len() == 1 { "broker" } else { "brokers" }, names.join(", "))

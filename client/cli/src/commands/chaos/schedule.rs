@@ -76,6 +76,7 @@ impl Iterator for Schedule {
         self.position += 1;
         let brokers = match fault {
             Fault::KillAll => self.brokers.clone(),
+            _ if fault.of_store().is_some() => self.brokers.clone(),
             Fault::CutLink | Fault::SlowLink => {
                 let others: Vec<u32> =
                     self.brokers.iter().copied().filter(|other| *other != target).collect();
@@ -105,7 +106,10 @@ mod tests {
     #[test]
     fn local_run_injects_each_fault_once() {
         let names: Vec<_> = steps("--local", 1).unwrap().iter().map(|step| step.fault.name()).collect();
-        assert_eq!(names.join(" "), "kill kill-all pause cut-link isolate slow-link corrupt wipe");
+        assert_eq!(
+            names.join(" "),
+            "kill kill-all pause cut-link isolate slow-link corrupt wipe store-slow store-down store-full store-denied store-corrupt"
+        );
     }
 
     #[test]
