@@ -143,7 +143,24 @@ def cluster_rows() -> Rows:
             graph("Resident memory", "bytes", {broker: "process_resident_memory_bytes"}),
             graph("Open files, of the limit", "percentunit", {broker: "process_open_fds / process_max_fds"}),
         ],
+        "Tiered storage": tier_panels(),
     }
+
+
+def tier_panels() -> list[stat.Panel | timeseries.Panel]:
+    broker = "{{instance}}"
+    transfers = {name: f"sum(rate(cairn_tier_{name}_bytes_total[$__rate_interval]))" for name in ("uploaded", "downloaded")}
+    return [
+        graph("Brokers, by the store's condition", "short", {"{{condition}}": "sum by (condition) (cairn_tier_store_condition)"}),
+        graph("Upload lag", "s", {broker: "cairn_tier_upload_lag_seconds", "metadata": "max(cairn_tier_backup_lag_seconds)"}),
+        graph("Records not uploaded yet", "short", {broker: "cairn_tier_pending_records"}),
+        graph("Store traffic", "Bps", transfers),
+        graph("Store latency, p99", "s", {"{{operation}}": p99("cairn_tier_request_duration_seconds", "operation")}),
+        graph("Store errors", "reqps", {"{{error}}": rate("cairn_tier_request_errors_total", "error")}),
+        graph("Size in the store", "bytes", {"records": "sum(cairn_tier_stored_bytes)"}),
+        graph("Read cache in use", "percentunit", {broker: "cairn_tier_cache_bytes / cairn_tier_cache_limit_bytes"}),
+        graph("Read cache lookups", "ops", {"{{result}}": rate("cairn_tier_cache_lookups_total", "result")}),
+    ]
 
 
 def topic_rows() -> Rows:

@@ -325,3 +325,47 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnCertificateExpiring", path="b"}', value: 1}
           - {labels: '{alertname="CairnCertificateExpiryImminent", path="c"}', value: 1}
+
+  - name: each fault of a store raises one alert, and a short outage raises none
+    interval: 1m
+    input_series:
+      - {series: 'cairn_tier_store_condition{cairn_cluster="a", instance="b1", condition="down"}', values: 1x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="a", instance="b2", condition="down"}', values: 1x30}
+      - {series: 'cairn_tier_upload_lag_seconds{cairn_cluster="a", instance="b1"}', values: 0+60x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="b", instance="b1", condition="full"}', values: 1x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="c", instance="b1", condition="denied"}', values: 1x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="d", instance="b1", condition="slow"}', values: 1x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="e", instance="b1", condition="wrong-store"}', values: 1x30}
+      - {series: 'cairn_tier_corrupt_reads_total{cairn_cluster="f", instance="b1"}', values: 0x10 1x20}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="g", instance="b1", condition="down"}', values: _x21 1x3 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="CairnTierStoreFailing", cairn_cluster="a", condition="down"}', value: 1}
+          - {labels: '{alertname="CairnTierStoreFailing", cairn_cluster="b", condition="full"}', value: 1}
+          - {labels: '{alertname="CairnTierStoreFailing", cairn_cluster="c", condition="denied"}', value: 1}
+          - {labels: '{alertname="CairnTierSlow", cairn_cluster="d"}', value: 1}
+          - {labels: '{alertname="CairnTierWrongStore", cairn_cluster="e", instance="b1", condition="wrong-store"}', value: 1}
+          - {labels: '{alertname="CairnTierCorrupt", cairn_cluster="f"}', value: 1}
+
+  - name: late uploads, a late backup and a forgotten adoption
+    interval: 1m
+    input_series:
+      - {series: 'cairn_tier_upload_lag_seconds{cairn_cluster="a", instance="b1"}', values: 0+60x70}
+      - {series: 'cairn_tier_upload_lag_seconds{cairn_cluster="b", instance="b1"}', values: 0x70}
+      - {series: 'cairn_tier_backup_lag_seconds{cairn_cluster="b", instance="b1"}', values: 0+60x70}
+      - {series: 'cairn_tier_adoption_pending{cairn_cluster="c", instance="b1"}', values: 1x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="CairnTierStalled", cairn_cluster="a"}', value: 1}
+          - {labels: '{alertname="CairnTierStalled", cairn_cluster="b"}', value: 1}
+          - {labels: '{alertname="CairnTierNotAdopted", cairn_cluster="c"}', value: 1}

@@ -230,6 +230,64 @@ groups:
           summary: "A sync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} on average"
           runbook: docs/operate/runbook.md#disk-slow
 
+  - name: cairn-tiering
+    rules:
+      - alert: CairnTierStoreFailing
+        expr: count by (cairn_cluster, condition) (cairn_tier_store_condition{condition=~"down|full|denied"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The remote store of cluster {{ $labels.cairn_cluster }} has the condition {{ $labels.condition }}"
+          runbook: docs/operate/runbook.md#tier-stalled
+
+      # The delay allows for the rolling restart that adds a store.
+      - alert: CairnTierWrongStore
+        expr: cairn_tier_store_condition{condition=~"wrong-store|no-store"}
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} does not use the remote store of its cluster"
+          runbook: docs/operate/runbook.md#tier-wrong-store
+
+      - alert: CairnTierCorrupt
+        expr: sum by (cairn_cluster) (increase(cairn_tier_corrupt_reads_total[30m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Objects in the remote store of cluster {{ $labels.cairn_cluster }} are corrupt or missing"
+          runbook: docs/operate/runbook.md#tier-corrupt
+
+      - alert: CairnTierSlow
+        expr: count by (cairn_cluster) (count_over_time(cairn_tier_store_condition{condition="slow"}[3m]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The remote store of cluster {{ $labels.cairn_cluster }} is slow"
+          runbook: docs/operate/runbook.md#tier-slow
+
+      - alert: CairnTierStalled
+        expr: |
+          max by (cairn_cluster) (cairn_tier_upload_lag_seconds > 900 or cairn_tier_backup_lag_seconds > 900)
+          unless on (cairn_cluster) ALERTS{alertname=~"CairnTierStoreFailing|CairnTierWrongStore", alertstate="firing"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads of cluster {{ $labels.cairn_cluster }} are {{ $value | humanizeDuration }} late"
+          runbook: docs/operate/runbook.md#tier-stalled
+
+      - alert: CairnTierNotAdopted
+        expr: max by (cairn_cluster) (cairn_tier_adoption_pending) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.cairn_cluster }} has not adopted its objects in the remote store"
+          runbook: docs/operate/runbook.md#tier-not-adopted
+
   - name: cairn-groups
     rules:
       # A group that has had no member for a day counts as unused.
