@@ -76,6 +76,7 @@ methods!({
     REPORT "v1.Diagnostics/Report" v1::BrokerReportRequest => v1::BrokerReport;
     GET_AVAILABILITY "v1.ObservedHealth/GetAvailability" v1::AvailabilityRequest => v1::Availability;
     GET_HEALTH "v1.ObservedHealth/GetHealth" v1::HealthReportRequest => v1::HealthReport;
+    GET_TIER_REPORT "v1.Tiering/GetTierReport" v1::TierReportRequest => v1::TierReport;
     READ_CLOCK "v1.Diagnostics/ReadClock" v1::ReadClockRequest => v1::ReadClockResponse;
     GET_HISTORY "internal.v1.Activity/GetHistory" internal::HistoryRequest => internal::History;
     GET_LAG "internal.v1.Activity/GetLag" internal::GroupLagRequest => internal::GroupLags;

@@ -28,6 +28,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("groups", "Groups"),
             ("transactions", "Transactions"),
             ("mirrors", "Mirrors"),
+            ("tiering", "Tiered storage"),
         ],
     ),
     ("Access", &[("users", "Users"), ("acls", "ACLs"), ("quotas", "Quotas")]),

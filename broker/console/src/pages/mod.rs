@@ -20,6 +20,7 @@ mod reassignments;
 mod record;
 mod records;
 mod settings;
+mod tiering;
 mod topic;
 mod topics;
 mod transactions;
@@ -70,6 +71,7 @@ pub(crate) fn router() -> Router {
         // A group's name may be `..`, which a browser would remove from a path.
         .route("/console/group", get(group::page))
         .route("/console/mirrors", get(mirrors::page))
+        .route("/console/tiering", get(tiering::page))
         .route("/console/transactions", get(transactions::page))
         .route("/console/reassignments", get(reassignments::page))
         .route("/console/users", get(access::users))

@@ -28,6 +28,7 @@ mod server;
 mod service_macro;
 mod silence;
 mod streams;
+mod tiering;
 mod topic_defaults;
 mod transactions;
 mod waiting;
@@ -133,6 +134,7 @@ impl ClientServices {
             .add_service(
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(tiering::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
@@ -205,6 +207,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         TelemetryServer::<Services>::NAME,
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
+        cairn_proto::v1::tiering_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

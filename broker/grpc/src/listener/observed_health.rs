@@ -85,6 +85,8 @@ impl HealthService {
             clients: report.clients.into_iter().map(client_problem).collect(),
             groups: groups.collect(),
             foreign_voters,
+            store: Some(report.store),
+            local_retention: report.local_retention,
         }))
     }
 

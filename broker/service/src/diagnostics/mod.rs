@@ -21,7 +21,7 @@ use super::{AdmissionError, Broker, BrokerSetting, Context, GroupStats, Partitio
 use crate::{
     Access, Availability,
     security::{ClientProblem, Occurrences},
-    status::availability::REJECTION_WINDOW,
+    status::{availability::REJECTION_WINDOW, tiering::local_retention},
 };
 use cairn_access::Operation;
 use cairn_base::{
@@ -29,13 +29,19 @@ use cairn_base::{
     ids::{TopicId, TopicPartition},
 };
 use cairn_metadata::ClusterState;
+use cairn_proto::v1::{LocalRetention, StoreReport};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{ReplicasStatus, Traffic};
 use groups::{GroupObservation, GroupTracker};
 use history::{Gauges, History};
 use lag_history::LagHistory;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::task::spawn_blocking;
 use traffic::TrafficWindow;
 
@@ -103,6 +109,9 @@ pub struct HealthReport {
     pub missing_directories: Vec<PathBuf>,
     pub clients: Vec<(String, ClientProblem, Occurrences)>,
     pub groups: Vec<(String, Presence)>,
+    pub store: StoreReport,
+    /// By the name of each tiered topic.
+    pub local_retention: HashMap<String, LocalRetention>,
 }
 
 impl Monitor {
@@ -198,6 +207,8 @@ impl Monitor {
             clients.retain(|(_, problem, _)| !matches!(problem, ClientProblem::Throttled { .. }));
         }
         Ok(HealthReport {
+            store: self.broker.store_report(context, &image),
+            local_retention: local_retention(&image),
             image,
             availability: availability?,
             missing_directories: missing.and_then(Result::ok).unwrap_or_default(),

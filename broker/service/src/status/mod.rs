@@ -12,6 +12,7 @@ pub(super) mod readiness;
 mod safe_to_stop;
 pub(super) mod scrape;
 pub(super) mod summary;
+pub(super) mod tiering;
 pub(super) mod waiting;
 pub(super) mod watch;
 

@@ -3,7 +3,7 @@
 
 use super::{
     ApiTotals, BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, Scrape,
-    Snapshot, TopicValues, TransactionValues,
+    Snapshot, TierValues, TopicValues, TransactionValues,
     writer::{
         Counter, Gauge,
         Label::{Number, Text},
@@ -21,6 +21,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     requests(out, metrics, &snapshot.requests)?;
     traffic(out, metrics, snapshot)?;
     storage(out, snapshot)?;
+    tier(out, &snapshot.tier)?;
     topics(out, &snapshot.topics.kept)?;
     groups(out, &snapshot.groups.kept, &snapshot.lags.kept)?;
     transactions(out, &snapshot.transactions)?;
@@ -143,6 +144,30 @@ fn storage(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
     out.single("cairn_compaction_written_bytes_total", "Bytes written by compaction", Counter(scrape.compaction_written_bytes))?;
     out.single("cairn_compaction_freed_bytes_total", "Bytes freed by compaction", Counter(scrape.compaction_freed_bytes))?;
     out.single("cairn_compaction_segments_left_alone_total", "Segments that compaction skipped because they are corrupt", Counter(scrape.compaction_segments_skipped))
+}
+
+#[rustfmt::skip]
+fn tier(out: &mut Writer<'_>, tier: &TierValues) -> fmt::Result {
+    out.section("Tiered storage", "These have samples only with a [remote store](../operate/tiering.md). Only a partition's leader counts it.")?;
+    let used = tier.condition.map(|_| tier);
+    let condition = tier.condition.map(|condition| ([Text(condition)], flag(true)));
+    out.family("cairn_tier_store_condition", "Always 1. The label is ok, unchecked, slow, down, full, denied, corrupt, wrong-store or no-store", ["condition"], condition)?;
+    out.optional("cairn_tier_adoption_pending", "1 while a restored or recovered cluster has not adopted its objects", used.map(|tier| flag(tier.needs_adoption)))?;
+    out.optional("cairn_tier_upload_lag_seconds", "How long the oldest unfinished upload has been due", used.map(|tier| Gauge(tier.upload_lag.as_secs_f64())))?;
+    out.optional("cairn_tier_backup_lag_seconds", "How long attempts to back up changed metadata have failed. Only the controller reports it", tier.backup_lag.map(|lag| Gauge(lag.as_secs_f64())))?;
+    out.optional("cairn_tier_pending_records", "Committed records of tiered and backed-up topics that are not in the store yet", used.map(|tier| Gauge(tier.pending_records)))?;
+    out.optional("cairn_tier_stored_bytes", "Bytes of records in the store", used.map(|tier| Gauge(tier.stored_bytes)))?;
+    let durations = tier.durations.iter().map(|(operation, durations)| ([Text(operation)], *durations));
+    out.family("cairn_tier_request_duration_seconds", "Time of a request to the store, by operation: put, get, list or delete", ["operation"], durations)?;
+    let errors = tier.errors.iter().map(|(error, count)| ([Text(error)], Counter(*count)));
+    out.family("cairn_tier_request_errors_total", "Failed requests to the store: not_found, denied, full, timeout, corrupt or unavailable", ["error"], errors)?;
+    out.optional("cairn_tier_uploaded_bytes_total", "Bytes written to the store", used.map(|tier| Counter(tier.uploaded_bytes)))?;
+    out.optional("cairn_tier_downloaded_bytes_total", "Bytes read from the store", used.map(|tier| Counter(tier.downloaded_bytes)))?;
+    out.optional("cairn_tier_corrupt_reads_total", "Reads that found an object missing or corrupt", used.map(|tier| Counter(tier.corrupt_reads)))?;
+    out.optional("cairn_tier_cache_bytes", "Memory that the cache of remote reads uses", used.map(|tier| Gauge(tier.cache_bytes)))?;
+    out.optional("cairn_tier_cache_limit_bytes", "The value of remote-cache-bytes", used.map(|tier| Gauge(tier.cache_bytes_max)))?;
+    let lookups = used.into_iter().flat_map(|tier| [("hit", tier.cache_hits), ("miss", tier.cache_misses)]);
+    out.family("cairn_tier_cache_lookups_total", "Lookups in that cache, by result: hit or miss", ["result"], lookups.map(|(result, count)| ([Text(result)], Counter(count))))
 }
 
 #[rustfmt::skip]

@@ -1,7 +1,7 @@
 //! The values that the broker reads from its components at scrape time.
 
 use super::{ApiTotals, ProcessUsage};
-use cairn_base::ids::BrokerId;
+use cairn_base::{histogram::Distribution, ids::BrokerId};
 use cairn_replication::{FollowerLag, SyncStats, Traffic};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -67,6 +67,28 @@ pub struct PartitionScrape {
     pub size_bytes: u64,
 }
 
+/// One broker's use of the remote store. The catalog describes the values.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct TierValues {
+    /// `None` if neither the broker nor its cluster has a store. The scrape then has no sample of these metrics.
+    pub condition: Option<&'static str>,
+    pub needs_adoption: bool,
+    pub upload_lag: Duration,
+    pub backup_lag: Option<Duration>,
+    pub stored_bytes: u64,
+    pub pending_records: u64,
+    pub durations: Vec<(&'static str, Distribution)>,
+    pub errors: Vec<(&'static str, u64)>,
+    pub uploaded_bytes: u64,
+    pub downloaded_bytes: u64,
+    pub corrupt_reads: u64,
+    pub cache_bytes: u64,
+    pub cache_bytes_max: u64,
+    pub cache_hits: u64,
+    pub cache_misses: u64,
+}
+
 /// The transactions that a broker coordinates, and those that are open in the partitions that it leads.
 #[derive(Debug, Default)]
 #[doc(hidden)]
@@ -90,6 +112,7 @@ pub struct Snapshot {
     pub is_controller: bool,
     pub leader_partitions: usize,
     pub transactions: TransactionValues,
+    pub tier: TierValues,
     pub changes: PartitionChanges,
     pub followers: BTreeMap<BrokerId, FollowerLag>,
     pub produced_records: u64,

@@ -1,0 +1,96 @@
+//! The condition of the remote store, and what a restore would lose of each topic.
+
+use super::{
+    View,
+    format::{UNKNOWN, broker_link, known, list, number, topic_link},
+    layout::{Tone, badge, figures, heading},
+    listing::{
+        Column::{Number, Text},
+        Listing, table,
+    },
+};
+use crate::{
+    caller::{Caller, Gathered, off_thread},
+    methods::GET_TIER_REPORT,
+    problem::Result,
+};
+use cairn_proto::{
+    tiering::{TierBroker, TierStatus, TierTopic},
+    v1::{PendingAdoption, StoreCondition, TierReportRequest},
+};
+use cairn_values::format::{bytes, duration};
+use maud::{Markup, html};
+
+pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
+    let Gathered { responses, missing } = caller.call_all(GET_TIER_REPORT, TierReportRequest {}).await?;
+    let status = off_thread(move || TierStatus::merge(responses, Default::default())).await?;
+    let summary = summary(&status);
+    let page = listing.query.page(status.topics, |topic| topic.name.clone())?.missing(missing);
+    let columns =
+        [Text("Topic"), Text("Mode"), Number("In the store"), Number("Offsets that a restore would lose")];
+    let body = html! {
+        (heading("Tiered storage", "A restore recovers only what the brokers have uploaded to the remote store.", html! {}))
+        div #store data-live { (summary) }
+        (listing.search("topics", html! {}))
+        (listing.card("topics", "There is no topic that you may see.", &page, &columns, topic_row))
+    };
+    Ok(View::new("Tiered storage", body))
+}
+
+fn summary(status: &TierStatus) -> Markup {
+    let stored = status.topics.iter().map(TierTopic::remote_bytes).fold(0, u64::saturating_add);
+    let columns = [Text("Broker"), Text("Condition"), Text("Store"), Number("Upload lag")];
+    let rows = html! { @for broker in &status.brokers { tr { (broker_row(broker)) } } };
+    html! {
+        @if status.pending_adoption != PendingAdoption::None {
+            p.notice.warning {
+                "This cluster was " (status.pending_adoption.name()) ". Unless it is a test copy, run " code { "cairn tier adopt" } "."
+            }
+        }
+        @if !status.unknown_prefixes.is_empty() {
+            p.notice.warning { "These prefixes belong to no known topic, and are never deleted: " (list(&status.unknown_prefixes)) }
+        }
+        @if status.has_store() {
+            (figures(&[
+                ("In the store", bytes(stored), Tone::Neutral),
+                ("Offsets that a restore would lose", loss(status.lost_offsets(), status.is_complete()), Tone::Neutral),
+                ("Age of the metadata backup", known(status.backup_age_ms, duration), Tone::Neutral),
+            ]))
+            section.card { (table("brokers", &columns, rows)) }
+        } @else if !status.brokers.is_empty() {
+            p.card.state { "There is no remote store. Start the brokers with " code { "--remote-store" } " to use one." }
+        }
+    }
+}
+
+fn broker_row(broker: &TierBroker) -> Markup {
+    let tone = match broker.condition {
+        StoreCondition::Ok => Tone::Good,
+        StoreCondition::Unchecked => Tone::Neutral,
+        StoreCondition::Slow | StoreCondition::Full => Tone::Warning,
+        _ => Tone::Critical,
+    };
+    html! {
+        td { (broker_link(broker.broker_id, broker.broker_id)) }
+        td { (badge(tone, broker.condition.name())) }
+        td.wide { (broker.store) @if !broker.error.is_empty() { p.muted { (broker.error) } } }
+        td.number { (duration(broker.upload_lag_ms)) }
+    }
+}
+
+fn topic_row(topic: &TierTopic) -> Markup {
+    html! {
+        td.wide { (topic_link(&topic.name)) }
+        td { (badge(Tone::Neutral, topic.mode.name())) }
+        td.number { (bytes(topic.remote_bytes())) }
+        td.number { (loss(topic.lost_offsets(), topic.is_complete())) }
+    }
+}
+
+fn loss(offsets: u64, is_complete: bool) -> String {
+    match (offsets, is_complete) {
+        (_, true) => number(offsets),
+        (0, false) => UNKNOWN.into(),
+        (_, false) => format!("at least {}", number(offsets)),
+    }
+}

@@ -1,0 +1,210 @@
+//! Reports this broker's use of the remote store, for `cairn tier status`, the doctor and the metrics. Never contacts the store.
+
+use super::milliseconds;
+use crate::{Access, AdmissionError, Broker, Context};
+use cairn_access::Operation;
+use cairn_base::ids::TopicPartition;
+use cairn_metadata::{ClusterState, PartitionRecord, TierKind, Topic};
+use cairn_objects::ErrorKind;
+use cairn_proto::v1::{self, PendingAdoption, StoreCondition, TierMode};
+use cairn_replication::OffsetQuery;
+use cairn_telemetry::metrics::TierValues;
+use cairn_tier::{MarkerState, PendingUpload, TierStatus, health::Fault, restore::BackupStatus};
+use std::{collections::HashMap, ops::Bound, time::Duration};
+
+/// An upload is stalled this long after it became due, or `FAILING_MAX` after that if its last attempt failed.
+const LATE_MAX: Duration = Duration::from_secs(300);
+const FAILING_MAX: Duration = Duration::from_secs(30);
+
+impl Broker {
+    /// Reports the store and the topics that the caller may describe. Visits every partition, and may block.
+    #[doc(hidden)]
+    pub fn tier_report(&self, context: &Context) -> Result<v1::TierReport, AdmissionError> {
+        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        let (view, backup) = (self.view(context)?, self.backup_status());
+        let image = &*view.image;
+        // The other internal topics hold nothing that a restored cluster needs.
+        let counts = |topic: &Topic| !topic.internal || image.tier_kind(topic).is_some();
+        let visible = view.visible_topics(Bound::Unbounded).filter(|topic| counts(topic));
+        let topics: Vec<_> = visible.map(|topic| self.topic_report(image, topic, backup.as_ref())).collect();
+        let age = |written_ms| u64::try_from(self.clock().wall_ms().saturating_sub(written_ms)).unwrap_or(0);
+        let backup = backup.map(|backup| v1::MetadataBackupReport {
+            age_ms: backup.written_ms.map(age),
+            is_current: backup.written_ms.is_some() && backup.behind_since.is_none(),
+        });
+        Ok(v1::TierReport {
+            cluster_id: view.cluster_id(),
+            metadata_index: image.index.get(),
+            store: Some(v1::StoreReport { backup, ..self.store_report(context, image) }),
+            hidden_topics: count(image.topics.values().filter(|topic| counts(topic)).count() - topics.len()),
+            topics,
+        })
+    }
+
+    /// Reports the store, without the backup, to a caller that has been allowed to describe the cluster.
+    pub(crate) fn store_report(&self, context: &Context, image: &ClusterState) -> v1::StoreReport {
+        let mut report = self.full_store_report(image);
+        if !self
+            .security()
+            .permissions(&context.principal)
+            .allows(Access::cluster(Operation::DescribeConfigs))
+        {
+            report.url.clear();
+        }
+        report
+    }
+
+    fn full_store_report(&self, image: &ClusterState) -> v1::StoreReport {
+        let adoption = match image.tiering.needs_adoption() {
+            true if image.tiering.is_recovered => PendingAdoption::Recovered,
+            true => PendingAdoption::Restored,
+            false => PendingAdoption::None,
+        };
+        let is_needed = image.tiering.store.is_some()
+            && image.topics.values().any(|topic| !topic.internal && image.tier_kind(topic).is_some());
+        let report = v1::StoreReport { is_needed, adoption: adoption.into(), ..Default::default() };
+        let Some(tier) = self.tier() else {
+            let detail = if is_needed { "remote-store is not set".into() } else { String::new() };
+            return v1::StoreReport { condition: StoreCondition::NoStore.into(), detail, ..report };
+        };
+        let (status, health) = (tier.status(), tier.health().snapshot());
+        let (condition, detail) = condition(&status, health.fault);
+        let waiting = || status.resets.iter().chain(&status.pending);
+        let is_stalled = |upload: &&PendingUpload| match &upload.error {
+            Some(_) => condition != StoreCondition::Ok || upload.due_for >= FAILING_MAX,
+            None => upload.due_for >= LATE_MAX,
+        };
+        v1::StoreReport {
+            condition: condition.into(),
+            detail,
+            corrupt_objects: health.corrupt_objects,
+            upload_lag_ms: waiting().map(|upload| upload.due_for).max().map_or(0, milliseconds),
+            stalled_partitions: count(waiting().filter(is_stalled).count()),
+            upload_error: waiting().find_map(|upload| upload.error.clone()).unwrap_or_default(),
+            url: status.url,
+            unknown_prefixes: status.unknown_prefixes,
+            ..report
+        }
+    }
+
+    /// Returns `None` unless this broker is the controller and has a store. Visits every partition.
+    fn backup_status(&self) -> Option<BackupStatus> {
+        self.tier().filter(|tier| tier.context().host.is_controller()).map(|tier| tier.backup_status())
+    }
+
+    fn topic_report(
+        &self,
+        image: &ClusterState,
+        topic: &Topic,
+        backup: Option<&BackupStatus>,
+    ) -> v1::TierTopicReport {
+        let mode = match image.tier_policy(topic) {
+            None => TierMode::Local,
+            Some(policy) if !policy.uploads && image.tiering.store.is_some() => TierMode::Paused,
+            Some(policy) if policy.kind == TierKind::Backup => TierMode::Backup,
+            Some(_) => TierMode::Tiered,
+        };
+        let reported = topic
+            .numbered()
+            .filter(|(_, record)| record.leader.is_none() || record.replicas.contains(self.id()));
+        let partitions = reported.map(|(partition, record)| {
+            self.partition_report(image, TopicPartition { topic: topic.id, partition }, record)
+        });
+        v1::TierTopicReport {
+            name: topic.name.clone(),
+            mode: mode.into(),
+            partition_count: count(topic.partitions.len()),
+            backed_up_partitions: backup
+                .filter(|backup| backup.written_ms.is_some())
+                .map(|backup| backup.partitions.get(&topic.id).copied().map_or(0, count)),
+            partitions: partitions.collect(),
+        }
+    }
+
+    fn partition_report(
+        &self,
+        image: &ClusterState,
+        id: TopicPartition,
+        record: &PartitionRecord,
+    ) -> v1::TierPartitionReport {
+        let pointer = image.tier_pointer(id);
+        // This fails on a follower, and on a new leader whose high watermark may still be too low.
+        let latest = self.replicas().list_offset(id, OffsetQuery::Latest, Some(record.leader_epoch));
+        let log = latest.ok().and_then(|_| self.replicas().describe(id)).filter(|log| log.leading);
+        v1::TierPartitionReport {
+            partition: id.partition.get(),
+            leader_epoch: record.leader_epoch.get().into(),
+            remote_end: pointer.map(|pointer| pointer.end.get()),
+            remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
+            log: log.map(|log| v1::TierLogReport {
+                start: log.log_start.get(),
+                local_start: log.local_start.get(),
+                high_watermark: log.high_watermark.get(),
+            }),
+        }
+    }
+
+    /// Reads the values of a scrape. May block.
+    pub(super) fn tier_values(&self, image: &ClusterState) -> TierValues {
+        let report = self.full_store_report(image);
+        let mut values = TierValues {
+            condition: (report.is_needed || self.tier().is_some()).then(|| report.condition().name()),
+            needs_adoption: image.tiering.needs_adoption(),
+            upload_lag: Duration::from_millis(report.upload_lag_ms),
+            ..TierValues::default()
+        };
+        let Some(tier) = self.tier() else { return values };
+        for id in self.replicas().uploaded_partitions() {
+            let (Some(log), pointer) = (self.replicas().describe(id), image.tier_pointer(id)) else {
+                continue;
+            };
+            let uploaded = pointer.map_or(log.log_start, |pointer| pointer.end.max(log.log_start));
+            values.pending_records += u64::try_from(log.high_watermark.get() - uploaded.get()).unwrap_or(0);
+            values.stored_bytes += pointer.map_or(0, |pointer| pointer.bytes);
+        }
+        let (health, cache, now) = (tier.health().snapshot(), tier.reader().stats(), self.clock().now());
+        let errors =
+            ErrorKind::ALL.map(|kind| (kind.as_str(), health.totals.errors.get(&kind).copied().unwrap_or(0)));
+        TierValues {
+            backup_lag: self.backup_status().map(|backup| now.since(backup.behind_since.unwrap_or(now))),
+            durations: health.durations.iter().map(|(operation, times)| (operation.name(), *times)).collect(),
+            errors: errors.into(),
+            uploaded_bytes: health.totals.uploaded_bytes,
+            downloaded_bytes: health.totals.downloaded_bytes,
+            corrupt_reads: health.totals.corrupt_reads,
+            cache_bytes: cache.cache_bytes,
+            cache_bytes_max: cache.cache_bytes_max,
+            cache_hits: cache.hits,
+            cache_misses: cache.misses,
+            ..values
+        }
+    }
+}
+
+/// The local retention of each topic whose replicas delete uploaded records.
+pub(crate) fn local_retention(image: &ClusterState) -> HashMap<String, v1::LocalRetention> {
+    let limits = image.topics.values().filter_map(|topic| {
+        let policy = image.tier_policy(topic).filter(|policy| policy.deletes_locally)?;
+        let ms = policy.local_retention_ms.and_then(|ms| ms.try_into().ok());
+        Some((topic.name.clone(), v1::LocalRetention { ms, bytes: policy.local_retention_bytes }))
+    });
+    limits.collect()
+}
+
+fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondition, String) {
+    let marker_error = || status.marker_error.clone().unwrap_or_default();
+    match (fault, status.marker) {
+        (Some((Fault::Down, detail)), _) => (StoreCondition::Down, detail),
+        (Some((Fault::Denied, detail)), _) => (StoreCondition::Denied, detail),
+        (_, MarkerState::Mismatch) => (StoreCondition::WrongStore, marker_error()),
+        (Some((Fault::Full, detail)), _) => (StoreCondition::Full, detail),
+        (Some((Fault::Corrupt, detail)), _) => (StoreCondition::Corrupt, detail),
+        (Some((Fault::Slow, detail)), _) => (StoreCondition::Slow, detail),
+        (None, MarkerState::Unchecked) => (StoreCondition::Unchecked, marker_error()),
+        (None, MarkerState::Matches) => (StoreCondition::Ok, String::new()),
+    }
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
