@@ -1,7 +1,7 @@
 //! The flags of `cairn-broker`. They are generated from the key table, so every key has a flag.
 
 use super::{exit_code, health_check::Probe};
-use crate::config::{KEYS, Key, Kind, LISTENERS_KEY, Unit, sections};
+use crate::config::{KEYS, Key, Kind, LISTENERS_KEY, REMOTE_STORE_KEY, Unit, sections};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource};
 use std::ffi::OsString;
 
@@ -115,6 +115,7 @@ fn argument(key: &'static Key) -> Arg {
                 Unit::Milliseconds => "DURATION",
             },
             Kind::Voters => "VOTERS",
+            Kind::Text if key.name == REMOTE_STORE_KEY => "URL",
             Kind::Text if key.name.ends_with("-dirs") => "DIRS",
             Kind::Text | Kind::Name | Kind::OneOf(_) => "TEXT",
         })

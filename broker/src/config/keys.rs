@@ -62,6 +62,9 @@ macro_rules! settings {
     };
 }
 
+/// The key whose value is the URL of the remote store.
+pub(crate) const REMOTE_STORE_KEY: &str = "remote-store";
+
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -117,6 +120,13 @@ settings! {
     partitions_max: u32 = "partitions-max", Kind::Number(1, 10_000_000), "200000", "Maximum number of partitions in all topics together";
 
     auto_create_topics: bool = "auto-create-topics", Kind::Switch, "true", "Create a topic when a Kafka client requests one that does not exist";
+
+    remote_store: String = "remote-store", Kind::Text, "", "Store for tiered topics and backups, such as s3://BUCKET/PREFIX?region=eu-west-1 or file:///mnt/cairn; give all brokers the same one";
+    remote_store_credentials: PathBuf = "remote-store-credentials", Kind::Path, "", "File of NAME=value lines with the provider's variables, or a Google service account's key; it is read again every 10 s. If empty, the environment has the variables";
+    remote_store_ca: PathBuf = "remote-store-ca", Kind::Path, "", "PEM certificates of the authorities to trust for remote-store, instead of the system's";
+    remote_cache_bytes: usize = "remote-cache-bytes", Kind::Number(MIB, 64 * GIB), "134217728", "Memory for reads from remote-store. The default is at most an eighth of the memory";
+    remote_upload_interval_ms: u64 = "remote-upload-interval-ms", Kind::Number(10, 604_800_000), "3600000", "The longest that a record of a tiered topic waits for its upload, and so about the most that a restore loses";
+    remote_upload_bytes_per_second: u64 = "remote-upload-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Rate limit on this broker's uploads; 0: no limit";
 
     offsets_topic_partitions: u32 = "offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic for consumer groups; fixed once the topic exists";
     offsets_retention_ms: u64 = "offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group with no members and no commits for this long is deleted, with its offsets";
@@ -198,6 +208,7 @@ const SECTIONS: &[Section] = &[
     Section { title: "Cluster", is_tuning: false, first_key: "quorum" },
     Section { title: "Process and logging", is_tuning: false, first_key: "stop-with-stdin" },
     Section { title: "Topics", is_tuning: false, first_key: "default-partitions" },
+    Section { title: "Tiered storage", is_tuning: false, first_key: "remote-store" },
     Section { title: "Tuning: consumer groups", is_tuning: true, first_key: "offsets-topic-partitions" },
     Section { title: "Tuning: connections and requests", is_tuning: true, first_key: "connections-max" },
     Section { title: "Tuning: failover and replication", is_tuning: true, first_key: "election-timeout-ms" },

@@ -54,6 +54,7 @@ impl Machine {
             "request-memory-bytes-max" | "journal-queue-bytes-max" => buffer(16, 32),
             "connection-memory-bytes-max" => (self.memory_bytes / 2 / MIB).clamp(16, 65_536) * MIB,
             "compaction-memory-bytes" => buffer(8, 64),
+            "remote-cache-bytes" => (self.memory_bytes / 8 / MIB).clamp(8, 128) * MIB,
             // Each may have a memory map, and Linux allows 65,530 by default.
             "segment-open-max" => self.open_files.saturating_sub(OTHER_OPEN_FILES).clamp(400, 20_000),
             "cache-bypass" if self.memory_bytes < CACHE_BYPASS_MEMORY_MIN => return "off".into(),

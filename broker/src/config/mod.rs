@@ -18,13 +18,14 @@ pub use keys::{Config, KEYS, Key, Kind};
 pub use types::{CacheBypass, Listen, LogFormat};
 pub use values::Value;
 pub(crate) use {
-    keys::sections,
+    keys::{REMOTE_STORE_KEY, sections},
     listeners::{ClientListener, KEY as LISTENERS_KEY},
     machine::Machine,
     sources::environment_warnings,
     values::Unit,
 };
 
+use cairn_objects::Location;
 use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 
 /// The inputs of a configuration.
@@ -119,7 +120,17 @@ const OTHER_FILES: usize = 1_200;
 impl Config {
     /// Maximum number of open files other than client connections.
     pub fn other_files_max(&self) -> usize {
-        self.segment_open_max + OTHER_FILES
+        self.segment_open_max + OTHER_FILES + self.remote_store_files()
+    }
+
+    /// The files and sockets that the remote store may keep open.
+    pub(crate) fn remote_store_files(&self) -> usize {
+        if self.remote_store.is_empty() { 0 } else { cairn_objects::OPEN_FILES_MAX }
+    }
+
+    /// The remote store, if one is configured.
+    pub(crate) fn remote_location(&self) -> Result<Option<Location>, String> {
+        (!self.remote_store.is_empty()).then(|| self.remote_store.parse()).transpose()
     }
 
     /// The data directories after the first.
@@ -144,7 +155,7 @@ impl Config {
     }
 
     /// The values of all keys that name a file or a directory.
-    pub(crate) fn paths_mut(&mut self) -> [&mut PathBuf; 10] {
+    pub(crate) fn paths_mut(&mut self) -> [&mut PathBuf; 12] {
         [
             &mut self.data_dir,
             &mut self.security_dir,
@@ -156,6 +167,8 @@ impl Config {
             &mut self.internal_tls_ca,
             &mut self.audit_log,
             &mut self.oauth_client_secret_file,
+            &mut self.remote_store_credentials,
+            &mut self.remote_store_ca,
         ]
     }
 
@@ -171,6 +184,16 @@ impl Config {
                 )));
             }
             directories.insert(path);
+        }
+        if let Ok(Some(location)) = self.remote_location()
+            && let Some(folder) = location.folder()
+            && let Some(directory) =
+                directories.iter().flat_map(std::path::absolute).find(|path| folder.starts_with(path))
+        {
+            return Err(ConfigError::Conflict(format!(
+                "remote-store is inside the data directory {}, and would be lost with it; choose another folder",
+                directory.display()
+            )));
         }
         if self.fetch_response_bytes > self.fetch_response_bytes_max {
             return Err(ConfigError::Conflict(format!(

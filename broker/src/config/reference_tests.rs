@@ -38,6 +38,7 @@ All three sources accept the same forms. In TOML, quote everything except plain 
 | listener | `10.0.0.1:9092`, `10.0.0.1`, `9092`, `:9092`, `PLAINTEXT://host:9092`, `off` | A missing port is the default one. `9092` listens on loopback. `:9092` and `[::]:9092` listen on every interface, with IPv4 and, if the machine has it, IPv6. `0.0.0.0:9092` is IPv4 only. Schemes that ask for TLS or SASL are rejected: use `listeners`, which [security.md](../operate/security.md#listeners) describes. |
 | advertised address | `broker-1:9092`, `broker-1`, `19092` | A missing host or port is the listener's. `0.0.0.0` and `[::]` are rejected. |
 | voters | `1@a:9096,2@b,3@c` | A missing port is 9096. TOML also takes an array of strings. |
+| store | `s3://logs/main?region=eu-west-1`, `file:///mnt/cairn` | See [object stores](object-stores.md). |
 | log filter | `warn`, `warning`, `info,cairn_storage=debug` | `cairn_broker` covers all of the broker's crates. The broker prints a fatal error at every level, even `off`. |
 
 ## Data directory

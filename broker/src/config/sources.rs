@@ -3,7 +3,7 @@
 
 use super::{
     error::{ConfigError, Origin, nearest},
-    keys::{KEYS, Key, Kind},
+    keys::{KEYS, Key, Kind, REMOTE_STORE_KEY},
     listeners, topic_defaults,
     values::{Rejection, Value},
 };
@@ -43,6 +43,13 @@ pub(super) fn setting(key: &'static Key, text: &str, origin: Origin) -> Result<S
         Err(Rejection::NotAllowed) => key.allowed(),
         Err(Rejection::Because(reason)) => format!("{} ({reason})", key.allowed()),
     };
+    if key.name == REMOTE_STORE_KEY {
+        // The value may contain credentials.
+        return Err(ConfigError::Conflict(format!(
+            "{origin}: {} is not valid; expected {allowed}",
+            key.name
+        )));
+    }
     Err(ConfigError::Value { origin, key: key.name, value: text.into(), allowed })
 }
 

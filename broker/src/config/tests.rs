@@ -222,3 +222,12 @@ fn text_values_require_quotes() {
     }
     assert_eq!(resolve("rack = \"5\"\n", &[], &[]).expect("valid").config.rack, "5");
 }
+
+#[test]
+fn invalid_remote_store_is_explained_and_not_quoted() {
+    let message = error_message("", &[], &[("remote-store", "s3://id:hunter2@logs")]);
+    assert!(message.contains("not in the URL") && !message.contains("hunter2"), "{message}");
+    let inside = [("data-dir", "/data"), ("remote-store", "file:///data/store")];
+    assert!(error_message("", &[], &inside).contains("inside the data directory /data"));
+    assert!(error_message("remote.log.storage.system.enable=true\n", &[], &[]).contains("-> remote-store"));
+}

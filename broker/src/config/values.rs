@@ -2,7 +2,7 @@
 
 use super::{
     addresses, host_name,
-    keys::{Key, Kind},
+    keys::{Key, Kind, REMOTE_STORE_KEY},
     listeners, topic_defaults,
 };
 use crate::telemetry::filter;
@@ -146,6 +146,7 @@ impl Key {
             Kind::Text if self.name == listeners::KEY => {
                 "PROTOCOL://HOST:PORT?OPTIONS, with spaces between them".into()
             }
+            Kind::Text if self.name == REMOTE_STORE_KEY => "an s3://, gs://, az:// or file:// URL".into(),
             Kind::Text => "text".into(),
             Kind::Path => "a path".into(),
             Kind::Listen => "HOST:PORT or off".into(),
@@ -193,6 +194,10 @@ impl Key {
             Kind::Text if self.name == "log-level" => {
                 filter::parse(text).map_err(Rejection::Because)?;
                 Some(text.into())
+            }
+            Kind::Text if self.name == REMOTE_STORE_KEY => {
+                trimmed.parse::<cairn_objects::Location>().map_err(Rejection::Because)?;
+                Some(trimmed.into())
             }
             Kind::Text | Kind::Path => Some(text.into()),
             Kind::Listen => Some(addresses::listener(trimmed, addresses::default_port(self.name))?.into()),

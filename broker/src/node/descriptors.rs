@@ -140,9 +140,9 @@ fn http_listeners(config: &Config) -> usize {
     count_listeners(config, |kind| kind == ListenerKind::Http)
 }
 
-/// Files that storage opens and closes again.
+/// Files that storage and the remote store open and close again.
 fn transient_files(config: &Config) -> usize {
-    BACKGROUND_FILES + config.blocking_threads_max + config.append_lanes
+    BACKGROUND_FILES + config.blocking_threads_max + config.append_lanes + config.remote_store_files()
 }
 
 /// Files whose number does not depend on the limit.

@@ -10,7 +10,7 @@ use tokio::task::JoinError;
 /// Why a broker failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A listener cannot work as configured: its address, its certificates or its authentication.
+    /// A listener or the remote store cannot work as configured: its address, its certificates or its authentication.
     #[error("{0}")]
     Address(String),
     /// A socket could not be bound.

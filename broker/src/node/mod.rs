@@ -21,6 +21,7 @@ mod security;
 mod sockets;
 mod startup;
 mod stores;
+mod tier;
 
 pub use error::{NodeFailure, ShutdownError, StartError};
 
@@ -35,6 +36,7 @@ use cluster_tasks::ClusterTasks;
 use error::{listener_failure, metadata_failure};
 use sockets::Addresses;
 use std::{net::SocketAddr, path::Path, time::Duration};
+use tier::TierThreads;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +57,7 @@ pub struct Node {
     /// The URL of the console on the first listener that serves it.
     console_url: Option<String>,
     maintenance: MaintenanceThread,
+    tier: TierThreads,
     cluster_tasks: ClusterTasks,
     heartbeats: Heartbeats,
     /// Stops the client listeners.
@@ -179,9 +182,10 @@ impl Node {
         self.stop_tasks.cancel();
         while tasks.join_next().await.is_some() {}
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
-        let (maintenance, extra_directories) = (self.maintenance, self.extra_directories);
+        let (maintenance, tier, extra_directories) = (self.maintenance, self.tier, self.extra_directories);
         let closing = tokio::task::spawn_blocking(move || {
             let _locks = extra_directories;
+            tier.stop();
             // The close below reports a failure here.
             let _ = replicas.finish_appends();
             maintenance.stop();

@@ -12,6 +12,7 @@ use super::{
     security::{self, Announcement},
     sockets::{Bound, Sockets},
     stores::{self, Stores, StoresSetup},
+    tier::{self, TierThreads},
 };
 use crate::{
     config::Config,
@@ -23,6 +24,7 @@ use cairn_disk::{DataDirectory, LastShutdown, SharedDisk, dir::ExtraDirectory};
 use cairn_grpc::listener::{self as grpc, GrpcOptions};
 use cairn_kafka::KafkaOptions;
 use cairn_metadata::Endpoints;
+use cairn_objects::Backend;
 use cairn_quorum::Heartbeats;
 use cairn_service::{
     AppliedImages, Applier, Broker, Certificates, DefaultsReporter, Directories, LevelRecorder, Phase,
@@ -47,6 +49,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     let (mut security_options, bootstrap) = security::load(&config, sockets.policies(), &clock).await?;
     security_options.open_listeners = take(&mut sockets.open_listeners);
     let certificates = security_options.certificates.clone();
+    let remote_store = tier::open_store(&config).await?;
     let (directory, extra, last_shutdown) =
         stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
     let bound = sockets.bind().await?;
@@ -59,7 +62,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
         DefaultsReporter::new(registered.directory.meta().broker, registered.epoch, topic_defaults);
     let joined = startup.join(&recovered.stores, &registered, defaults, bootstrap).await?;
     quorum_flag::log_difference(&startup.config, &recovered.stores.metadata);
-    startup.serve(recovered, registered, joined).await
+    startup.serve(recovered, registered, joined, remote_store).await
 }
 
 /// The state that the phases share. Dropping it aborts the tasks that they started.
@@ -262,6 +265,7 @@ impl Startup {
         Recovered { stores, security, directories }: Recovered,
         Registered { directory, extra, epoch, .. }: Registered,
         Joined { images, heartbeats }: Joined,
+        remote_store: Option<Backend>,
     ) -> Result<Node, StartError> {
         let Stores { metadata, replicas, .. } = stores;
         let (broker, maintenance, coordinators) = components::broker(BrokerSetup {
@@ -278,6 +282,7 @@ impl Startup {
             metrics: self.metrics.clone(),
         })?;
         self.tasks.spawn(events::open(&self.disk, &directory).await?.run(self.stop_tasks.clone()));
+        let tier = TierThreads::start(&broker, remote_store, &self.config)?;
         coordinators.spawn(&mut self.tasks, &broker, &self.stop, &self.stop_tasks);
         broker.spawn_tasks(&mut self.tasks, heartbeats.clone(), &self.stop_tasks);
         self.serve_clients(&broker);
@@ -292,6 +297,7 @@ impl Startup {
             addresses: self.bound.addresses,
             console_url: self.console_url,
             maintenance,
+            tier,
             cluster_tasks: self.cluster_tasks,
             heartbeats,
             stop: self.stop,

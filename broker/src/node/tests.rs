@@ -5,6 +5,7 @@ mod client;
 mod lifecycle;
 mod produce_fetch;
 mod rejections;
+mod remote_store;
 mod replacement;
 mod slow_link;
 

@@ -43,6 +43,8 @@ pub const KAFKA_NAMES: &[(&str, &str)] = &[
     // The offsets topic uses the same default as other topics.
     ("offsets.topic.replication.factor", "default-replication-factor"),
     ("producer.id.expiration.ms", "producer-expiry-ms"),
+    ("remote.log.manager.copy.max.bytes.per.second", "remote-upload-bytes-per-second"),
+    ("remote.log.storage.system.enable", "remote-store"),
     ("replica.lag.time.max.ms", "replica-lag-time-ms"),
     ("socket.request.max.bytes", "kafka-request-bytes-max"),
 ];
