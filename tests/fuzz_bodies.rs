@@ -233,6 +233,14 @@ fn metadata_snapshot() {
 }
 
 #[test]
+fn tier_objects() {
+    use cairn_tier::format::fuzz::{objects, samples};
+    let (index, page, manifest) = samples();
+    let inputs = [index.encode(), page.encode(), manifest.encode()].map(|valid| any_bytes_or(valid.to_vec()));
+    check(prop::strategy::Union::new(inputs), |bytes| objects(&bytes));
+}
+
+#[test]
 fn metadata_command() {
     let commands = [
         r#""register_broker":{"broker":3,"incarnation":"00000000-0000-0000-0000-000000000009","endpoints":{},"directories":[]}"#,
