@@ -1,0 +1,58 @@
+//! The error of the tier's background work.
+
+use crate::format::FormatError;
+use cairn_objects::ErrorKind;
+use cairn_replication::FetchError;
+
+/// Why a step failed. The caller may retry.
+#[derive(Debug, thiserror::Error)]
+pub enum TierError {
+    /// A request to the store failed.
+    #[error(transparent)]
+    Store(#[from] cairn_objects::Error),
+    /// An object is missing, too short or fails its checksum.
+    #[error("{name} is missing or corrupt: {detail}")]
+    Corrupt {
+        /// The object's name.
+        name: String,
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// A later version wrote the object.
+    #[error("cannot read {0}: {1}")]
+    Unsupported(String, FormatError),
+    /// The store acknowledged an upload, and does not return it.
+    #[error("the store accepted {0} but does not return the same bytes: check the store")]
+    NotStored(String),
+    /// The metadata names no marker yet.
+    #[error(
+        "the cluster has no store yet: it needs feature level 3, and a broker that can write to the store"
+    )]
+    NoStore,
+    /// The store lacks the cluster's marker.
+    #[error(
+        "the store lacks the marker {0}: check that it is mounted, and that `remote-store` is the same on all brokers"
+    )]
+    MarkerMissing(String),
+    /// The local log cannot be used.
+    #[error("cannot use the local log: {0}")]
+    Log(#[from] FetchError),
+    /// The data to upload breaks an invariant of the formats.
+    #[error("cannot upload inconsistent data ({0}): run `cairn doctor`")]
+    Inconsistent(String),
+}
+
+impl TierError {
+    pub(crate) fn corrupt(name: &str, detail: impl ToString) -> Self {
+        Self::Corrupt { name: name.to_string(), detail: detail.to_string() }
+    }
+
+    /// Classifies the failed download of an object that must exist.
+    pub(crate) fn of_download(name: &str, error: cairn_objects::Error) -> Self {
+        match error.kind() {
+            ErrorKind::NotFound => Self::corrupt(name, "the object does not exist"),
+            ErrorKind::Corrupt => Self::corrupt(name, "the object is too short"),
+            _ => Self::Store(error),
+        }
+    }
+}

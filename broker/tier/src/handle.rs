@@ -1,0 +1,130 @@
+//! The handle on one broker's tier.
+
+use crate::{
+    cleanup::{self, Deletions},
+    context::Context,
+    health::Health,
+    host::Host,
+    marker,
+    options::TierOptions,
+    read::Reader,
+    reset,
+    restore::{self, AdoptOptions, Adopted, BackupStatus, BackupSummary, Backups, OnProgress, RestoreError, RestoreOptions, Restored, Verified, VerifyOptions},
+    status::TierStatus,
+    upload,
+};
+use cairn_base::{clock::SharedClock, ids::{BrokerId, ClusterId}};
+use cairn_objects::Store;
+use cairn_replication::Replicas;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use std::{fmt, sync::Arc};
+
+/// What a [`Tier`] is made of.
+pub struct TierSetup {
+    /// This broker.
+    pub broker: BrokerId,
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// The store's URL for operators, without credentials.
+    pub url: String,
+    /// Timers, metadata and threads.
+    pub host: Arc<dyn Host>,
+    /// This broker's partition replicas.
+    pub replicas: Replicas,
+    /// The source of time.
+    pub clock: SharedClock,
+    /// Sizes and intervals.
+    pub options: TierOptions,
+}
+
+/// One broker's tiered storage. Cheap to clone. It does nothing until its owner polls [`Tier::tasks`].
+#[derive(Clone)]
+pub struct Tier {
+    context: Arc<Context>,
+    reader: Reader,
+    backups: Arc<Backups>,
+}
+
+impl fmt::Debug for Tier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tier").field("broker", &self.context.broker).finish_non_exhaustive()
+    }
+}
+
+impl Tier {
+    /// Creates the tier without contacting the store.
+    pub fn new(setup: TierSetup) -> Self {
+        let TierSetup { broker, store, url, host, replicas, clock, options } = setup;
+        let health = Health::new(clock.clone());
+        let store = health.observe(store);
+        let reader = Reader::new(store.clone(), health.clone(), host.clone(), replicas.clone(), clock.clone(), options.read);
+        let status = TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
+        let context = Arc::new(Context { broker, store, host, replicas, clock, options, health, status });
+        Self { context, reader, backups: Arc::default() }
+    }
+
+    /// Returns the background tasks. Call it once. The tasks never finish, and dropping them is safe at any point.
+    pub fn tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        let context = || Arc::clone(&self.context);
+        let deletions = Arc::new(Deletions::new(context()));
+        vec![
+            self.reader.run(),
+            marker::run(context()).boxed(),
+            reset::run(context()).boxed(),
+            Arc::clone(&self.backups).run(context()).boxed(),
+            restore::run_downloads(context()).boxed(),
+            upload::run(context(), Arc::clone(&deletions)).boxed(),
+            cleanup::run(context(), deletions).boxed(),
+        ]
+    }
+
+    /// Returns all of [`Tier::tasks`] as one future.
+    pub fn run(&self) -> BoxFuture<'static, ()> {
+        FuturesUnordered::from_iter(self.tasks()).collect::<()>().boxed()
+    }
+
+    /// The components that the tier's tasks share.
+    pub fn context(&self) -> &Arc<Context> {
+        &self.context
+    }
+
+    /// Reads records that only the store has.
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// The store's condition and request counters.
+    pub fn health(&self) -> &Arc<Health> {
+        &self.context.health
+    }
+
+    /// Returns the newest metadata backup of each other cluster in the store, newest first.
+    pub fn list_backups(&self) -> BoxFuture<'_, Result<Vec<BackupSummary>, RestoreError>> {
+        restore::list_backups(&self.context).boxed()
+    }
+
+    /// Restores the cluster `source` into this empty one, or resumes that restore.
+    pub fn restore<'a>(&'a self, source: ClusterId, options: RestoreOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Restored, RestoreError>> {
+        restore::restore(&self.context, source, options, on_progress).boxed()
+    }
+
+    /// Makes this cluster the owner of its objects, after a restore or a quorum recovery.
+    pub fn adopt<'a>(&'a self, options: AdoptOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Adopted, RestoreError>> {
+        restore::adopt(&self.context, options, on_progress).boxed()
+    }
+
+    /// Checks the objects that this cluster uses.
+    pub fn verify<'a>(&'a self, options: VerifyOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Verified, RestoreError>> {
+        restore::verify(&self.context, options, on_progress).boxed()
+    }
+
+    /// Returns the state of the metadata's backup, which only the controller knows.
+    pub fn backup_status(&self) -> BackupStatus {
+        self.backups.status(&self.context)
+    }
+
+    /// Returns what the background tasks last reported.
+    pub fn status(&self) -> TierStatus {
+        self.context.status.lock().clone()
+    }
+}

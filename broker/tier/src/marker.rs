@@ -1,0 +1,90 @@
+//! Creates the marker that identifies the cluster's store, and reads it periodically. That read also lets an idle broker
+//! notice that the store has failed or recovered.
+
+use crate::{
+    context::Context,
+    error::TierError,
+    format::{marker_content, marker_name},
+    status::MarkerState,
+};
+use cairn_base::{ids::StoreId, levels::Feature};
+use cairn_metadata::{Command, TieringChange};
+use std::sync::Arc;
+
+pub(crate) async fn run(context: Arc<Context>) {
+    create(&context).await;
+    let mut failures = 0;
+    loop {
+        let result = context.check_marker().await;
+        failures = if result.is_ok() { 0 } else { failures + 1 };
+        record(&context, result);
+        let options = &context.options;
+        context
+            .host
+            .sleep(if failures == 0 { options.probe_interval } else { options.backoff(failures) })
+            .await;
+    }
+}
+
+/// Returns once the metadata names a marker. Any broker may create it, because the controller may have no store. No
+/// broker writes a recorded marker again: it would make an empty mount point look like the store.
+async fn create(context: &Context) {
+    let (host, options) = (&context.host, &context.options);
+    let (id, started) = (StoreId(host.random_id()), context.clock.now());
+    let (mut written, mut failures) = (None, 0);
+    let recorded = loop {
+        let image = host.image();
+        if let Some(recorded) = image.tiering.store {
+            break recorded;
+        }
+        let may_create = image.feature_level.allows(Feature::Tiering)
+            && (host.is_controller() || context.clock.now().since(started) >= options.probe_interval);
+        let Some(cluster) = image.cluster.filter(|_| may_create) else {
+            host.sleep(options.poll_interval).await;
+            continue;
+        };
+        if written.is_none() {
+            let name = marker_name(cluster, id);
+            let result = context.put_verified(&name, vec![marker_content(id).into()]).await;
+            written = result.is_ok().then_some(name);
+            context.status.lock().marker_error = result.err().map(|error| error.to_string());
+        }
+        if written.is_some()
+            && let Err(error) = host.propose(Command::AlterTiering(TieringChange::SetStore(id))).await
+        {
+            tracing::debug!("cannot record the store's marker: {error}");
+        }
+        if host.image().tiering.store.is_none() {
+            failures += 1;
+            host.sleep(options.backoff(failures)).await;
+        }
+    };
+    if let Some(name) = written.filter(|_| recorded != id)
+        && let Err(error) = context.store.delete(&name).await
+    {
+        tracing::debug!("cannot delete an unused marker: {error}");
+    }
+}
+
+fn record(context: &Context, result: Result<(), TierError>) {
+    let before = context.status.lock().marker;
+    let marker = match &result {
+        Ok(()) => MarkerState::Matches,
+        Err(TierError::MarkerMissing(_)) => MarkerState::Mismatch,
+        Err(error) => {
+            context.report(error);
+            before
+        }
+    };
+    match &result {
+        Err(error) if marker != before => {
+            tracing::warn!(event = "store_marker_missing", "uploads have stopped: {error}")
+        }
+        Ok(()) if before == MarkerState::Mismatch => {
+            tracing::info!(event = "store_marker_found", "the store has its marker again, uploads continue");
+        }
+        _ => {}
+    }
+    let mut status = context.status.lock();
+    (status.marker, status.marker_error) = (marker, result.err().map(|error| error.to_string()));
+}

@@ -1,0 +1,103 @@
+//! The tier's sizes and intervals. The simulator shrinks all of them.
+
+use crate::read::ReadOptions;
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A deliberate bug that the simulator must find.
+#[cfg(feature = "planted-bugs")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TierPlant {
+    /// The sweep also deletes unused objects that are newer than the committed manifest.
+    SweepWithoutNameRule,
+    /// The leader deletes what a new manifest drops before that manifest is committed.
+    DeletionBeforeCommit,
+}
+
+/// The settings of one broker's tier.
+#[derive(Clone, Debug)]
+pub struct TierOptions {
+    /// The size of a full log object. A partition uploads as soon as this much is waiting.
+    pub object_bytes: usize,
+    /// The size limit of a chunk, unless it holds a single batch.
+    pub chunk_bytes: usize,
+    /// The number of entries in a manifest's page.
+    pub page_entries: usize,
+    /// How many partitions upload at once.
+    pub uploads_max: usize,
+    /// Limits the bytes in flight to this many full objects.
+    pub objects_in_flight: usize,
+    /// Limits the average upload rate.
+    pub upload_bytes_per_second: Option<u64>,
+    /// How long a record waits for its object to fill.
+    pub upload_interval: Duration,
+    /// How often the broker checks its partitions for work.
+    pub poll_interval: Duration,
+    /// The shortest time between two commits, unless the first was full.
+    pub commit_interval: Duration,
+    /// The most partitions in one commit.
+    pub commit_partitions_max: usize,
+    /// The delay after a first failure. It doubles with each further one.
+    pub retry_min: Duration,
+    /// The longest delay after a failure.
+    pub retry_max: Duration,
+    /// How often the broker reads the marker, so that it notices a failed store while idle.
+    pub probe_interval: Duration,
+    /// The shortest time between two backups of the metadata.
+    pub backup_interval: Duration,
+    /// How long an object outlives the last manifest that used it, for readers and for the metadata's backup.
+    pub deletion_delay: Duration,
+    /// How often a leader lists a partition's objects to find unused ones.
+    pub sweep_interval: Duration,
+    /// How long a deleted topic's prefix must stay empty before the controller forgets the topic.
+    pub empty_prefix_gap: Duration,
+    /// How long a leader keeps a backup that has records which its compacted log has lost.
+    pub diverged_backup_hold: Duration,
+    /// The settings of remote reads.
+    pub read: ReadOptions,
+    /// A deliberate bug.
+    #[cfg(feature = "planted-bugs")]
+    pub plant: Option<TierPlant>,
+}
+
+impl TierOptions {
+    /// Returns the defaults for an upload interval. No other step on the way to a commit takes longer than that interval.
+    pub fn with_interval(upload_interval: Duration) -> Self {
+        Self {
+            object_bytes: 64 << 20,
+            chunk_bytes: 1 << 20,
+            page_entries: 1000,
+            uploads_max: 16,
+            objects_in_flight: 4,
+            upload_bytes_per_second: None,
+            upload_interval,
+            poll_interval: (upload_interval / 2).clamp(Duration::from_millis(10), Duration::from_secs(1)),
+            commit_interval: upload_interval.min(Duration::from_secs(10)),
+            commit_partitions_max: 1000,
+            retry_min: upload_interval.min(Duration::from_secs(1)),
+            retry_max: upload_interval.min(MINUTE / 2),
+            probe_interval: upload_interval.min(MINUTE / 2),
+            backup_interval: upload_interval.min(MINUTE),
+            deletion_delay: 10 * MINUTE,
+            sweep_interval: 24 * HOUR,
+            empty_prefix_gap: HOUR,
+            diverged_backup_hold: 24 * HOUR,
+            read: ReadOptions::default(),
+            #[cfg(feature = "planted-bugs")]
+            plant: None,
+        }
+    }
+
+    /// Returns the delay after this many consecutive failures.
+    pub(crate) fn backoff(&self, failures: u32) -> Duration {
+        self.retry_min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.retry_max)
+    }
+}
+
+impl Default for TierOptions {
+    fn default() -> Self {
+        Self::with_interval(HOUR)
+    }
+}

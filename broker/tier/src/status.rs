@@ -1,0 +1,46 @@
+//! What the tier's background work reports to operators.
+
+use cairn_base::ids::TopicPartition;
+use std::time::Duration;
+
+/// Whether this broker's store is the cluster's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MarkerState {
+    /// The cluster has no marker yet, or the store has not responded since startup.
+    #[default]
+    Unchecked,
+    /// The store had the marker when it last responded.
+    Matches,
+    /// The store lacks the marker, so this broker neither uploads nor deletes.
+    Mismatch,
+}
+
+/// A partition that this broker leads, and that waits for the store or for a commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingUpload {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// How long its oldest unfinished work has been due.
+    pub due_for: Duration,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+/// The state of one broker's tier.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TierStatus {
+    /// The store's URL, without credentials.
+    pub url: String,
+    /// How long a record waits for its object to fill.
+    pub upload_interval: Duration,
+    /// Whether the store is the cluster's.
+    pub marker: MarkerState,
+    /// Why the last attempt to create or read the marker failed.
+    pub marker_error: Option<String>,
+    /// Partitions whose upload is due and not yet committed.
+    pub pending: Vec<PendingUpload>,
+    /// Partitions that serve nothing until their leader has the producer snapshot from the store.
+    pub resets: Vec<PendingUpload>,
+    /// Prefixes of this cluster that the metadata does not explain. Only the controller lists them.
+    pub unknown_prefixes: Vec<String>,
+}
