@@ -1,0 +1,75 @@
+//! Applies `retention.ms` and `retention.bytes` to a whole tiered log. Reads no clock and does no I/O.
+//!
+//! Records that only the store has expire by object, oldest first. Once all of those have expired, the local records
+//! expire by segment, as in an untiered log.
+
+use super::head::Head;
+use crate::format::Entry;
+use cairn_base::ids::Offset;
+use cairn_metadata::TierPointer;
+use cairn_replication::Backlog;
+
+/// A topic's limits.
+pub(super) struct Retention<'a> {
+    pub(super) bytes: Option<u64>,
+    /// Whether records of this time have expired.
+    pub(super) is_too_old: &'a dyn Fn(i64) -> bool,
+}
+
+/// Offsets that expire together.
+struct Span {
+    end: Offset,
+    bytes: u64,
+    newest_ms: Option<i64>,
+}
+
+impl Retention<'_> {
+    /// Returns the log start offset after retention. `backlog` describes the log after the end of `uploaded`. Without
+    /// `head`, such as while the store is down, the objects expire only all at once.
+    pub(super) fn start(
+        &self,
+        uploaded: Option<&TierPointer>,
+        head: Option<&Head>,
+        backlog: &Backlog,
+    ) -> Offset {
+        let local = backlog.expired_below.unwrap_or_default().max(backlog.local_start);
+        let Some(uploaded) = uploaded else { return local };
+        let local_suffices =
+            backlog.expired_below.is_some() && self.bytes.is_some_and(|limit| backlog.local_bytes >= limit);
+        let whole =
+            Span { end: uploaded.end, bytes: uploaded.bytes, newest_ms: uploaded.newest_timestamp_ms };
+        let mut remaining =
+            head.map_or(uploaded.bytes, |head| head.manifest.bytes()) + backlog.unuploaded_bytes;
+        let mut start = uploaded.start;
+        for span in head.into_iter().flat_map(spans).chain(head.is_none().then_some(whole)) {
+            if start >= backlog.local_start || local_suffices {
+                break;
+            }
+            remaining = remaining.saturating_sub(span.bytes);
+            if span.end > start && !self.has_expired(remaining, span.newest_ms) {
+                return start;
+            }
+            start = start.max(span.end);
+        }
+        local.max(uploaded.start)
+    }
+
+    /// Whether the manifest might show that an object has expired.
+    pub(super) fn needs_manifest(&self, uploaded: &TierPointer, backlog: &Backlog) -> bool {
+        uploaded.start < backlog.local_start
+            && self.has_expired(uploaded.bytes + backlog.unuploaded_bytes, uploaded.oldest_timestamp_ms)
+    }
+
+    fn has_expired(&self, later_bytes: u64, newest_ms: Option<i64>) -> bool {
+        self.bytes.is_some_and(|limit| later_bytes >= limit) || newest_ms.is_some_and(self.is_too_old)
+    }
+}
+
+fn spans(head: &Head) -> impl Iterator<Item = Span> {
+    let object =
+        |entry: &Entry| Span { end: entry.end, bytes: entry.bytes, newest_ms: Some(entry.newest_ms()) };
+    let page =
+        |entry: &Entry| Span { end: entry.end, bytes: entry.bytes, newest_ms: Some(entry.last_append_ms) };
+    let pages = head.manifest.pages.iter().skip(usize::from(!head.first_page.is_empty()));
+    head.first_page.iter().map(object).chain(pages.map(page)).chain(head.manifest.objects.iter().map(object))
+}
