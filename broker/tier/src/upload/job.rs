@@ -1,0 +1,242 @@
+//! One attempt to write a partition's next manifest and the objects that it adds.
+
+use super::{
+    head::Head,
+    limits::Limits,
+    object::{LogObject, inconsistent},
+    plan::{Deferred, Step},
+};
+use crate::{
+    cleanup::Deletions,
+    context::{Context, Receipt},
+    error::TierError,
+    format::{Entry, Kind, ObjectId, ObjectName},
+};
+use bytes::Bytes;
+use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, TopicPartition};
+use cairn_metadata::{CopyLag, TierPointer};
+use cairn_replication::FetchError;
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+/// What all jobs of a broker share.
+pub(super) struct Shared {
+    pub(super) context: Arc<Context>,
+    pub(super) deletions: Arc<Deletions>,
+    pub(super) limits: Limits,
+    /// The next sequence number, for any partition and epoch.
+    pub(super) sequence: AtomicU64,
+}
+
+/// The result of a job that did not fail.
+pub(super) enum Done {
+    Loaded(Head),
+    /// The store has the manifest and all its objects. Once it is committed, `dropped` is garbage.
+    Written {
+        head: Head,
+        dropped: Vec<ObjectName>,
+    },
+    Deferred(Deferred),
+    /// Compaction has left no batch at the waiting offsets.
+    Nothing,
+}
+
+pub(super) struct Job {
+    pub(super) shared: Arc<Shared>,
+    pub(super) cluster: ClusterId,
+    pub(super) partition: TopicPartition,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) is_backup: bool,
+    /// Describes the manifest to build on, which is `head` if that is in memory.
+    pub(super) uploaded: Option<TierPointer>,
+    pub(super) head: Option<Arc<Head>>,
+    /// The new manifest's start.
+    pub(super) start: Offset,
+    /// Every name that the job has tried to write.
+    pub(super) attempted: Mutex<Vec<ObjectName>>,
+}
+
+impl Job {
+    pub(super) async fn run(self, step: Step) -> Result<Done, TierError> {
+        let result = self.execute(step).await;
+        if let Err(error) = &result {
+            self.context().report(error);
+            self.shared.deletions.schedule(self.attempted.into_inner());
+        }
+        result
+    }
+
+    async fn execute(&self, step: Step) -> Result<Done, TierError> {
+        self.context().check_marker().await?;
+        if step == Step::Rewrite {
+            return self.rewrite().await;
+        }
+        let mut head = self.load(self.uploaded.is_some_and(|uploaded| uploaded.end > self.start)).await?;
+        if step == Step::Load {
+            return Ok(Done::Loaded(head));
+        }
+        let dropped = self.trim(&mut head, self.start).await?;
+        if let Step::Upload { objects, bytes_max, lag } = step {
+            let _reserved = self.shared.limits.reserve(objects * bytes_max).await;
+            let objects = self.read(head.manifest.end, objects, bytes_max).await?;
+            let Some(first) = objects.first() else { return Ok(Done::Nothing) };
+            if let Some(deferred) = self.defer(&first.entry, lag)? {
+                return Ok(Done::Deferred(deferred));
+            }
+            self.upload(&mut head, objects).await?;
+        }
+        self.finish(head, dropped).await
+    }
+
+    /// Writes a manifest only once the new objects cover the whole log, because a restore takes the highest one.
+    async fn rewrite(&self) -> Result<Done, TierError> {
+        let Context { replicas, options, .. } = self.context();
+        let dropped = self.trim(&mut self.load(false).await?, Offset(i64::MAX)).await?;
+        // Compaction could otherwise remove a tombstone after this job has uploaded the value that it deletes.
+        let _paused = replicas.pause_compaction(self.partition).ok_or(FetchError::UnknownPartition)?;
+        let backlog = replicas.backlog(self.partition, Offset::ZERO)?;
+        let mut head = Head::empty(self.partition, self.next_id(), self.is_backup, backlog.local_start);
+        while head.manifest.end < backlog.end {
+            let _reserved = self.shared.limits.reserve(options.object_bytes).await;
+            let objects = self.read(head.manifest.end, 1, options.object_bytes).await?;
+            if objects.is_empty() {
+                break;
+            }
+            self.upload(&mut head, objects).await?;
+        }
+        self.finish(head, dropped).await
+    }
+
+    /// Returns the manifest to build on. Unless its records are still needed, a corrupt one counts as empty, and the
+    /// sweep finds its objects.
+    async fn load(&self, is_needed: bool) -> Result<Head, TierError> {
+        if let Some(head) = &self.head {
+            return Ok(Head::clone(head));
+        }
+        let empty = |start| Head::empty(self.partition, self.next_id(), self.is_backup, start);
+        let Some(id) = self.uploaded.and_then(|uploaded| uploaded.manifest) else {
+            return Ok(empty(self.start));
+        };
+        match self.context().manifest(self.partition, id).await {
+            Ok(manifest) => {
+                Ok(Head { first_page: self.page_objects(manifest.pages.first()).await?, manifest })
+            }
+            Err(TierError::Corrupt { .. }) if !is_needed => Ok(empty(Offset::ZERO)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns no objects for a corrupt page, which then expires as a whole and does not stop uploads.
+    async fn page_objects(&self, page: Option<&Entry>) -> Result<Vec<Entry>, TierError> {
+        let Some(page) = page else { return Ok(Vec::new()) };
+        match self.context().page(self.partition, page).await {
+            Err(error @ TierError::Corrupt { .. }) => {
+                self.context().report(&error);
+                Ok(Vec::new())
+            }
+            result => Ok(result?.objects),
+        }
+    }
+
+    /// Raises the start. Returns what the next manifest does not use, including the previous manifest.
+    async fn trim(&self, head: &mut Head, start: Offset) -> Result<Vec<ObjectName>, TierError> {
+        let previous = self.uploaded.and_then(|uploaded| uploaded.manifest);
+        let mut dropped = Vec::from_iter(previous.map(|id| self.name(Kind::Manifest, id)));
+        let mut objects = Vec::new();
+        while head.manifest.pages.first().is_some_and(|page| page.end <= start) {
+            dropped.push(self.name(Kind::Page, head.manifest.pages.remove(0).id));
+            objects.append(&mut head.first_page);
+            head.first_page = self.page_objects(head.manifest.pages.first()).await?;
+        }
+        for object in objects.into_iter().chain(head.trim(start)) {
+            dropped.extend([self.name(Kind::Log, object.id), self.name(Kind::Index, object.id)]);
+        }
+        Ok(dropped)
+    }
+
+    /// Reads up to `count` consecutive objects from the local log.
+    async fn read(
+        &self,
+        mut from: Offset,
+        count: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<LogObject>, TierError> {
+        let (context, partition) = (Arc::clone(&self.shared.context), self.partition);
+        let ids: Vec<ObjectId> = (0..count).map(|_| self.next_id()).collect();
+        let read = move || {
+            let mut objects = Vec::new();
+            for id in ids {
+                let range = match context.replicas.read_upload(partition, id.epoch, from, bytes_max) {
+                    Ok(range) if range.end > from => range,
+                    Err(error) if objects.is_empty() => return Err(error.into()),
+                    _ => break,
+                };
+                let start = std::mem::replace(&mut from, range.end);
+                objects.push(LogObject::new(id, start, range, context.options.chunk_bytes)?);
+            }
+            Ok(objects)
+        };
+        self.context().blocking(read).await
+    }
+
+    fn defer(&self, entry: &Entry, lag: Option<CopyLag>) -> Result<Option<Deferred>, TierError> {
+        let Some(lag) = lag else { return Ok(None) };
+        let backlog = self.context().replicas.backlog(self.partition, entry.start)?;
+        let deferred = Deferred { start: entry.start, bytes: entry.bytes, newest_ms: entry.newest_ms() };
+        Ok((!deferred.has_waited(lag, &backlog, self.context().clock.wall_ms())).then_some(deferred))
+    }
+
+    async fn upload(&self, head: &mut Head, objects: Vec<LogObject>) -> Result<(), TierError> {
+        let mut puts = Vec::new();
+        for LogObject { entry, runs, index, epochs } in objects {
+            head.append(entry, &epochs);
+            puts.extend([self.put(Kind::Log, entry.id, runs), self.put(Kind::Index, entry.id, vec![index])]);
+        }
+        while let Some(page) = head.split_page(self.context().options.page_entries, || self.next_id()) {
+            puts.push(self.put(Kind::Page, page.id, vec![page.encode()]));
+        }
+        self.verify(try_join_all(puts).await?).await
+    }
+
+    async fn finish(&self, mut head: Head, dropped: Vec<ObjectName>) -> Result<Done, TierError> {
+        head.manifest.id = self.next_id();
+        head.manifest.validate().map_err(inconsistent)?;
+        let receipt = self.put(Kind::Manifest, head.manifest.id, vec![head.manifest.encode()]).await?;
+        self.verify(vec![receipt]).await?;
+        Ok(Done::Written { head, dropped })
+    }
+
+    async fn put(&self, kind: Kind, id: ObjectId, parts: Vec<Bytes>) -> Result<Receipt, TierError> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        if kind == Kind::Log {
+            self.shared.limits.throttle(self.context(), bytes).await;
+        }
+        self.attempted.lock().push(self.name(kind, id));
+        self.context().put(kind.name(self.partition, id), parts).await
+    }
+
+    /// If a folder was unmounted during the uploads, then either the marker is missing now, or the folder is back and
+    /// the objects are missing.
+    async fn verify(&self, receipts: Vec<Receipt>) -> Result<(), TierError> {
+        self.context().check_marker().await?;
+        let checks: Vec<_> = receipts.into_iter().map(|receipt| self.context().verify(receipt)).collect();
+        try_join_all(checks).await.map(drop)
+    }
+
+    fn context(&self) -> &Context {
+        &self.shared.context
+    }
+
+    fn name(&self, kind: Kind, id: ObjectId) -> ObjectName {
+        ObjectName { partition: self.partition, id, kind }
+    }
+
+    fn next_id(&self) -> ObjectId {
+        let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed);
+        ObjectId { cluster: self.cluster, epoch: self.epoch, sequence }
+    }
+}

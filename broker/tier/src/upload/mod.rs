@@ -1,0 +1,250 @@
+//! Uploads and total retention for the partitions that this broker leads.
+//!
+//! ```text
+//!  each poll:  image ─► committed manifests leave their chains ─► plan ─► queue
+//!  job:        marker ─► local read ─► log objects, indexes, pages ─► read back ─► manifest ─► read back ─► chain
+//!  each commit interval:  raised starts, and the newest manifest of each chain ─► quorum
+//! ```
+//!
+//! One task owns all state. A partition runs one job at a time, and then goes to the back of the queue.
+
+mod chain;
+mod head;
+mod job;
+mod lag;
+mod limits;
+mod object;
+mod partition;
+mod plan;
+mod retention;
+#[cfg(test)]
+mod tests;
+
+use crate::{cleanup::Deletions, context::Context, error::TierError, status::MarkerState};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{TopicId, TopicPartition},
+};
+use cairn_metadata::{ClusterState, Command, TierStart};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use job::{Done, Shared};
+use limits::Limits;
+use partition::{Partition, Settings, Time, View};
+use plan::Step;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+/// The manifest entries that a broker keeps in memory between uploads, at 80 bytes each.
+const CACHED_ENTRIES_MAX: usize = 100_000;
+
+enum Event {
+    Poll,
+    /// A job has ended. `None` if it was cancelled.
+    Finished(Option<Box<(TopicPartition, Result<Done, TierError>)>>),
+    /// The proposals have ended, with this error.
+    Proposed(Option<String>),
+}
+
+struct Uploader {
+    shared: Arc<Shared>,
+    /// The image of the last poll.
+    image: Arc<ClusterState>,
+    /// Caches the settings in that image.
+    settings: BTreeMap<TopicId, Option<Settings>>,
+    partitions: BTreeMap<TopicPartition, Partition>,
+    queue: VecDeque<TopicPartition>,
+    events: FuturesUnordered<BoxFuture<'static, Event>>,
+    jobs: usize,
+    /// The partition that started a rewrite last. Rewrites are long, so only one runs at a time.
+    last_rewrite: Option<TopicPartition>,
+    is_proposing: bool,
+    commit_at: Monotonic,
+    commit_error: Option<String>,
+}
+
+pub(crate) async fn run(context: Arc<Context>, deletions: Arc<Deletions>) {
+    let (image, limits) = (context.host.image(), Limits::new(&context.options));
+    let mut uploader = Uploader {
+        shared: Arc::new(Shared { context, deletions, limits, sequence: 0.into() }),
+        image,
+        settings: BTreeMap::new(),
+        partitions: BTreeMap::new(),
+        queue: VecDeque::new(),
+        events: FuturesUnordered::new(),
+        jobs: 0,
+        last_rewrite: None,
+        is_proposing: false,
+        commit_at: Monotonic::default(),
+        commit_error: None,
+    };
+    uploader.poll();
+    while let Some(event) = uploader.events.next().await {
+        match event {
+            Event::Poll => uploader.poll(),
+            Event::Finished(finished) => uploader.finish(finished.map(|finished| *finished)),
+            Event::Proposed(error) => (uploader.is_proposing, uploader.commit_error) = (false, error),
+        }
+    }
+}
+
+impl Uploader {
+    fn poll(&mut self) {
+        let context = Arc::clone(&self.shared.context);
+        let Context { host, options, .. } = &*context;
+        self.apply_image(host.image());
+        let time = self.time();
+        for id in context.replicas.uploaded_partitions() {
+            self.plan(id, &time);
+        }
+        self.start_jobs();
+        if !self.is_proposing && time.now >= self.commit_at {
+            self.propose(time.now);
+        }
+        let (mut budget, mut pending) = (CACHED_ENTRIES_MAX, Vec::new());
+        let shared_error = context.status.lock().marker_error.clone().or_else(|| self.commit_error.clone());
+        for partition in self.partitions.values_mut() {
+            partition.limit_memory(&mut budget, Monotonic(time.now.0 + options.deletion_delay));
+            if let Some(mut upload) = partition.pending(options, time.now) {
+                upload.error = upload.error.or_else(|| shared_error.clone());
+                pending.push(upload);
+            }
+        }
+        context.status.lock().pending = pending;
+        self.events.push(host.sleep(options.poll_interval).map(|()| Event::Poll).boxed());
+    }
+
+    /// Completes the commits that the image shows, and drops the state and the jobs of past leader epochs.
+    fn apply_image(&mut self, image: Arc<ClusterState>) {
+        if !image.topics.ptr_eq(&self.image.topics)
+            || image.tiering.changes_policies_since(&self.image.tiering)
+        {
+            self.settings.clear();
+        }
+        self.partitions.retain(|id, partition| {
+            (partition.due, partition.expired_below) = (None, None);
+            let Some(garbage) = partition.chain.observe(image.tier_pointer(*id).copied()) else {
+                return false;
+            };
+            self.shared.deletions.schedule(garbage);
+            image.partition(*id).is_some_and(|record| record.leader_epoch == partition.epoch)
+                && image.topic(id.topic).and_then(|topic| image.tier_kind(topic)) == Some(partition.kind)
+        });
+        self.queue.retain(|id| self.partitions.contains_key(id));
+        self.image = image;
+    }
+
+    fn time(&self) -> Time {
+        let Context { clock, replicas, .. } = &*self.shared.context;
+        // Read the wall clock first, so that the check covers this reading.
+        let wall_ms = clock.wall_ms();
+        Time { now: clock.now(), wall_ms, errors: replicas.trusts_age().then(|| replicas.clock_errors()) }
+    }
+
+    /// Plans a partition's next job, if both the image and the replica say that this broker leads it in the same epoch.
+    fn plan(&mut self, id: TopicPartition, time: &Time) -> Option<()> {
+        let (Context { broker, replicas, options, .. }, image) = (&*self.shared.context, &*self.image);
+        let record = image.partition(id).filter(|record| record.leader == Some(*broker))?;
+        let settings = (*self.settings.entry(id.topic).or_insert_with(|| settings(image, id.topic)))?;
+        let partition = self.partitions.entry(id).or_insert_with(|| {
+            Partition::new(id, record.leader_epoch, settings.policy.kind, image.tier_pointer(id).copied())
+        });
+        let backlog = replicas.backlog(id, partition.uploaded_end()).ok();
+        let backlog = backlog.filter(|backlog| backlog.leader_epoch == partition.epoch)?;
+        partition.plan(&View { record, settings, backlog, options, time });
+        if partition.due.is_some() && !std::mem::replace(&mut partition.is_queued, true) {
+            self.queue.push_back(id);
+        }
+        Some(())
+    }
+
+    fn start_jobs(&mut self) {
+        let context = &self.shared.context;
+        let Some(cluster) = self.image.cluster.filter(|_| context.is_store_usable()) else { return };
+        while self.jobs < context.options.uploads_max
+            && let Some(id) = self.queue.pop_front()
+        {
+            let rewriter = self.last_rewrite.and_then(|id| self.partitions.get(&id));
+            let is_rewriting = rewriter.is_some_and(Partition::is_rewriting);
+            let Some(partition) = self.partitions.get_mut(&id) else { continue };
+            partition.is_queued = false;
+            if partition.due.is_some_and(|work| work.step == Step::Rewrite) {
+                if is_rewriting {
+                    continue;
+                }
+                self.last_rewrite = Some(id);
+            }
+            if let Some(job) = partition.start(&self.shared, cluster) {
+                self.jobs += 1;
+                self.events.push(job.map(|finished| Event::Finished(finished.ok().map(Box::new))).boxed());
+            }
+        }
+    }
+
+    fn finish(&mut self, finished: Option<(TopicPartition, Result<Done, TierError>)>) {
+        self.jobs -= 1;
+        let (time, options) = (self.time(), &self.shared.context.options);
+        if let Some((id, result)) = finished
+            && let Some(partition) = self.partitions.get_mut(&id)
+        {
+            #[cfg(feature = "planted-bugs")]
+            if options.plant == Some(crate::options::TierPlant::DeletionBeforeCommit)
+                && let Ok(Done::Written { dropped, .. }) = &result
+            {
+                self.shared.deletions.schedule_at_once(dropped);
+            }
+            partition.finish(result, options, time.now);
+            self.plan(id, &time);
+        }
+        self.start_jobs();
+    }
+
+    /// Proposes the staged manifests, oldest first, and the raised starts. The starts need no store.
+    fn propose(&mut self, now: Monotonic) {
+        let context = Arc::clone(&self.shared.context);
+        let (broker, count_max) = (context.broker, context.options.commit_partitions_max);
+        let has_marker = context.status.lock().marker == MarkerState::Matches;
+        let (mut commits, mut starts) = (BTreeMap::new(), Vec::new());
+        for (&partition, state) in &self.partitions {
+            let commit = state.chain.commit(partition, state.epoch).filter(|_| has_marker);
+            commits.extend(state.chain.oldest_staged().map(|oldest| oldest.sequence).zip(commit));
+            starts.extend(state.expired_below.map(|start| TierStart {
+                partition,
+                leader_epoch: state.epoch,
+                start,
+            }));
+        }
+        let is_full = commits.len() > count_max;
+        let commits: Vec<_> = commits.into_values().take(count_max).collect();
+        let mut commands =
+            Vec::from_iter((!commits.is_empty()).then_some(Command::CommitTiers { broker, commits }));
+        commands.extend(
+            starts
+                .chunks(count_max)
+                .map(|starts| Command::RaiseTierStarts { broker, starts: starts.to_vec() }),
+        );
+        if commands.is_empty() {
+            self.commit_error = None;
+            return;
+        }
+        self.is_proposing = true;
+        self.commit_at = if is_full { now } else { Monotonic(now.0 + context.options.commit_interval) };
+        let proposals = async move {
+            let mut last_error = None;
+            for command in commands {
+                if let Err(error) = context.host.propose(command).await {
+                    last_error = Some(format!("cannot commit the upload: {error}"));
+                }
+            }
+            Event::Proposed(last_error)
+        };
+        self.events.push(proposals.boxed());
+    }
+}
+
+/// Returns `None` for an untiered topic, and for every topic from a quorum recovery until the adoption.
+fn settings(image: &ClusterState, topic: TopicId) -> Option<Settings> {
+    let topic = image.topic(topic).filter(|_| !image.tiering.is_recovered)?;
+    Some(Settings { policy: image.tier_policy(topic)?, segment_bytes: topic.config().ok()?.segment_bytes })
+}

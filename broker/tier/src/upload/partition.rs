@@ -1,0 +1,322 @@
+//! What the leader of one partition remembers about its uploads, for one leader epoch.
+
+use super::{
+    chain::Chain,
+    head::Head,
+    job::{Done, Job, Shared},
+    lag::Lag,
+    plan::{self, Deferred, Step, Waiting},
+    retention::Retention,
+};
+use crate::{error::TierError, options::TierOptions, status::PendingUpload};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{ClusterId, LeaderEpoch, Offset, TopicPartition},
+};
+use cairn_metadata::{PartitionRecord, TierKind, TierPointer, TierPolicy};
+use cairn_replication::{Backlog, ClockErrors};
+use futures_util::{
+    FutureExt,
+    future::{AbortHandle, Abortable, BoxFuture, abortable},
+};
+use std::{sync::Arc, time::Duration};
+
+/// After this many failures to load a backup's corrupt manifest, the leader writes a new backup.
+const CORRUPT_LOADS_MAX: u32 = 3;
+
+/// The clocks' readings.
+pub(super) struct Time {
+    pub(super) now: Monotonic,
+    pub(super) wall_ms: i64,
+    /// Corrects earlier readings of the wall clock. `None` while ages cannot be trusted.
+    pub(super) errors: Option<ClockErrors>,
+}
+
+/// The settings of a topic that uploads depend on.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    pub(super) policy: TierPolicy,
+    pub(super) segment_bytes: u64,
+}
+
+/// The inputs of [`Partition::plan`].
+pub(super) struct View<'a> {
+    pub(super) record: &'a PartitionRecord,
+    pub(super) settings: Settings,
+    /// The local log from [`Partition::uploaded_end`] on.
+    pub(super) backlog: Backlog,
+    pub(super) options: &'a TierOptions,
+    pub(super) time: &'a Time,
+}
+
+/// A job that is due.
+#[derive(Clone, Copy)]
+pub(super) struct Work {
+    pub(super) step: Step,
+    start: Offset,
+    /// The end of the records that were waiting at `planned`.
+    backlog_end: Offset,
+    planned: Monotonic,
+}
+
+/// A job in flight. Dropping this cancels it.
+struct Running {
+    work: Work,
+    abort: AbortHandle,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.abort.abort();
+    }
+}
+
+/// Consecutive failed jobs.
+struct Failures {
+    count: u32,
+    since: Monotonic,
+    last: TierError,
+}
+
+pub(super) type JobFuture = Abortable<BoxFuture<'static, (TopicPartition, Result<Done, TierError>)>>;
+
+pub(super) struct Partition {
+    id: TopicPartition,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) kind: TierKind,
+    pub(super) chain: Chain,
+    /// The job to start next.
+    pub(super) due: Option<Work>,
+    pub(super) is_queued: bool,
+    /// The start that retention requires, if it is above the current one.
+    pub(super) expired_below: Option<Offset>,
+    head: Option<Arc<Head>>,
+    /// The start of the newest manifest. Until `check_at`, it is assumed to be the pointer's.
+    manifest_start: Offset,
+    /// When to load the manifest once, in case the previous leader raised the start and did not trim it.
+    check_at: Option<Monotonic>,
+    /// Retention does not load an evicted manifest again before this time.
+    reload_at: Monotonic,
+    /// A time at which records were waiting, and how long they had waited by then.
+    waiting: Option<(Monotonic, Duration)>,
+    is_new: bool,
+    /// The log has no batch between the uploaded end and this offset.
+    gap_end: Offset,
+    deferred: Option<Deferred>,
+    /// Since when the leader has kept a backup with records that its log has lost.
+    held_since: Option<Monotonic>,
+    running: Option<Running>,
+    failures: Option<Failures>,
+    retry_at: Monotonic,
+    lag: Lag,
+}
+
+impl Partition {
+    pub(super) fn new(
+        id: TopicPartition,
+        epoch: LeaderEpoch,
+        kind: TierKind,
+        pointer: Option<TierPointer>,
+    ) -> Self {
+        Self {
+            id,
+            epoch,
+            kind,
+            chain: Chain::new(pointer),
+            due: None,
+            is_queued: false,
+            expired_below: None,
+            head: None,
+            manifest_start: pointer.map_or(Offset::ZERO, |pointer| pointer.start),
+            check_at: None,
+            reload_at: Monotonic::default(),
+            waiting: None,
+            is_new: true,
+            gap_end: Offset::ZERO,
+            deferred: None,
+            held_since: None,
+            running: None,
+            failures: None,
+            retry_at: Monotonic::default(),
+            lag: Lag::default(),
+        }
+    }
+
+    pub(super) fn uploaded_end(&self) -> Offset {
+        self.chain.uploaded().map_or(Offset::ZERO, |uploaded| uploaded.end)
+    }
+
+    /// Updates `due`, `expired_below` and the lag.
+    pub(super) fn plan(&mut self, view: &View<'_>) {
+        let (backlog, now, uploaded) = (&view.backlog, view.time.now, self.chain.uploaded());
+        let start = match uploaded {
+            Some(uploaded) if self.kind == TierKind::Tier => uploaded.start,
+            _ => uploaded.map_or(Offset::ZERO, |uploaded| uploaded.start).max(backlog.local_start),
+        };
+        let upload = self.plan_upload(view, start);
+        let is_load_due = self.plan_retention(view, start) || self.check_at.is_some_and(|at| now >= at);
+        let step = match uploaded.filter(|uploaded| uploaded.manifest.is_some()) {
+            Some(backup) if self.needs_rewrite(view, &backup) => {
+                (!self.holds_backup(view, &backup) && view.settings.policy.uploads).then_some(Step::Rewrite)
+            }
+            Some(_) if upload.is_none() && start > self.manifest_start => Some(Step::Trim),
+            Some(_) if upload.is_none() && is_load_due => Some(Step::Load),
+            _ => upload,
+        };
+        let committed = self.chain.committed.map_or(Offset::ZERO, |committed| committed.end);
+        self.lag.update(committed, if upload.is_some() { backlog.end } else { self.uploaded_end() }, now);
+        if step.is_none() {
+            self.failures = None;
+        }
+        let step = step.filter(|_| self.running.is_none() && now >= self.retry_at);
+        self.due = step.map(|step| Work { step, start, backlog_end: backlog.end, planned: now });
+    }
+
+    fn plan_upload(&mut self, view: &View<'_>, start: Offset) -> Option<Step> {
+        let View { settings: Settings { policy, segment_bytes }, backlog, options, time, .. } = view;
+        if std::mem::take(&mut self.is_new) {
+            // Count the time under earlier leaders, or frequent elections would postpone the upload indefinitely.
+            let age_ms = backlog.oldest_append_ms.map_or(0, |oldest| time.wall_ms.saturating_sub(oldest));
+            self.waiting = Some((time.now, Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))));
+            self.check_at = (start > Offset::ZERO).then(|| Monotonic(time.now.0 + options.deletion_delay));
+        }
+        self.waiting = (backlog.bytes > 0 && backlog.end > self.gap_end)
+            .then(|| self.waiting.unwrap_or((time.now, Duration::ZERO)));
+        let (since, before) = self.waiting.filter(|_| policy.uploads)?;
+        let waiting = Waiting {
+            backlog,
+            waited: before + time.now.since(since),
+            segment_bytes: *segment_bytes,
+            lag: policy.copy_lag,
+            deferred: self.deferred.filter(|deferred| deferred.start == self.uploaded_end().max(start)),
+        };
+        plan::upload(&waiting, options, time.wall_ms)
+    }
+
+    /// Sets `expired_below`. Returns whether retention needs the manifest.
+    fn plan_retention(&mut self, view: &View<'_>, start: Offset) -> bool {
+        if self.kind != TierKind::Tier {
+            return false;
+        }
+        let View { settings: Settings { policy, .. }, backlog, time, .. } = view;
+        let is_too_old = |newest_ms| {
+            let limit = policy.retention_ms.zip(time.errors.as_ref());
+            limit.is_some_and(|(limit, errors)| {
+                time.wall_ms.saturating_sub(errors.corrected_ms(newest_ms)) > limit
+            })
+        };
+        let retention = Retention { bytes: policy.retention_bytes, is_too_old: &is_too_old };
+        let uploaded = self.chain.uploaded();
+        let retained = retention.start(uploaded.as_ref(), self.head.as_deref(), backlog);
+        self.expired_below = (retained > start).then_some(retained);
+        self.head.is_none()
+            && time.now >= self.reload_at
+            && uploaded.is_some_and(|uploaded| retention.needs_manifest(&uploaded, backlog))
+    }
+
+    fn needs_rewrite(&self, view: &View<'_>, backup: &TierPointer) -> bool {
+        let is_corrupt = self.failures.as_ref().is_some_and(|failures| {
+            failures.count >= CORRUPT_LOADS_MAX && matches!(failures.last, TierError::Corrupt { .. })
+        });
+        self.kind == TierKind::Backup
+            && (is_corrupt
+                || self.held_since.is_some()
+                || plan::is_diverged(backup, &view.backlog)
+                || plan::is_bloated(backup, &view.backlog, view.options))
+    }
+
+    /// Whether the backup may be the only copy of lost records, and the operator still has time to restore them.
+    fn holds_backup(&mut self, view: &View<'_>, backup: &TierPointer) -> bool {
+        let (now, hold) = (view.time.now, view.options.diverged_backup_hold);
+        let last_loss = view.record.loss_events.last().map(|loss| loss.leader_epoch);
+        let is_after_loss = last_loss > backup.manifest.map(|manifest| manifest.epoch);
+        if self.held_since.is_none() && is_after_loss && plan::is_diverged(backup, &view.backlog) {
+            let (topic_id, partition) = (self.id.topic, self.id.partition.get());
+            tracing::warn!(event = "backup_diverged", %topic_id, partition, "{}", held_message(hold));
+            self.held_since = Some(now);
+        }
+        self.held_since.is_some_and(|since| now.since(since) < hold)
+    }
+
+    /// Starts the job that is due.
+    pub(super) fn start(&mut self, shared: &Arc<Shared>, cluster: ClusterId) -> Option<JobFuture> {
+        let (work, partition) = (self.due.take()?, self.id);
+        let job = Job {
+            shared: Arc::clone(shared),
+            cluster,
+            partition,
+            epoch: self.epoch,
+            is_backup: self.kind == TierKind::Backup,
+            uploaded: self.chain.uploaded(),
+            head: self.head.clone(),
+            start: work.start,
+            attempted: Default::default(),
+        };
+        let (future, abort) = abortable(job.run(work.step).map(move |result| (partition, result)).boxed());
+        self.running = Some(Running { work, abort });
+        Some(future)
+    }
+
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.work.step == Step::Rewrite)
+    }
+
+    /// Takes the result of the job in flight.
+    pub(super) fn finish(&mut self, result: Result<Done, TierError>, options: &TierOptions, now: Monotonic) {
+        let Some(work) = self.running.take().map(|running| running.work) else { return };
+        let earlier = self.failures.take();
+        match result {
+            Ok(Done::Loaded(head)) => self.set_head(head),
+            Ok(Done::Written { head, dropped }) => {
+                if head.manifest.end >= work.backlog_end {
+                    self.waiting = Some((work.planned, Duration::ZERO));
+                }
+                self.held_since = None;
+                self.chain.push(head.pointer(), dropped);
+                self.set_head(head);
+            }
+            Ok(Done::Deferred(deferred)) => {
+                (self.deferred, self.retry_at) = (Some(deferred), Monotonic(now.0 + options.retry_min));
+            }
+            Ok(Done::Nothing) => self.gap_end = work.backlog_end,
+            Err(last) => {
+                tracing::debug!(partition = %self.id, "upload failed: {last}");
+                let (count, since) = earlier.map_or((1, now), |earlier| (earlier.count + 1, earlier.since));
+                self.retry_at = Monotonic(now.0 + options.backoff(count));
+                self.failures = Some(Failures { count, since, last });
+            }
+        }
+    }
+
+    fn set_head(&mut self, head: Head) {
+        (self.manifest_start, self.check_at) = (head.manifest.start, None);
+        self.head = Some(Arc::new(head));
+    }
+
+    /// Charges the manifest's entries to `budget`, or drops the manifest from memory if they do not fit.
+    pub(super) fn limit_memory(&mut self, budget: &mut usize, reload_at: Monotonic) {
+        match budget.checked_sub(self.head.as_ref().map_or(0, |head| head.entry_count())) {
+            Some(rest) => *budget = rest,
+            // Keep it until the start that it justifies is committed.
+            None if self.expired_below.is_some() => {}
+            None => (self.head, self.reload_at) = (None, reload_at),
+        }
+    }
+
+    pub(super) fn pending(&self, options: &TierOptions, now: Monotonic) -> Option<PendingUpload> {
+        let failed =
+            self.failures.as_ref().map(|failures| (now.since(failures.since), failures.last.to_string()));
+        let held = self.held_since.map(|since| now.since(since));
+        let held = held.map(|held| (held, held_message(options.diverged_backup_hold.saturating_sub(held))));
+        let (blocked_for, error) = failed.or(held).unzip();
+        Some(PendingUpload { partition: self.id, due_for: self.lag.due_for(now).max(blocked_for)?, error })
+    }
+}
+
+fn held_message(remaining: Duration) -> String {
+    format!(
+        "the compacted log has lost records that its backup still has. The leader replaces the backup in {} minutes: \
+         to save the records, run `cairn cluster restore` on another cluster before then",
+        remaining.as_secs().div_ceil(60)
+    )
+}
