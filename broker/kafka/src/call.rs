@@ -79,6 +79,8 @@ pub(super) struct Call {
     /// The request's memory permit, unless a handler has taken it.
     pub(super) memory: Mutex<Option<MemoryPermit>>,
     pub(super) is_stale: AtomicBool,
+    /// The response may hold memory of the remote cache until it is sent.
+    pub(super) reads_remote: AtomicBool,
 }
 
 impl Call {

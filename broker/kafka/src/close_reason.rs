@@ -30,6 +30,10 @@ pub(super) enum CloseReason {
     Io(#[from] io::Error),
     #[error("the client is not reading responses")]
     WriteTimeout,
+    #[error(
+        "the client has stopped reading tiered records, and other clients wait for their memory (remote-cache-bytes)"
+    )]
+    HoldsRemoteCache,
     #[error("this broker is cut off from the cluster, so the client should use another one")]
     CutOff,
     #[error("the client disconnected")]
@@ -79,6 +83,7 @@ impl CloseReason {
             ) | Self::Dispatch(DispatchError::Rejected(AdmissionError::LimitExceeded { .. }))
                 | Self::Unsupported { .. }
                 | Self::Undecodable { .. }
+                | Self::HoldsRemoteCache
                 | Self::NotLoggedIn
                 | Self::Sasl(_)
         )

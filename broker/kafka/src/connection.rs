@@ -15,11 +15,19 @@ use cairn_base::clock::Monotonic;
 use cairn_proto::kafka::ExtendedRequest;
 use cairn_service::{
     AdmissionError, Context, Principal,
+    response_memory::SendProgress,
     security::Client,
     socket::{Socket, accept_client},
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
-use std::{collections::VecDeque, future::pending, io, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    future::pending,
+    io,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -83,7 +91,7 @@ impl Connection {
         // A token of its own, because every wait takes its token's lock.
         let draining = shared.broker.admission().draining().child_token();
         Self {
-            number: shared.connections.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
+            number: shared.connections.fetch_add(1, Ordering::Relaxed),
             opened: shared.broker.clock().now(),
             shared,
             stream,
@@ -260,8 +268,21 @@ impl Connection {
             response = call.respond(body) => response?,
             () = self.frames.disconnected(&mut self.stream) => return Err(CloseReason::Disconnected),
         };
+        let reads_remote = call.reads_remote.load(Ordering::Relaxed);
+        drop(call);
         self.apply_throttle(throttle).await;
-        self.write(frame).await
+        if reads_remote { Box::pin(self.write_remote(frame)).await } else { self.write(frame).await }
+    }
+
+    /// Like [`Self::write`], but also fails if the client stops reading while others wait for the remote cache.
+    async fn write_remote(&mut self, frame: impl bytes::Buf) -> Result<(), CloseReason> {
+        let progress = SendProgress::default();
+        let _unsent = self.shared.broker.tier().map(|tier| progress.hold_remote(tier));
+        tokio::select! {
+            biased;
+            written = self.write_recorded(frame, Some(&progress)) => written,
+            () = progress.stalled() => Err(CloseReason::HoldsRemoteCache),
+        }
     }
 
     async fn apply_throttle(&mut self, throttle: Option<Box<Throttle>>) {
@@ -299,7 +320,15 @@ impl Connection {
 
     /// Writes all of `bytes`, without copying slices of a log's memory map. Fails if the client reads nothing for the
     /// idle timeout, or for the request timeout if its next request holds memory.
-    pub(super) async fn write(&mut self, mut bytes: impl bytes::Buf) -> Result<(), CloseReason> {
+    pub(super) fn write(&mut self, bytes: impl bytes::Buf) -> impl Future<Output = Result<(), CloseReason>> {
+        self.write_recorded(bytes, None)
+    }
+
+    async fn write_recorded(
+        &mut self,
+        mut bytes: impl bytes::Buf,
+        progress: Option<&SendProgress>,
+    ) -> Result<(), CloseReason> {
         // A small response nearly always fits in the socket's buffer, and then needs no timer.
         if bytes.has_remaining()
             && bytes.chunk().len() == bytes.remaining()
@@ -319,6 +348,9 @@ impl Connection {
             let count = written.map_err(|_elapsed| CloseReason::WriteTimeout)??;
             if count == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
+            }
+            if let Some(progress) = progress {
+                progress.record(count);
             }
         }
         Ok(timeout(limit, self.stream.flush()).await.map_err(|_elapsed| CloseReason::WriteTimeout)??)

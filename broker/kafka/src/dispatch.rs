@@ -158,6 +158,7 @@ impl Request {
                     connection,
                     api,
                     memory,
+                    reads_remote: false.into(),
                     is_stale: AtomicBool::new(false),
                 };
                 return Ok(Reply::Deferred(call, body));
@@ -173,7 +174,7 @@ impl Request {
 
 impl Call {
     /// Runs the handler, encodes its response and counts the request.
-    pub(super) async fn respond(self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
+    pub(super) async fn respond(&self, body: Body) -> Result<(Frame, Option<Box<Throttle>>), DispatchError> {
         let started = self.shared.broker.clock().now();
         let response = self.run_handler(body).await;
         let frame = response.as_ref().ok().map(|(frame, _)| frame);

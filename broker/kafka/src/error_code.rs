@@ -130,7 +130,9 @@ impl ToErrorCode for FetchError {
             // Versions that have a diverging epoch field report it there instead.
             Self::Truncated { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Damaged { .. } => ErrorCode::CORRUPT_MESSAGE,
-            Self::Storage(_) | Self::Offline(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+            Self::Storage(_) | Self::Offline(_) | Self::Tiered | Self::Remote(_) => {
+                ErrorCode::KAFKA_STORAGE_ERROR
+            }
         }
     }
 }
@@ -196,7 +198,7 @@ impl ToErrorCode for DeleteRecordsError {
         match self {
             Self::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Self::NotLeader | Self::ShuttingDown => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Self::NewLeader => ErrorCode::LEADER_NOT_AVAILABLE,
+            Self::NewLeader | Self::Tiered { .. } => ErrorCode::LEADER_NOT_AVAILABLE,
             Self::OutOfRange { .. } | Self::OpenTransaction { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::NotEnoughReplicas { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::CompactOnly => ErrorCode::POLICY_VIOLATION,

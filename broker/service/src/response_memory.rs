@@ -2,6 +2,7 @@
 //! until it is encoded, so a read is admitted with an estimate, and its encoded response then counts until it is sent.
 
 use bytes::Bytes;
+use cairn_tier::{Tier, read::Reader};
 use std::{
     sync::{
         Arc, OnceLock,
@@ -59,11 +60,9 @@ impl ResponseMemory {
         }
         let unsent = connection.map(|connection| {
             connection.memory.get_or_init(|| Arc::clone(self));
-            let unsent = Arc::clone(&connection.unsent);
-            connection.queued.notify_one();
-            unsent
+            connection.add_unsent()
         });
-        Bytes::from_owner(TrackedBytes { _permit: self.add(bytes.len()), _unsent: unsent, bytes })
+        Bytes::from_owner(TrackedBytes { _permit: Some(self.add(bytes.len())), _unsent: unsent, bytes })
     }
 
     fn add(self: &Arc<Self>, bytes: usize) -> ResponsePermit {
@@ -96,7 +95,7 @@ impl Drop for ResponsePermit {
 
 struct TrackedBytes {
     bytes: Bytes,
-    _permit: ResponsePermit,
+    _permit: Option<ResponsePermit>,
     _unsent: Option<Arc<()>>,
 }
 
@@ -106,11 +105,13 @@ impl AsRef<[u8]> for TrackedBytes {
     }
 }
 
-/// Detects that a connection holds response memory and its client has stopped reading.
+/// Detects that a connection holds response memory or cached remote batches, and its client has stopped reading.
 #[derive(Debug, Default)]
 pub struct SendProgress {
     /// Set by the first tracked response, because listeners accept connections before the broker has started.
     memory: OnceLock<Arc<ResponseMemory>>,
+    /// Set by the first response with remote batches.
+    remote: OnceLock<Reader>,
     /// Each tracked response holds a clone.
     unsent: Arc<()>,
     queued: Notify,
@@ -118,6 +119,32 @@ pub struct SendProgress {
 }
 
 impl SendProgress {
+    /// Records that the connection holds memory of the remote cache until `batches` are sent.
+    pub fn track_remote(&self, batches: Bytes, tier: &Tier) -> Bytes {
+        Bytes::from_owner(TrackedBytes {
+            _permit: None,
+            _unsent: Some(self.hold_remote(tier)),
+            bytes: batches,
+        })
+    }
+
+    /// Records that the connection holds memory of the remote cache until the result is dropped.
+    pub fn hold_remote(&self, tier: &Tier) -> Arc<()> {
+        self.remote.get_or_init(|| tier.reader().clone());
+        self.add_unsent()
+    }
+
+    fn add_unsent(&self) -> Arc<()> {
+        let unsent = Arc::clone(&self.unsent);
+        self.queued.notify_one();
+        unsent
+    }
+
+    fn blocks_others(&self) -> bool {
+        self.memory.get().is_some_and(|memory| memory.is_contended())
+            || self.remote.get().is_some_and(|reader| reader.stats().waiting > 0)
+    }
+
     /// Records that the socket has accepted `bytes`.
     pub fn record(&self, bytes: usize) {
         self.bytes_written.fetch_add(bytes, Relaxed);
@@ -133,7 +160,7 @@ impl SendProgress {
             } else if self.bytes_written.load(Relaxed) >= PROGRESS_BYTES {
                 checks = 0;
                 self.bytes_written.store(0, Relaxed);
-            } else if checks >= CHECKS && self.memory.get().is_some_and(|memory| memory.is_contended()) {
+            } else if checks >= CHECKS && self.blocks_others() {
                 return;
             }
             sleep(CHECK_INTERVAL).await;

@@ -94,6 +94,8 @@ impl ToErrorCode for FetchError {
             Self::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::NotAvailable | Self::Repairing { .. } | Self::WouldBlock => ErrorCode::OffsetNotAvailable,
+            // Clients do not retry an offset lookup after `StorageFailed`.
+            Self::Tiered | Self::Remote(_) => ErrorCode::OffsetNotAvailable,
             Self::Truncated { .. } => ErrorCode::LogTruncated,
             Self::Damaged { .. } => ErrorCode::Damaged,
             Self::Storage(_) => ErrorCode::StorageFailed,
@@ -105,7 +107,9 @@ impl ToErrorCode for DeleteRecordsError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
-            Self::NotLeader | Self::NewLeader | Self::Offline(_) => ErrorCode::NotLeader,
+            Self::NotLeader | Self::NewLeader | Self::Tiered { .. } | Self::Offline(_) => {
+                ErrorCode::NotLeader
+            }
             Self::OutOfRange { .. } | Self::OpenTransaction { .. } => ErrorCode::OffsetOutOfRange,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::CompactOnly => ErrorCode::InvalidRequest,

@@ -12,8 +12,8 @@ use cairn_access::{Operation, QuotaKey};
 use cairn_base::clock::Monotonic;
 use cairn_proto::v1;
 use cairn_replication::{FetchError, ReadRequest};
-use cairn_service::{Context, FetchSession, Push, Subscription};
-use std::time::Duration;
+use cairn_service::{Context, FetchSession, Push, Subscription, response_memory::SendProgress};
+use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -30,6 +30,7 @@ pub(super) fn open(
     services: &Services,
     context: Context,
     requests: Messages<v1::FetchRequest>,
+    progress: Option<Arc<SendProgress>>,
 ) -> Result<FetchResponses, Status> {
     let session = services.broker.fetch(&context).map_err(|rejection| rejection_status(&rejection))?;
     let (to_client, responses) = mpsc::channel(RESPONSES_QUEUED_MAX);
@@ -38,6 +39,7 @@ pub(super) fn open(
         context: context.clone(),
         session,
         to_client,
+        progress,
         open: true,
         paused_until: None,
     };
@@ -58,6 +60,8 @@ struct FetchTask {
     context: Context,
     session: FetchSession,
     to_client: ToClient,
+    /// `None` on the internal listener.
+    progress: Option<Arc<SendProgress>>,
     /// The client has not half-closed the stream.
     open: bool,
     /// A quota stops the responses until then.
@@ -150,7 +154,7 @@ impl FetchTask {
     }
 
     async fn send(&self, push: Push) {
-        let Push { subscription, partition, outcome } = push;
+        let Push { subscription, partition, outcome, is_remote } = push;
         let metrics = self.services.broker.metrics();
         let error = outcome.as_ref().err().map(|error| error.code().as_str_name());
         self.services.broker.requests().grpc.fetch.record_push(error);
@@ -164,7 +168,12 @@ impl FetchTask {
                     log_start_offset: read.log_start.get(),
                     leader_epoch: read.leader_epoch.get(),
                     aborted: convert::aborted(&read.aborted),
-                    batches: read.batches,
+                    batches: match (&self.progress, self.services.broker.tier()) {
+                        (Some(progress), Some(tier)) if is_remote => {
+                            progress.track_remote(read.batches, tier)
+                        }
+                        _ => read.batches,
+                    },
                     ..empty(subscription)
                 }
             }

@@ -56,12 +56,13 @@ impl LogService {
     }
 
     fn fetch(&self, request: http::Request<Body>) -> Result<Body, Status> {
+        let progress = request.extensions().get().cloned();
         let (context, _, body) = split(request);
         // Fetch requests carry no batches, so they need less than the limit for produce requests.
         let subscriptions_max = self.services.broker.limits().subscriptions_per_stream_max;
         let bytes_max = subscriptions_max.saturating_mul(SUBSCRIPTION_BYTES).max(SMALL_REQUEST_BYTES_MAX);
         let requests = Messages::new(body, bytes_max.min(self.bytes_max));
-        let responses = fetch::open(&self.services, context, requests)?;
+        let responses = fetch::open(&self.services, context, requests, progress)?;
         Ok(Body::new(PushBody::new(responses)))
     }
 }

@@ -22,7 +22,7 @@ use cairn_proto::kafka::{
 };
 use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
 use cairn_service::{AdmissionError, ClusterView, FetchOnce, NotLeader as _};
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 /// The first version that names topics by id.
 const BY_ID_SINCE: i16 = 13;
@@ -30,6 +30,8 @@ const BY_ID_SINCE: i16 = 13;
 const DIVERGING_SINCE: i16 = 12;
 /// The first version in which a client sends its rack and can be redirected to a nearby replica (KIP-392).
 const RACKS_SINCE: i16 = 11;
+/// The first version in which clients understand `KAFKA_STORAGE_ERROR`.
+const STORAGE_ERROR_SINCE: i16 = 6;
 
 pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, AdmissionError> {
     let sessions = &call.shared.fetch_sessions;
@@ -84,6 +86,7 @@ async fn read(
             ));
         }
     }
+    call.reads_remote.store(requests.iter().any(|request| broker.is_remote(request)), Ordering::Relaxed);
     let quota_bytes_max = broker.security().fetch_bytes_max(&call.context);
     let fetch = FetchOnce {
         bytes_max: size(request.max_bytes).min(quota_bytes_max),
@@ -242,6 +245,9 @@ fn partition_data(partition_index: i32, outcome: Result<Read, FetchError>, versi
             diverging_epoch: EpochEndOffset { epoch: epoch.get(), end_offset: end.get() },
             ..failed(partition_index, ErrorCode::NONE)
         },
+        Err(FetchError::Remote(_)) if version < STORAGE_ERROR_SINCE => {
+            failed(partition_index, ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        }
         Err(error) => failed(partition_index, error.code()),
     }
 }

@@ -16,10 +16,6 @@ use cairn_proto::kafka::{
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery};
 use cairn_service::{AdmissionError, ClusterView, OffsetRequest};
 
-/// The timestamps that request the last offset in remote storage and the first one that awaits its upload. Cairn has no
-/// remote storage.
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The first version in which clients understand `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
@@ -68,7 +64,7 @@ pub(super) async fn handle(
     Ok(ListOffsetsResponse { topics: topics.collect(), ..Default::default() })
 }
 
-/// Handles version 10 and later. Their timeout applies only to remote storage.
+/// Handles version 10 and later. The broker ignores their timeout, and limits the wait for the remote store itself.
 pub(super) async fn handle_later(
     call: &Call,
     request: later_versions::ListOffsetsRequest,
@@ -86,10 +82,6 @@ fn offset_request(
 ) -> Result<OffsetRequest, ErrorCode> {
     let topic = TopicKey::Name(topic).find(view, Operation::Describe)?;
     let partition = partition(topic, requested.partition_index)?;
-    if matches!((requested.timestamp, version), (LATEST_TIERED, 9..) | (EARLIEST_PENDING_UPLOAD, 11..)) {
-        // No error, and no offset.
-        return Err(ErrorCode::NONE);
-    }
     Ok(OffsetRequest {
         partition,
         leader_epoch: known_epoch(requested.current_leader_epoch),
@@ -105,8 +97,9 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
         -1 => Some(OffsetQuery::Latest),
         -2 => Some(OffsetQuery::Earliest),
         -3 if version >= 7 => Some(OffsetQuery::MaxTimestamp),
-        // The earliest local offset. All records are local.
-        -4 if version >= 8 => Some(OffsetQuery::Earliest),
+        -4 if version >= 8 => Some(OffsetQuery::EarliestLocal),
+        -5 if version >= 9 => Some(OffsetQuery::LatestTiered),
+        -6 if version >= 11 => Some(OffsetQuery::EarliestPendingUpload),
         _ => None,
     }
 }
@@ -124,6 +117,9 @@ fn partition_response(
             offset: result.offset.map_or(-1, |offset| offset.get()),
             leader_epoch: result.leader_epoch.map_or(NONE, |epoch| epoch.get()),
         },
+        Err(FetchError::Remote(_)) if version < NOT_AVAILABLE_SINCE => {
+            failed(partition_index, ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        }
         Err(error) => match error.code() {
             ErrorCode::OFFSET_NOT_AVAILABLE if version < NOT_AVAILABLE_SINCE => {
                 failed(partition_index, ErrorCode::LEADER_NOT_AVAILABLE)
@@ -153,8 +149,9 @@ mod tests {
         assert_eq!(query(-1, 1), Some(OffsetQuery::Latest));
         assert_eq!(query(-2, 1), Some(OffsetQuery::Earliest));
         assert_eq!((query(-3, 6), query(-3, 7)), (None, Some(OffsetQuery::MaxTimestamp)));
-        assert_eq!((query(-4, 7), query(-4, 8)), (None, Some(OffsetQuery::Earliest)));
-        assert_eq!(query(-6, 9), None);
+        assert_eq!((query(-4, 7), query(-4, 8)), (None, Some(OffsetQuery::EarliestLocal)));
+        assert_eq!((query(-5, 8), query(-5, 9)), (None, Some(OffsetQuery::LatestTiered)));
+        assert_eq!((query(-6, 10), query(-6, 11)), (None, Some(OffsetQuery::EarliestPendingUpload)));
         assert_eq!(query(0, 1), Some(OffsetQuery::Timestamp(0)));
     }
 }

@@ -1,20 +1,25 @@
 //! A consumer's fetch session: its subscriptions, credit and ready queue. The listener applies the client's requests to
 //! it and sends what [`FetchSession::next`] returns.
 //!
-//! Invariants: a subscription is in exactly one of four states: waiting for its partition, in the ready queue, being
-//! read from disk, or out of credit (it then stays in the queue). Its offset advances only past returned batches, so no
-//! record is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
+//! Invariants: a subscription is in exactly one state: waiting for its partition, in the ready queue (also while out of
+//! credit), being read from disk, waiting for a download, or waiting to start one. Its offset advances only past returned
+//! records, so none is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
 
 pub(super) mod offsets;
 pub(super) mod once;
 pub(super) mod ready_queue;
+mod remote;
 
 use super::{AdmissionError, Broker, Context};
 use crate::Access;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Isolation, Read, ReadRequest, Residency};
 use ready_queue::ReadyQueue;
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::task::JoinSet;
 
 /// How often a log that is blocked on disk I/O is polled.
@@ -40,6 +45,8 @@ pub struct Push {
     pub partition: TopicPartition,
     /// The result of the read. An error ends the subscription.
     pub outcome: Result<Read, FetchError>,
+    /// Whether the batches hold memory of the remote cache until they are sent.
+    pub is_remote: bool,
 }
 
 /// The state of one consumer's fetch stream.
@@ -52,6 +59,10 @@ pub struct FetchSession {
     next_token: u64,
     credit_bytes: i64,
     cold: JoinSet<ColdRead>,
+    /// The tokens that a download will put into the ready queue, including those of ended subscriptions.
+    loading: BTreeSet<u64>,
+    /// The tokens that need a download while the session has its share of them.
+    deferred: VecDeque<u64>,
 }
 
 struct ActiveSubscription {
@@ -80,6 +91,8 @@ impl FetchSession {
             next_token: 0,
             credit_bytes: 0,
             cold: JoinSet::new(),
+            loading: BTreeSet::new(),
+            deferred: VecDeque::new(),
         }
     }
 
@@ -151,7 +164,9 @@ impl FetchSession {
     /// Reads the next ready subscription whose data is in memory.
     fn next_hot(&mut self) -> Option<Push> {
         while self.credit_bytes > 0 {
-            let token = self.ready.pop()?;
+            let is_due = !self.deferred.is_empty() && self.may_load();
+            let token = if is_due { self.deferred.pop_front() } else { self.ready.pop() }?;
+            self.loading.remove(&token);
             if let Some(push) = self.read_hot(token) {
                 return Some(push);
             }
@@ -169,8 +184,38 @@ impl FetchSession {
                 self.read_cold(token, request);
                 None
             }
+            Err(FetchError::Tiered) => self.read_remote(token),
             outcome => self.complete_read(token, outcome),
         }
+    }
+
+    fn may_load(&self) -> bool {
+        self.loading.len() < self.broker.remote_loads_max()
+    }
+
+    /// Reads from the remote cache. A miss reserves no credit, so a slow store does not delay the other subscriptions.
+    fn read_remote(&mut self, token: u64) -> Option<Push> {
+        let may_load = self.may_load();
+        let request = &mut self.subscriptions.get_mut(&token)?.subscription.request;
+        match self.broker.read_remote(request, may_load.then_some((&self.waker, token))) {
+            Err(FetchError::Tiered) if may_load => {
+                self.loading.insert(token);
+            }
+            Err(FetchError::Tiered) => {
+                if self.deferred.len() > 2 * self.subscriptions.len() {
+                    self.deferred.retain(|token| self.subscriptions.contains_key(token));
+                }
+                self.deferred.push_back(token);
+            }
+            Ok(gap) if gap.batches.is_empty() => {
+                (request.offset, request.last_epoch) = (gap.next_offset, None);
+                self.ready.push(token);
+            }
+            outcome => {
+                return self.complete_read(token, outcome).map(|push| Push { is_remote: true, ..push });
+            }
+        }
+        None
     }
 
     /// The size limit for one response: the client's limit, capped by the broker's limit and the remaining credit.
@@ -204,6 +249,10 @@ impl FetchSession {
         if !self.subscriptions.contains_key(&cold.token) {
             return None;
         }
+        if matches!(cold.outcome, Err(FetchError::Tiered)) {
+            self.ready.push(cold.token);
+            return None;
+        }
         self.complete_read(cold.token, cold.outcome)
     }
 
@@ -216,7 +265,7 @@ impl FetchSession {
             Err(error) => {
                 self.tokens.remove(&subscription);
                 self.remove(token);
-                return Some(Push { subscription, partition, outcome: Err(error) });
+                return Some(Push { subscription, partition, outcome: Err(error), is_remote: false });
             }
         };
         let request = &mut active.subscription.request;
@@ -231,7 +280,12 @@ impl FetchSession {
         self.credit_bytes =
             self.credit_bytes.saturating_sub(i64::try_from(read.batches.len()).unwrap_or(i64::MAX));
         self.wait_or_queue(partition, position, token);
-        (first || !read.batches.is_empty()).then_some(Push { subscription, partition, outcome: Ok(read) })
+        (first || !read.batches.is_empty()).then_some(Push {
+            subscription,
+            partition,
+            outcome: Ok(read),
+            is_remote: false,
+        })
     }
 
     fn wait_or_queue(&self, partition: TopicPartition, position: (Offset, Isolation), token: u64) {
@@ -283,9 +337,14 @@ impl Broker {
         let needs_proof = outcome.as_ref().is_err_and(moves_consumer_back);
         let proof =
             needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch));
+        let (broker, ReadRequest { partition, last_epoch, .. }) = (self.clone(), *request);
         async move {
             if let Some(proof) = proof {
                 proof.await?;
+            }
+            if let (&Err(FetchError::Truncated { epoch, end }), Some(last_epoch)) = (&outcome, last_epoch) {
+                let (epoch, end) = broker.remote_epoch_end(partition, last_epoch, (epoch, end)).await?;
+                return Err(FetchError::Truncated { epoch, end });
             }
             outcome
         }

@@ -1,9 +1,15 @@
 //! Offset lookups by position or timestamp. A timestamp lookup may read an index or a batch from disk, so all lookups
-//! of a request run on one blocking thread, under one read permit.
+//! of a request run on one blocking thread, under one read permit. Searches of the remote store follow, without a permit.
 
+use super::remote::still_loading;
 use crate::{Access, AdmissionError, Broker, Context, ListenerKind, with_timeout};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_replication::{FetchError, Isolation, OffsetLookup, OffsetQuery, Residency};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use std::time::Duration;
+
+/// How long a request waits for the remote store. It then returns the other partitions' results, before the client gives up.
+const REMOTE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// One offset lookup.
 #[derive(Clone, Debug)]
@@ -72,7 +78,10 @@ impl Broker {
                 .unwrap_or_else(|_cancelled| Err(FetchError::Storage("the broker is shutting down".into()))),
             end => end,
         };
-        end.map_err(|error| self.map_not_leader(partition, error))
+        match end.map_err(|error| self.map_not_leader(partition, error))? {
+            Some(local) => self.remote_epoch_end(partition, epoch, local).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Returns one result per lookup, in request order.
@@ -97,13 +106,51 @@ impl Broker {
             }
             ListenerKind::Grpc | ListenerKind::Http => self.check_item_count(requests.len())?,
         }
-        with_timeout(timeout, self.list_proved(requests)).await.ok_or(ListOffsetsError::TimedOut)
+        let started = self.clock().now();
+        let mut results = with_timeout(timeout, self.list_proved(requests.clone()))
+            .await
+            .ok_or(ListOffsetsError::TimedOut)?;
+        let left = (timeout - timeout / 10).saturating_sub(self.clock().now().since(started));
+        with_timeout(left.min(REMOTE_WAIT_MAX), self.list_remote(requests, &mut results)).await;
+        Ok(results)
+    }
+
+    /// Extends the local results to the tiered records. If cancelled, it leaves an error for each unfinished lookup.
+    async fn list_remote(
+        &self,
+        requests: Vec<OffsetRequest>,
+        results: &mut [Result<OffsetLookup, FetchError>],
+    ) {
+        let mut searches = Vec::new();
+        for (OffsetRequest { partition, query, .. }, result) in requests.into_iter().zip(results) {
+            if let Ok(local) = *result
+                && matches!(
+                    query,
+                    OffsetQuery::Timestamp(_) | OffsetQuery::MaxTimestamp | OffsetQuery::EpochEnd(_)
+                )
+                && self.has_remote_records(partition)
+            {
+                *result = Err(still_loading());
+                searches.push(async move {
+                    *result =
+                        async { self.remote_reader()?.list_offset(partition, query, local).await }.await;
+                });
+            }
+        }
+        let mut running = FuturesUnordered::new();
+        for search in searches {
+            if running.len() >= self.remote_loads_max() {
+                running.next().await;
+            }
+            running.push(search);
+        }
+        while running.next().await.is_some() {}
     }
 
     async fn list_proved(&self, requests: Vec<OffsetRequest>) -> Vec<Result<OffsetLookup, FetchError>> {
         // An outdated log start is harmless: it is too low, and a fetch from there is out of range.
         let prove = |request: &OffsetRequest| {
-            let needs_proof = request.query != OffsetQuery::Earliest;
+            let needs_proof = !matches!(request.query, OffsetQuery::Earliest | OffsetQuery::EarliestLocal);
             needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch))
         };
         let proofs: Vec<_> = requests.iter().map(prove).collect();

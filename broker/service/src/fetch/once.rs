@@ -3,15 +3,23 @@
 //!
 //! Invariants: every partition is read from the requested offset, so no record is skipped or repeated. At least one
 //! batch is returned if one is available. All waiters are removed when the response is built. A log that is blocked on
-//! disk I/O counts as having no new data and does not delay the others.
+//! disk I/O, or waits for the remote store, counts as having no new data and does not delay the others. A fetch never
+//! waits while it holds memory of the remote cache.
 
-use super::{BLOCKED_RETRY, ready_queue::ReadyQueue};
-use crate::{Access, AdmissionError, Broker, Context};
+use super::{BLOCKED_RETRY, ready_queue::ReadyQueue, remote::still_loading};
+use crate::{Access, AdmissionError, Broker, Context, ListenerKind};
 use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_replication::{FetchError, FetchMeter, FetchWaker, Read, ReadRequest, Residency};
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// The longest wait after the remote store has failed. Without any, Kafka clients would repeat the fetch in a tight loop.
+const REMOTE_FAILURE_WAIT: Duration = Duration::from_millis(500);
+/// The shortest wait for a download, for callers that take an empty result for the end of the log.
+const REMOTE_LOAD_WAIT: Duration = Duration::from_secs(1);
+/// A response with less room takes no further remote partition. A batch that did not fit would count as read in the cache.
+const REMOTE_ROOM_BYTES: usize = 1 << 20;
 
 /// A fetch request.
 #[derive(Clone, Debug)]
@@ -41,11 +49,15 @@ impl Broker {
         self.admission().admit(context, Access::Authenticated)?;
         let (mut fetch, access_changes) = (Fetch::new(self, params), self.security().changes());
         fetch.read_all().await;
+        let needs_records = context.listener != ListenerKind::Kafka;
+        if needs_records && fetch.remote.loading > 0 {
+            fetch.wait_max = fetch.wait_max.max(REMOTE_LOAD_WAIT);
+        }
         if !fetch.is_satisfied() && !fetch.wait_max.is_zero() {
             fetch.wait(access_changes).await;
         }
         fetch.prove_failures().await;
-        Ok(fetch.finish())
+        Ok(fetch.finish(needs_records))
     }
 }
 
@@ -59,12 +71,26 @@ struct Fetch<'a> {
     wait_max: Duration,
     /// A batch did not fit into the response.
     is_full: bool,
+    remote: RemoteReads,
+}
+
+/// The partitions of a fetch that read from the remote store.
+#[derive(Default)]
+struct RemoteReads {
+    /// How many wait for a download.
+    loading: usize,
+    /// How many have returned batches.
+    served: usize,
+    /// The entries that need a download while the fetch has its share of them.
+    deferred: VecDeque<usize>,
+    has_failed: bool,
 }
 
 struct PartitionFetch {
     request: ReadRequest,
     outcome: Result<Read, FetchError>,
     parked: bool,
+    is_loading: bool,
     meter: FetchMeter,
 }
 
@@ -90,8 +116,12 @@ impl PartitionFetch {
         matches!(self.outcome, Err(FetchError::WouldBlock))
     }
 
+    fn needs_store(&self) -> bool {
+        matches!(self.outcome, Err(FetchError::Tiered | FetchError::Remote(_)))
+    }
+
     fn has_failed(&self) -> bool {
-        self.outcome.is_err() && self.wait_offset().is_none() && !self.is_blocked()
+        self.outcome.is_err() && self.wait_offset().is_none() && !self.is_blocked() && !self.needs_store()
     }
 }
 
@@ -104,12 +134,23 @@ impl<'a> Fetch<'a> {
             request,
             outcome: Err(FetchError::WouldBlock),
             parked: false,
+            is_loading: false,
             meter: FetchMeter::default(),
         };
         let entries = partitions.into_iter().map(entry).collect();
         let bytes_max = bytes_max.min(broker.limits().fetch_response_bytes_max).max(1);
         let bytes_min = bytes_min.min(bytes_max);
-        Self { broker, ready, waker, entries, bytes_max, bytes_min, wait_max, is_full: false }
+        Self {
+            broker,
+            ready,
+            waker,
+            entries,
+            bytes_max,
+            bytes_min,
+            wait_max,
+            is_full: false,
+            remote: RemoteReads::default(),
+        }
     }
 
     async fn read_all(&mut self) {
@@ -121,27 +162,65 @@ impl<'a> Fetch<'a> {
 
     /// Reads one partition, given that `other_bytes` bytes of the limit are used. Returns the bytes read.
     async fn read(&mut self, index: usize, other_bytes: usize) -> usize {
-        let Some(entry) = self.entries.get_mut(index) else { return 0 };
-        let mut request = entry.request;
         let left = if self.is_full { 0 } else { self.bytes_max.saturating_sub(other_bytes) };
-        request.bytes_max = request.bytes_max.max(1).min(left);
         let replicas = self.broker.replicas();
-        entry.outcome = match replicas.read_metered(&request, &mut entry.meter) {
-            Err(FetchError::WouldBlock) if !replicas.is_blocked(request.partition) => {
-                self.broker.read_blocking(request).await
+        loop {
+            let Some(entry) = self.entries.get_mut(index) else { return 0 };
+            self.remote.loading -= usize::from(std::mem::take(&mut entry.is_loading));
+            let request =
+                ReadRequest { bytes_max: entry.request.bytes_max.max(1).min(left), ..entry.request };
+            entry.outcome = match replicas.read_metered(&request, &mut entry.meter) {
+                Err(FetchError::WouldBlock) if !replicas.is_blocked(request.partition) => {
+                    self.broker.read_blocking(request).await
+                }
+                outcome => outcome,
+            };
+            if !matches!(entry.outcome, Err(FetchError::Tiered)) || !self.read_remote(index, &request, left) {
+                break;
             }
-            outcome => outcome,
-        };
+        }
+        let Some(entry) = self.entries.get_mut(index) else { return 0 };
+        self.remote.has_failed |= matches!(entry.outcome, Err(FetchError::Remote(_)));
         // A read returns at least one batch, whatever its size. Only the first batch of a response may exceed the
         // limit, because clients have no room for more.
         if other_bytes > 0
             && let Ok(read) = &mut entry.outcome
             && read.batches.len() > left
         {
-            (read.batches, read.next_offset, read.aborted) = (Bytes::new(), request.offset, Vec::new());
+            (read.batches, read.next_offset, read.aborted) = (Bytes::new(), entry.request.offset, Vec::new());
             self.is_full = true;
         }
         entry.bytes()
+    }
+
+    /// Reads from the remote cache. Returns `true` if the entry has moved past offsets without records, and must be read again.
+    fn read_remote(&mut self, index: usize, request: &ReadRequest, left: usize) -> bool {
+        let (remote, loads_max) = (&mut self.remote, self.broker.remote_loads_max());
+        let has_room = remote.served == 0 || (remote.served < loads_max && left >= REMOTE_ROOM_BYTES);
+        let Some(entry) = self.entries.get_mut(index).filter(|_| has_room) else { return false };
+        let waiter = (remote.loading < loads_max).then_some((&self.waker, index as u64));
+        entry.outcome = self.broker.read_remote(request, waiter);
+        match &entry.outcome {
+            Ok(gap) if gap.batches.is_empty() => {
+                (entry.request.offset, entry.request.last_epoch) = (gap.next_offset, None);
+                return true;
+            }
+            Ok(_) => remote.served += 1,
+            Err(FetchError::Tiered) if waiter.is_some() => {
+                entry.is_loading = true;
+                remote.loading += 1;
+            }
+            Err(FetchError::Tiered) => remote.deferred.push_back(index),
+            Err(_) => {}
+        }
+        false
+    }
+
+    /// Returns the next entry to read again.
+    fn next_ready(&mut self) -> Option<usize> {
+        let woken = self.ready.pop().and_then(|token| usize::try_from(token).ok());
+        let RemoteReads { loading, served, deferred, .. } = &mut self.remote;
+        woken.or_else(|| deferred.pop_front_if(|_| *served == 0 && *loading < self.broker.remote_loads_max()))
     }
 
     fn bytes(&self) -> usize {
@@ -151,11 +230,14 @@ impl<'a> Fetch<'a> {
     /// Whether to respond now, because waiting would be wrong or useless.
     fn is_satisfied(&self) -> bool {
         let has_error = self.entries.iter().any(PartitionFetch::has_failed);
-        let can_progress =
-            self.entries.iter().any(|entry| entry.wait_offset().is_some() || entry.is_blocked());
+        let can_progress = self
+            .entries
+            .iter()
+            .any(|entry| entry.wait_offset().is_some() || entry.is_blocked() || entry.needs_store());
         // A read may stop before the end of the log. The client can fetch the rest sooner than new data arrives.
         let has_more = self.entries.iter().any(|entry| entry.bytes() > 0 && entry.wait_offset().is_none());
-        has_error || self.is_full || self.bytes() >= self.bytes_min || !can_progress || has_more
+        let has_remote = self.remote.served > 0;
+        has_error || has_remote || self.is_full || self.bytes() >= self.bytes_min || !can_progress || has_more
     }
 
     async fn wait(&mut self, mut access_changes: watch::Receiver<()>) {
@@ -164,6 +246,10 @@ impl<'a> Fetch<'a> {
         tokio::pin!(end);
         (0..self.entries.len()).for_each(|index| self.park(index));
         while !self.is_satisfied() {
+            if std::mem::take(&mut self.remote.has_failed) {
+                let deadline = end.deadline().min(tokio::time::sleep(REMOTE_FAILURE_WAIT).deadline());
+                end.as_mut().reset(deadline);
+            }
             let ready = Arc::clone(&self.ready);
             tokio::select! {
                 biased;
@@ -176,7 +262,7 @@ impl<'a> Fetch<'a> {
                 }
             }
             while !self.is_full
-                && let Some(index) = self.ready.pop().and_then(|token| usize::try_from(token).ok())
+                && let Some(index) = self.next_ready()
             {
                 let Some(entry) = self.entries.get_mut(index) else { continue };
                 entry.parked = false;
@@ -227,11 +313,19 @@ impl<'a> Fetch<'a> {
         }
     }
 
-    fn finish(mut self) -> Vec<Result<Read, FetchError>> {
+    fn finish(mut self, needs_records: bool) -> Vec<Result<Read, FetchError>> {
         self.cancel_waits();
         let replicas = self.broker.replicas();
+        let has_records = self.entries.iter().any(|entry| entry.bytes() > 0);
         let result_of = |entry: PartitionFetch| {
-            if entry.is_blocked() {
+            let is_pending = match entry.outcome {
+                Err(FetchError::Tiered) if needs_records => return Err(still_loading()),
+                // Some clients discard a whole response if one partition has an error.
+                Err(FetchError::Remote(_)) => has_records,
+                Err(FetchError::Tiered | FetchError::WouldBlock) => true,
+                _ => false,
+            };
+            if is_pending {
                 // Report the partition's offsets without data. Some clients would back off after an error.
                 return replicas.read(&ReadRequest { bytes_max: 0, ..entry.request }, Residency::Required);
             }

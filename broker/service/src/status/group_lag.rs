@@ -21,6 +21,8 @@ use tokio::{sync::mpsc, task::JoinSet};
 
 /// How long a caller waits for the leaders. A later response serves the next caller.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// How long a leader waits for the remote store.
+const REMOTE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// How long [`Broker::measure_lag`] waits for a leader.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -99,11 +101,22 @@ impl Broker {
         });
     }
 
+    /// Looks up what consumers have not read of the partitions that this broker leads, on disk and in the remote store.
+    pub fn unread(&self, queries: Vec<UnreadQuery>) -> UnreadResults {
+        let (replicas, reader) = (self.replicas().clone(), self.tier().map(|tier| tier.reader().clone()));
+        let lookup = tokio::task::spawn_blocking(move || (replicas.unread(&queries), queries));
+        Box::pin(async move {
+            let (mut results, queries) = lookup.await.ok()?;
+            if let Some(reader) = reader {
+                reader.complete_unread(&queries, &mut results, tokio::time::sleep(REMOTE_WAIT_MAX)).await;
+            }
+            Some(results)
+        })
+    }
+
     fn query_leader(&self, image: &ClusterState, leader: BrokerId, queries: &[UnreadQuery]) -> UnreadResults {
         if leader == self.id() {
-            let (replicas, queries) = (self.replicas().clone(), queries.to_vec());
-            let lookup = tokio::task::spawn_blocking(move || replicas.unread(&queries));
-            return Box::pin(async { lookup.await.ok() });
+            return self.unread(queries.to_vec());
         }
         match PeerAddress::of(image, leader) {
             Some(peer) if image.feature_level.allows(Feature::LagQueries) => {

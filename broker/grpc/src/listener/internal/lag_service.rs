@@ -17,10 +17,9 @@ impl InternalServices {
     async fn get_unread(&self, request: Request<UnreadRequest>) -> Result<Response<UnreadResponse>, Status> {
         let queries: Option<Vec<_>> = request.get_ref().queries.iter().map(decode_unread_query).collect();
         let queries = queries.ok_or_else(|| Status::invalid_argument("a lag query has no valid topic id"))?;
-        let replicas = self.partitions()?.clone();
-        // This may read from disk.
-        let results = tokio::task::spawn_blocking(move || replicas.unread(&queries)).await;
-        let results = results.map_err(|error| Status::internal(error.to_string()))?;
+        let unavailable = || Status::unavailable("this broker is starting or stopping");
+        let results =
+            self.forwarded.broker().ok_or_else(unavailable)?.unread(queries).await.ok_or_else(unavailable)?;
         Ok(Response::new(UnreadResponse { results: results.into_iter().map(encode_unread).collect() }))
     }
 }

@@ -93,7 +93,7 @@ impl Call<'_> {
         if let Some(permit) = memory.try_reserve(bytes) {
             return Ok((fetched, Some(permit)));
         }
-        // Local batches are in the page cache.
+        // Local batches are in the page cache, or count against the remote cache.
         let kept = (fetched.batches.len() <= KEPT_BYTES_MAX || self.is_leader(partition)).then_some(fetched);
         let reserve = admission.draining().run_until_cancelled(memory.reserve(bytes));
         let permit = tokio::time::timeout(self.time_left(), reserve).await.map_err(|_elapsed| {
