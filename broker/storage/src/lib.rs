@@ -37,7 +37,10 @@ mod tests;
 pub use engine::clock_errors::ClockErrors;
 pub use error::{AppendError, OpenError, ReadError, RepairError, StoreFailure, TruncateError};
 pub use journal::SyncStats;
-pub use log::{Log, MissingRange, Repair, Residency, TransactionalProducer, Urgency};
+pub use log::{
+    CompactionPause, Log, MissingRange, Repair, Residency, SegmentSummary, TransactionalProducer,
+    UploadRange, Urgency,
+};
 pub use options::{
     CompactionOptions, CompactorOptions, JournalOptions, LogOptions, ScrubOptions, StoreOptions,
     WriteBufferOptions,

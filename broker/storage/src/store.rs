@@ -229,6 +229,40 @@ impl Store {
             && files.disk.free_bytes(&files.path).is_ok_and(|free| free >= options.allocate_bytes_max)
     }
 
+    /// Returns how many bytes must be freed so that appends can continue for a while; 0 unless the disk is nearly full.
+    /// Queries the file system.
+    pub fn space_shortfall(&self) -> u64 {
+        const HEADROOM_BYTES_MAX: u64 = 4 << 30;
+        let (files, options) = (&self.engine.files, &self.engine.options);
+        let (Ok(total), Ok(free)) = (files.disk.total_bytes(&files.path), files.disk.free_bytes(&files.path))
+        else {
+            return 0;
+        };
+        let headroom_min = 2 * options.allocate_bytes_max + options.reserve_bytes;
+        (total / 10).min(HEADROOM_BYTES_MAX).max(headroom_min).saturating_sub(free)
+    }
+
+    /// Removes the files of deleted segments now, instead of in a later maintenance round. Waits for a journal sync.
+    ///
+    /// # Errors
+    /// The directory is fenced.
+    pub fn remove_deleted_files(&self) -> Result<(), StoreFailure> {
+        let engine = &self.engine;
+        let has_deletions = engine.has_pending_deletions();
+        // On a full disk, a full ring may stay so indefinitely.
+        if has_deletions && !engine.journal.is_ring_full() {
+            engine.sync()?;
+        }
+        self.maintenance.run_pending_deletions(engine).map_err(|error| engine.fail(error))?;
+        // Another thread may have taken the files.
+        drop(self.maintenance.removing.lock());
+        if has_deletions {
+            engine.files.disk.reclaim_space(&engine.files.path);
+            engine.forget_rejections();
+        }
+        Ok(())
+    }
+
     /// Returns the journal's sync statistics. Takes no lock.
     pub fn sync_stats(&self) -> SyncStats {
         self.engine.journal.sync_stats()

@@ -41,6 +41,10 @@ impl DiskFullTracker {
         *self.last_rejection.lock()
     }
 
+    pub(crate) fn forget_rejections(&self) {
+        *self.last_rejection.lock() = None;
+    }
+
     /// Records that an append got space. Returns whether to log the recovery.
     pub(crate) fn record_success(&self) -> bool {
         self.is_logged.load(Ordering::Relaxed) && self.is_logged.swap(false, Ordering::Relaxed)

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -39,6 +39,8 @@ pub(crate) struct LogCore {
     pub(crate) state: Mutex<LogState>,
     /// Set when a non-blocking caller timed out on the state lock, and cleared when such a caller next acquires it.
     is_blocked: AtomicBool,
+    /// The number of [`CompactionPause`](crate::CompactionPause)s.
+    pub(crate) compaction_pauses: AtomicU32,
 }
 
 impl LogCore {
@@ -58,7 +60,12 @@ impl LogCore {
             write_lock: Mutex::new(()),
             state: Mutex::new(state),
             is_blocked: AtomicBool::new(false),
+            compaction_pauses: AtomicU32::new(0),
         })
+    }
+
+    pub(crate) fn is_compaction_paused(&self) -> bool {
+        self.compaction_pauses.load(Ordering::Acquire) > 0
     }
 
     /// Publishes the state's offsets and transactions to lock-free readers. Returns whether corruption went away.

@@ -171,6 +171,11 @@ impl Engine {
         self.disk_full.last_rejection()
     }
 
+    /// Records that space was freed, so that the disk no longer counts as full.
+    pub(crate) fn forget_rejections(&self) {
+        self.disk_full.forget_rejections();
+    }
+
     /// Records that an append was able to allocate disk space.
     pub(crate) fn record_allocation(&self) {
         if self.disk_full.record_success() {

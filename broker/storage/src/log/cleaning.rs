@@ -1,10 +1,31 @@
 //! A log's interface to the cleaning floor: what it reports, and what its caller sets.
 
 use super::Log;
-use crate::Cleaning;
+use crate::{Cleaning, engine::LogCore};
 use cairn_base::ids::Offset;
+use std::sync::{Arc, Weak, atomic::Ordering};
+
+/// Suspends the compaction of one log until it is dropped.
+#[derive(Debug)]
+#[must_use = "compaction resumes when the pause is dropped"]
+pub struct CompactionPause(Weak<LogCore>);
+
+impl Drop for CompactionPause {
+    fn drop(&mut self) {
+        if let Some(core) = self.0.upgrade() {
+            core.compaction_pauses.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+}
 
 impl Log {
+    /// Suspends compaction, so that no record that becomes stable from now on supersedes another. A round in progress may
+    /// still install one file. Takes no lock.
+    pub fn pause_compaction(&self) -> CompactionPause {
+        self.core.compaction_pauses.fetch_add(1, Ordering::AcqRel);
+        CompactionPause(Arc::downgrade(&self.core))
+    }
+
     /// Returns the end of the compacted part, checkpointed or not; 0 if there is none. May wait for the log's lock.
     pub fn compacted_to(&self) -> Offset {
         self.core.state.lock().compacted_end()

@@ -13,6 +13,7 @@ mod start;
 mod timestamps;
 mod transactions;
 mod truncate;
+mod upload;
 
 use crate::{
     DamagedRange, LogOptions, ProducerInfo, StoreFailure,
@@ -22,12 +23,14 @@ use crate::{
 use cairn_base::ids::{LeaderEpoch, LogId, Offset};
 use std::sync::Arc;
 
+pub use cleaning::CompactionPause;
 pub use follow::Urgency;
 pub(crate) use read::ReadPlan;
 pub(crate) use rebuild::rebuild_producers;
 pub use repair::{MissingRange, Repair};
 pub use transactions::TransactionalProducer;
 pub(crate) use truncate::{truncate_index, truncation_point};
+pub use upload::{SegmentSummary, UploadRange};
 
 /// Whether a read may touch pages that are not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +155,13 @@ impl Log {
     pub fn end_offset_for(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.core.state.lock();
         state.epochs.end_offset_for(epoch, state.end)
+    }
+
+    /// Returns the leader epoch of the record before `offset`, if the log has that offset.
+    pub fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let state = self.core.state.lock();
+        (state.start < offset && offset <= state.end)
+            .then(|| state.epochs.epoch_at(Offset(offset.get() - 1)))?
     }
 
     /// Removes epochs that began at the log end and have no records, because a follower's next records may be from an

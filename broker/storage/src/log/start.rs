@@ -3,7 +3,7 @@
 
 use super::Log;
 use crate::{
-    AppendError, DeletionCause, TruncateError,
+    AppendError, DeletionCause, LogOptions, TruncateError,
     journal::frame::FrameBody,
     segment::layout::LogFile,
     state::{
@@ -36,9 +36,19 @@ impl Log {
     /// cannot derive this state from the records, and without it would treat a retry as a new batch.
     pub fn start_snapshot(&self) -> (Offset, Bytes) {
         let state = self.core.state.lock();
-        let mut producer_state = state.producers.for_replica_starting_at(state.start, PRODUCERS_SENT_MAX);
+        (state.start, self.snapshot_at(&state, state.start))
+    }
+
+    /// Encodes the producer state for a log that is reset to `start`. It holds no open transaction.
+    pub(super) fn snapshot_at(&self, state: &LogState, start: Offset) -> Bytes {
+        let mut producer_state = state.producers.for_replica_starting_at(start, PRODUCERS_SENT_MAX);
         producer_state.limit_to(self.engine.level.get());
-        (state.start, producer_state.encode_snapshot(state.start).into())
+        producer_state.encode_snapshot(start).into()
+    }
+
+    /// Returns the snapshot for a [`Log::reset`] to `start` when the earlier producers are not known.
+    pub fn snapshot_of_unknown_producers(start: Offset) -> Bytes {
+        Producers::lost().encode_snapshot(start).into()
     }
 
     /// Removes everything and continues the log at `start`. A follower calls this when the leader has deleted the
@@ -136,7 +146,20 @@ impl Log {
     pub fn apply_retention(&self, high_watermark: Offset) -> Result<Option<Offset>, TruncateError> {
         let _write_guard = self.core.write_lock.lock();
         let mut state = self.core.state.lock();
-        let by_age = state.options.retention_ms.is_some();
+        let Some(start) = self.expired_locked(&state, &state.options, high_watermark) else {
+            return Ok(None);
+        };
+        self.raise_locked(&mut state, start, DeletionCause::Retention)?;
+        Ok(Some(start))
+    }
+
+    /// Returns the start that the retention limits in `options` would give the log, if they delete any segment below `bound`.
+    pub fn expired_below(&self, options: &LogOptions, bound: Offset) -> Option<Offset> {
+        self.expired_locked(&self.core.state.lock(), options, bound)
+    }
+
+    fn expired_locked(&self, state: &LogState, options: &LogOptions, bound: Offset) -> Option<Offset> {
+        let by_age = options.retention_ms.is_some();
         let now_ms = if by_age { self.engine.trusted_wall_ms() } else { None };
         let errors = self.engine.clock_errors();
         let infos: Vec<SegmentInfo> = state
@@ -149,13 +172,6 @@ impl Log {
                 last_append_ms: errors.corrected_ms(segment.index.last_append_ms()),
             })
             .collect();
-        let Some(start) = start_after_retention(&infos, &state.options, high_watermark, now_ms) else {
-            return Ok(None);
-        };
-        if start <= state.start {
-            return Ok(None);
-        }
-        self.raise_locked(&mut state, start, DeletionCause::Retention)?;
-        Ok(Some(start))
+        start_after_retention(&infos, options, bound, now_ms).filter(|start| *start > state.start)
     }
 }

@@ -4,10 +4,10 @@ use super::{Log, damage::ReadFailure, read::ReadPlan};
 use crate::{
     ReadError, TimestampedOffset,
     segment::scan::{Paging, Walk, WalkError},
-    state::load,
 };
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_record::{Batch, DecompressLimit, Record};
+use std::ops::Range;
 
 /// A stored batch that decompresses to more than this is not searched. No broker accepts a larger one.
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -31,15 +31,27 @@ impl Log {
         timestamp_ms: i64,
         bound: Offset,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let bound = bound.min(load(&self.core.end));
-        let search = Search { timestamp_ms, start: load(&self.core.start), bound };
+        self.offset_for_timestamp_in(timestamp_ms, Offset::ZERO..bound)
+    }
+
+    /// Like [`Log::offset_for_timestamp`], among the records at `offsets`.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn offset_for_timestamp_in(
+        &self,
+        timestamp_ms: i64,
+        offsets: Range<Offset>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let (start, bound) = (offsets.start.max(self.start()), offsets.end.min(self.end()));
+        let search = Search { timestamp_ms, start, bound };
         let mut from = search.start;
         while let Some(plan) = self.plan_for_timestamp(search, from)? {
             match self.first_in(&plan, search) {
                 Ok(Some(found)) => return Ok(Some(found)),
                 Ok(None) => from = plan.full_range().end,
                 Err(error) => match self.diagnose(&plan, error) {
-                    ReadFailure::Stale => return self.offset_for_timestamp(timestamp_ms, bound),
+                    ReadFailure::Stale => return self.offset_for_timestamp_in(timestamp_ms, start..bound),
                     ReadFailure::Error(error) => return Err(error),
                 },
             }
@@ -86,8 +98,15 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub fn max_timestamp(&self, bound: Offset) -> Result<Option<TimestampedOffset>, ReadError> {
-        let bound = bound.min(load(&self.core.end));
-        let start = load(&self.core.start);
+        self.max_timestamp_in(Offset::ZERO..bound)
+    }
+
+    /// Like [`Log::max_timestamp`], among the records at `offsets`.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn max_timestamp_in(&self, offsets: Range<Offset>) -> Result<Option<TimestampedOffset>, ReadError> {
+        let (start, bound) = (offsets.start.max(self.start()), offsets.end.min(self.end()));
         let mut greatest = -1;
         let mut from = start;
         while let Some(plan) =
@@ -96,13 +115,13 @@ impl Log {
             match self.greatest_in(&plan, start, bound) {
                 Ok(found) => greatest = greatest.max(found),
                 Err(error) => match self.diagnose(&plan, error) {
-                    ReadFailure::Stale => return self.max_timestamp(bound),
+                    ReadFailure::Stale => return self.max_timestamp_in(start..bound),
                     ReadFailure::Error(error) => return Err(error),
                 },
             }
             from = plan.full_range().end;
         }
-        if greatest < 0 { Ok(None) } else { self.offset_for_timestamp(greatest, bound) }
+        if greatest < 0 { Ok(None) } else { self.offset_for_timestamp_in(greatest, start..bound) }
     }
 
     /// The greatest timestamp of a segment's records between two offsets, negative if there is none.

@@ -85,7 +85,7 @@ impl Maintenance {
     }
 
     /// Removes the files pending deletion whose frames are durable. Returns whether any remain pending.
-    fn run_pending_deletions(&self, engine: &Engine) -> DiskResult<bool> {
+    pub(crate) fn run_pending_deletions(&self, engine: &Engine) -> DiskResult<bool> {
         // Another thread may be removing a deleted log. Wait for it, so that the log can be created again after this
         // call.
         if !engine.has_pending_deletions() && !engine.has_deleted_logs() {

@@ -18,6 +18,7 @@ mod scrubbing;
 mod several_stores;
 mod stalling;
 mod truncating;
+mod uploading;
 mod verifying;
 mod write_buffers;
 

@@ -111,7 +111,7 @@ impl Job {
         while used_bytes < budget_bytes && progress == Progress::Working {
             let is_cancelled = {
                 let state = self.core.state.lock();
-                state.closed || state.options.compaction.is_none()
+                state.closed || state.options.compaction.is_none() || self.core.is_compaction_paused()
             };
             let result = if is_cancelled {
                 Err(Interruption::Stale)

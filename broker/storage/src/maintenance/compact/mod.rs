@@ -149,7 +149,7 @@ impl Compactor {
                 self.backoffs.lock().remove(&log);
                 continue;
             };
-            if self.is_backing_off(engine, log) {
+            if core.is_compaction_paused() || self.is_backing_off(engine, log) {
                 continue;
             }
             if let Decision::Due(due) = Self::examine(engine, &core, now_ms)
