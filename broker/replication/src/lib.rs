@@ -46,6 +46,7 @@ pub mod stream {
     pub(crate) mod receiver;
     pub(crate) mod registry;
     pub(crate) mod sender;
+    pub(crate) mod tier_schedule;
 
     // For other crates. Code in this crate imports these from the modules that define them.
     pub use crate::{
@@ -66,7 +67,7 @@ pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, Prod
 #[cfg(feature = "planted-bugs")]
 pub use setup::ReplicationPlant;
 pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
-pub use status::{FollowerLag, PartitionStatus, ReplicasStatus};
+pub use status::{Backlog, FollowerLag, PartitionStatus, ReplicasStatus};
 pub use traffic::Traffic;
 pub use transactions::{
     CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,
@@ -75,6 +76,7 @@ pub use transactions::{
 
 // Storage types that higher layers need, re-exported so that they do not import `storage`.
 pub use cairn_storage::{
-    AbortedTransaction, CommitDriver, DirectoryStatus, ExtraStore, OpenTransaction, ProducerInfo,
-    RecoveryReport, Residency, StoreOptions, SyncStats, WriteBufferOptions,
+    AbortedTransaction, ClockErrors, CommitDriver, CompactionPause, DirectoryStatus, ExtraStore,
+    OpenTransaction, ProducerInfo, RecoveryReport, Residency, StoreOptions, SyncStats, UploadRange,
+    WriteBufferOptions,
 };

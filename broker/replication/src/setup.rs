@@ -74,6 +74,10 @@ pub enum ReplicationPlant {
     MarkerRepeated,
     /// A leader confirms a repeated marker before the first copy is committed.
     RepeatedMarkerNotAwaited,
+    /// A replica of a tiered partition deletes local records that no committed pointer covers.
+    LocalDeletionBeforeCommit,
+    /// A leader offers all its durable records for upload, whether or not they are committed.
+    UploadAboveHighWatermark,
 }
 
 /// Whether `$holder.plant` enables a bug, given as a variant of `ReplicationPlant` or as the full path of another

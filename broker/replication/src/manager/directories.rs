@@ -1,6 +1,7 @@
 //! What the broker does with its data directories as a whole: the feature level, maintenance, and their condition.
 
 use super::Replicas;
+use crate::partition::tier;
 use cairn_base::{
     clock::Monotonic,
     ids::{BrokerEpoch, ClusterId, TopicPartition},
@@ -60,8 +61,9 @@ impl Replicas {
     /// the next call, or `None` if none is needed until something is appended.
     pub fn maintain(&self) -> Option<Duration> {
         let retention = self.apply_retention();
+        let local_retention = tier::retention::maintain(&self.inner.shared, &self.inner.stores);
         self.inner.table.store_high_watermarks();
-        retention.into_iter().chain(self.inner.stores.maintain()).min()
+        [retention, local_retention, self.inner.stores.maintain()].into_iter().flatten().min()
     }
 
     /// Applies retention to every log with records, once per interval.

@@ -14,6 +14,7 @@ pub(crate) mod repair;
 pub(crate) mod sender;
 pub(crate) mod stats;
 pub(crate) mod table;
+mod tiering;
 pub(crate) mod transactions;
 
 use crate::{
@@ -118,6 +119,7 @@ impl Replicas {
                 Some(started.map_err(|error| ReplicationError::Thread(Arc::new(error)))?)
             }
         };
+        *shared.tiers.stores.lock() = Some(stores.clone());
         let inner = Inner {
             reconciler: Mutex::new(Reconciler::new(
                 stores.clone(),
@@ -225,7 +227,8 @@ impl Replicas {
     }
 
     /// Advances the log start to `before`, or to the high watermark. Never blocks. Calls `done` once the deletion is
-    /// durable. A log start that is already beyond `before` is a success.
+    /// durable. A log start that is already beyond `before` is a success. A tiered partition needs two calls: see
+    /// [`DeleteRecordsError::Tiered`].
     pub fn delete_records(&self, partition: TopicPartition, before: Option<Offset>, done: OnDeleted) {
         if self.inner.stopping.load(Ordering::Acquire) {
             return done(Err(DeleteRecordsError::ShuttingDown));

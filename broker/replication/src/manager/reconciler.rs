@@ -11,6 +11,7 @@ mod diverged;
 mod missing;
 mod removal;
 mod reports;
+mod tiers;
 
 use super::table::ReplicaTable;
 use crate::{
@@ -115,14 +116,15 @@ impl Reconciler {
         let deletion = self.delete_logs(image, &last, record);
         for change in last.topics.diff(&image.topics) {
             match change {
-                DiffItem::Add(id, topic) => self.reconcile_topic(*id, None, topic, record),
+                DiffItem::Add(id, topic) => self.reconcile_topic(image, *id, None, topic, record),
                 DiffItem::Update { old: (_, before), new: (id, topic) } => {
-                    self.reconcile_topic(*id, Some(before), topic, record);
+                    self.reconcile_topic(image, *id, Some(before), topic, record);
                 }
                 // Only the topic's deletion record triggers a deletion.
                 DiffItem::Remove(..) => {}
             }
         }
+        self.reconcile_tiers(image, &last, record);
         // After the topics: when the flag is cleared, their settings have already taken its place.
         self.shared.any_topic_may_be_recreated.store(image.any_topic_may_be_recreated(), Ordering::Relaxed);
         self.activate_confirmed(image, record);
@@ -139,6 +141,7 @@ impl Reconciler {
     /// Reconciles the partitions that changed since `before`, or all of them if the topic's settings changed.
     fn reconcile_topic(
         &mut self,
+        image: &ClusterState,
         id: TopicId,
         before: Option<&Arc<Topic>>,
         topic: &Topic,
@@ -152,9 +155,10 @@ impl Reconciler {
                 return;
             }
         };
-        let settings = Arc::new(Settings::of(topic, &config, topic.earlier_producers_below));
+        let tier = image.tier_policy(topic);
+        let settings = Arc::new(Settings::of(topic, &config, tier, topic.earlier_producers_below));
         // A partition that has lost records may have lost any producer's state with them.
-        let after_loss = Arc::new(Settings::of(topic, &config, ProducerId(i64::MAX)));
+        let after_loss = Arc::new(Settings::of(topic, &config, tier, ProducerId(i64::MAX)));
         let has_same_settings = |before: &&Arc<Topic>| {
             before.configs == topic.configs
                 && before.defaults == topic.defaults
@@ -168,7 +172,7 @@ impl Reconciler {
             let id = TopicPartition { topic: id, partition: index };
             if partition.replicas.contains(self.broker) {
                 let settings = if partition.loss_events.is_empty() { &settings } else { &after_loss };
-                self.reconcile_partition(id, partition, settings, record);
+                self.reconcile_partition(image, id, partition, settings, record);
             } else {
                 self.remove_replica(id, &topic.name, partition);
             }
@@ -177,6 +181,7 @@ impl Reconciler {
 
     fn reconcile_partition(
         &mut self,
+        image: &ClusterState,
         id: TopicPartition,
         partition: &PartitionRecord,
         settings: &Arc<Settings>,
@@ -201,6 +206,7 @@ impl Reconciler {
             return;
         };
         replica.configure(settings);
+        replica.update_tier(image);
         if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {

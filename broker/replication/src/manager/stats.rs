@@ -143,8 +143,8 @@ impl Replicas {
         let mut budget = ReadBudget { disk_reads: DISK_READS_MAX, bytes: READ_BYTES_MAX };
         let lookup = |query: &UnreadQuery| {
             let partition = self.inner.table.get(query.partition)?;
-            let (log, view) = partition.read_view(None, false).ok()?;
-            let (log_start, high_watermark) = (log.start(), view.visible_high_watermark?);
+            let (_, view) = partition.read_view(None, false).ok()?;
+            let (log_start, high_watermark) = (view.start, view.visible_high_watermark?);
             let offset = query.offset.max(log_start);
             let request = ReadRequest {
                 partition: query.partition,

@@ -71,6 +71,7 @@ impl ReplicaTable {
         maps.by_name.remove(&partition.id);
         drop(maps);
         self.with_records.lock().remove(&log);
+        self.shared.tiers.remove(log);
         Some(partition)
     }
 

@@ -3,6 +3,7 @@
 use super::{
     Effects, Partition, Role,
     proof::ProofWaiter,
+    tier::{RESETTING, RESTORING},
     waiters::{Completion, Parked},
 };
 use crate::{Acks, OnProduced, ProduceError, ProduceObserver, Produced, TransactionRejection};
@@ -37,7 +38,11 @@ impl Partition {
 
     /// Appends a batch under `appending`. Unless it `may_resume`, a producer that the log does not know must start at sequence 0.
     pub(super) fn append_accepted(self: &Arc<Self>, accepted: Accepted, may_resume: bool) {
-        match self.try_append(&accepted, may_resume) {
+        let mut result = self.try_append(&accepted, may_resume);
+        if matches!(result, Err(ProduceError::StorageFull(_))) && self.free_space_for_append() {
+            result = self.try_append(&accepted, may_resume);
+        }
+        match result {
             Ok((appended, epoch, log)) => {
                 self.ack_or_park(&appended, epoch, log, accepted.observer, accepted.acks, accepted.done);
             }
@@ -90,9 +95,12 @@ impl Partition {
         if let Some(failure) = self.failure() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }
-        match &self.state.lock().role {
+        let state = self.state.lock();
+        match &state.role {
             Role::Leader(leading) if leading.proofs.is_cut_off() => Err(ProduceError::NotLeader),
+            Role::Leader(_) if state.is_restoring() => Err(ProduceError::Offline(RESTORING.into())),
             Role::Leader(leading) => leading.state.admit(sent, acks),
+            Role::Resetting(_) => Err(ProduceError::Offline(RESETTING.into())),
             Role::Follower(_) | Role::Idle => Err(ProduceError::NotLeader),
             Role::Offline(reason) => Err(ProduceError::Offline(reason.clone())),
             Role::Deleted => Err(ProduceError::UnknownPartition),
@@ -111,15 +119,16 @@ impl Partition {
         acks: Acks,
         done: OnProduced,
     ) {
+        let mut effects = Effects::default();
+        let mut state = self.state.lock();
+        let (log_start, _) = state.starts(log);
         let produced = Produced {
             base_offset: appended.base_offset,
             end_offset: appended.end_offset,
             append_time_ms: appended.append_time_ms,
-            log_start: log.start(),
+            log_start,
             leader_epoch: epoch,
         };
-        let mut effects = Effects::default();
-        let mut state = self.state.lock();
         if let Some(observer) = observer {
             observer.appended();
             match &state.role {

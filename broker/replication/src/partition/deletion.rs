@@ -2,10 +2,13 @@
 //!
 //! Deletion stops at the last stable offset, with one exception. On full disks, a marker may be impossible to commit
 //! until records are deleted. While markers are blocked, deletion therefore passes the transactions that are decided.
+//!
+//! The start of a tiered partition is in its pointer. A deletion raises it there first, and the local start follows.
 
 use super::{Partition, Role};
 use crate::{DeleteRecordsError, FetchError, setup::is_planted};
 use cairn_base::ids::Offset;
+use cairn_metadata::{Command, TierStart};
 use cairn_storage::{DeletionCause, Log, OpenTransaction, TruncateError};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,7 +24,7 @@ impl Partition {
     }
 
     /// Returns the offset below which records may be deleted. May block.
-    fn deletable_end(&self, log: &Log, high_watermark: Offset) -> Offset {
+    pub(super) fn deletable_end(&self, log: &Log, high_watermark: Offset) -> Offset {
         let stable = log.stable_offset(high_watermark);
         if stable == high_watermark || is_planted!(self.shared, DeletionAwaitsMarkers) {
             return stable;
@@ -37,9 +40,12 @@ impl Partition {
         undecided.map(|open| open.first_offset).fold(high_watermark, Offset::min).max(stable)
     }
 
-    /// Deletes old segments. Time-based retention is suspended while the wall clock is not trusted.
+    /// Deletes old segments, unless the partition is tiered. Time-based retention is suspended while the wall clock is not trusted.
     pub(crate) fn apply_retention(self: &Arc<Self>) {
         let Ok((log, leader)) = self.read_view(None, false) else { return };
+        if self.is_tiered() {
+            return;
+        }
         match log.apply_retention(self.deletable_end(log, leader.high_watermark)) {
             Ok(None) => {}
             Ok(Some(_)) => self.notify_followers(),
@@ -64,11 +70,20 @@ impl Partition {
         if !self.settings().deletes {
             return Err(DeleteRecordsError::CompactOnly);
         }
-        let (start, high_watermark) = (log.start(), leader.high_watermark);
+        let (start, high_watermark) = (leader.start, leader.high_watermark);
         let deletable_end = self.deletable_end(log, high_watermark);
-        if let Some(end) =
-            Some(before.unwrap_or(deletable_end)).filter(|end| start < *end && *end <= deletable_end)
-        {
+        let raised =
+            Some(before.unwrap_or(deletable_end)).filter(|end| start < *end && *end <= deletable_end);
+        if let Some(start) = raised.filter(|_| self.is_tiered()) {
+            let starts = vec![TierStart { partition: self.id, leader_epoch: leader.leader_epoch, start }];
+            let command = Box::new(Command::RaiseTierStarts { broker: self.shared.broker, starts });
+            return Err(DeleteRecordsError::Tiered {
+                command,
+                before: before.or(leader.visible_high_watermark),
+            });
+        }
+        let end = raised.unwrap_or(start.min(high_watermark));
+        if end > leader.local_start {
             let moved = log.advance_start(end, DeletionCause::DeleteRecords);
             moved.map_err(|error| delete_error(error, high_watermark))?;
             self.notify_followers();
@@ -83,7 +98,7 @@ impl Partition {
         if offset > deletable_end {
             return Err(DeleteRecordsError::OpenTransaction { offset, first_offset: deletable_end });
         }
-        Ok(log.start())
+        Ok(self.state.lock().starts(log).0)
     }
 
     /// Returns why a new leader does not know yet what its predecessor has committed.
@@ -101,7 +116,7 @@ impl Partition {
     }
 
     /// Sends the new log start to the followers, even if no append follows to carry it.
-    fn notify_followers(self: &Arc<Self>) {
+    pub(super) fn notify_followers(self: &Arc<Self>) {
         if let Role::Leader(leading) = &mut self.state.lock().role {
             self.watch(leading);
         }

@@ -1,7 +1,9 @@
 //! The follower role: reports its position, appends pushed records, and truncates the log where the epochs diverge.
 //! Only the receiver's threads wait for the disk here. They hold the `appending` lock, as a leader does.
 
-use super::{Effects, Partition, ReadView, ReceiverQueue, Role, State, leave_role};
+mod append;
+
+use super::{Effects, Partition, ReceiverQueue, Role, State, leave_role};
 use crate::{
     protocol::{
         follower::{FollowerState, Truncation},
@@ -9,10 +11,10 @@ use crate::{
     },
     setup::is_planted,
 };
+use append::AppendFailure;
 use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{Durability, PartitionRecord};
-use cairn_record::Batch;
-use cairn_storage::{AppendError, Cleaning, Log, TruncateError, Urgency};
+use cairn_storage::{Cleaning, Log, TruncateError};
 use std::sync::Arc;
 
 /// A followed partition.
@@ -29,28 +31,6 @@ pub(super) struct FollowerRole {
     is_paused: bool,
     /// The leader's newest probe, which every position echoes.
     probe: u64,
-}
-
-impl FollowerRole {
-    pub(super) fn view(&self) -> ReadView {
-        let FollowerState { leader_epoch, high_watermark, .. } = self.state;
-        ReadView {
-            leader_epoch,
-            high_watermark,
-            visible_high_watermark: Some(high_watermark),
-            is_leader: false,
-        }
-    }
-}
-
-/// Why pushed records were not appended.
-enum AppendFailure {
-    /// They are not contiguous with the log, or were corrupted in transit. The follower requests them again.
-    Retry(String),
-    /// The disk is full, which has already been logged once for all partitions. The follower requests them again.
-    DiskFull,
-    /// The disk failed or the partition was deleted. Nothing more is appended.
-    Fatal,
 }
 
 impl Partition {
@@ -220,14 +200,7 @@ impl Partition {
         effects: &mut Effects,
     ) -> bool {
         let mut last_epoch = follower.last_epoch;
-        let appended = if pushed.from == follower.next_offset {
-            append_all(log, &pushed, self.urgency(follower, &pushed), &mut last_epoch)
-        } else {
-            Err(AppendFailure::Retry(format!(
-                "received records from offset {}, expected {}",
-                pushed.from, follower.next_offset
-            )))
-        };
+        let appended = self.append_pushed(log, follower, &pushed, &mut last_epoch);
         let mut state = self.state.lock();
         let Role::Follower(followed) = &mut state.role else { return false };
         let replicated = replicated_offset(log, followed.state.durability);
@@ -238,8 +211,7 @@ impl Partition {
             Ok(()) if needs_report => self.queue_report(followed, effects),
             Ok(()) => {}
             Err(AppendFailure::Fatal) => return false,
-            // The log still matches the leader's, so go on to adopt the leader's log start. Nothing else frees space
-            // here.
+            // The log still matches the leader's, so go on to adopt the leader's log start. That may free space.
             Err(AppendFailure::DiskFull) => self.pause(followed, effects),
             Err(AppendFailure::Retry(reason)) => {
                 tracing::warn!(
@@ -274,16 +246,6 @@ impl Partition {
                     "cannot advance the log start yet");
                 is_unreported
             }
-        }
-    }
-
-    fn urgency(&self, follower: &FollowerState, pushed: &PushedRecords) -> Urgency {
-        if pushed.is_backlog() {
-            Urgency::Backlog
-        } else if follower.blocks_commits(pushed) && self.settings().holds_decisions {
-            Urgency::BlocksDecisions
-        } else {
-            Urgency::Awaited
         }
     }
 
@@ -432,28 +394,5 @@ fn replicated_offset(log: &Log, durability: Durability) -> Offset {
     match durability {
         Durability::Fsync => log.durable(),
         Durability::Async => log.written(),
-    }
-}
-
-/// Appends the pushed batches. Sets `last_epoch` to the epoch of the last appended batch, even if later ones failed.
-fn append_all(
-    log: &Log,
-    pushed: &PushedRecords,
-    urgency: Urgency,
-    last_epoch: &mut Option<LeaderEpoch>,
-) -> Result<(), AppendFailure> {
-    let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
-    let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
-        .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
-    let end_before = log.end();
-    let appended = log.append_all_as_follower(&batches, urgency);
-    if log.end() > end_before {
-        *last_epoch = log.latest_epoch();
-    }
-    match appended {
-        Ok(()) => checked.map_err(|error| AppendFailure::Retry(error.to_string())),
-        Err(AppendError::Failed(_) | AppendError::Closed(_)) => Err(AppendFailure::Fatal),
-        Err(AppendError::NoSpace(_)) => Err(AppendFailure::DiskFull),
-        Err(error) => Err(AppendFailure::Retry(error.to_string())),
     }
 }

@@ -1,29 +1,27 @@
 //! The leader role: becoming the leader, follower reports, and time-driven work. `LeaderState` makes the decisions.
 //! Calls that need the log's own lock are made before the state is locked.
 
+mod positions;
+
 use super::{
-    Effects, Partition, ReadView, Role, SenderQueue, State, complete_waiters,
+    Effects, Partition, Role, State, complete_waiters,
     deletion::RejectedMarkers,
     fail_all, leave_role,
     proof::{OnCutOff, ProofWaiter},
     streams::PartitionStream,
+    transactions::Grants,
 };
 use crate::{
     DeleteRecordsError, OnDeleted,
     protocol::{
         isr::Reply,
-        leader::{FollowerReport, LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
-        messages::{IsrChange, Position, PositionRejection, Push},
+        leader::{LeaderOffsets, LeaderState, MetadataUpdate, PartitionMetadata},
+        messages::IsrChange,
         proof::Proofs,
     },
-    setup::is_planted,
 };
-use cairn_base::{
-    clock::Monotonic,
-    ids::{LeaderEpoch, Offset},
-};
+use cairn_base::{clock::Monotonic, ids::Offset};
 use cairn_metadata::{Committed, Durability, PartitionRecord, ProposeError};
-use cairn_storage::Log;
 use std::sync::Arc;
 
 /// A partition that this broker leads.
@@ -41,15 +39,6 @@ pub(super) struct LeaderRole {
 }
 
 impl LeaderRole {
-    pub(super) fn view(&self) -> ReadView {
-        ReadView {
-            leader_epoch: self.state.epoch(),
-            high_watermark: self.state.high_watermark(),
-            visible_high_watermark: self.state.visible_high_watermark(),
-            is_leader: true,
-        }
-    }
-
     /// Updates the leader's own replicated offset. Returns whether the high watermark advanced.
     pub(super) fn on_own_offset(&mut self, own: Offset, log_end: Offset) -> bool {
         self.state.on_own_offset(LeaderOffsets { log: log_end, own }).is_some()
@@ -85,21 +74,27 @@ impl LeaderRole {
 impl Partition {
     /// Becomes the leader under the given record, or applies an update of it. Ignores older records.
     pub(crate) fn lead(self: &Arc<Self>, record: &PartitionRecord) {
+        self.lead_locked(&mut self.appending.lock(), record);
+    }
+
+    pub(super) fn lead_locked(self: &Arc<Self>, appending: &mut Grants, record: &PartitionRecord) {
         let Some(log) = &self.log else { return };
-        let mut appending = self.appending.lock();
         let metadata = PartitionMetadata::of(record);
         let update = match &self.state.lock().role {
             Role::Leader(leading) => leading.state.classify_update(&metadata),
-            Role::Idle | Role::Follower(_) => MetadataUpdate::NewEpoch,
+            Role::Idle | Role::Resetting(_) | Role::Follower(_) => MetadataUpdate::NewEpoch,
             Role::Offline(_) | Role::Deleted => MetadataUpdate::Ignored,
         };
         if update == MetadataUpdate::Ignored {
             return;
         }
         if update == MetadataUpdate::NewEpoch {
+            self.drop_grants(appending);
+            if !self.continue_tiered_prefix(log, record) {
+                return;
+            }
             // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
             log.begin_epoch(record.leader_epoch);
-            self.drop_grants(&mut appending);
         }
         let (now, mut effects) = (self.shared.clock.now(), Effects::default());
         let mut state = self.state.lock();
@@ -175,8 +170,8 @@ impl Partition {
     fn after_change(self: &Arc<Self>, state: &mut State, effects: &mut Effects) {
         let Some(log) = &self.log else { return };
         complete_waiters(state, log, effects);
+        self.update_floor(state);
         let Role::Leader(leading) = &mut state.role else { return };
-        self.update_floor(leading);
         if leading.state.is_change_due() || leading.state.is_resignation_due() {
             self.shared.queue_isr_change(self);
         }
@@ -190,140 +185,6 @@ impl Partition {
         if !std::mem::replace(&mut leading.watched, true) {
             self.shared.watch(self);
         }
-    }
-
-    /// Handles a follower's position.
-    pub(crate) fn on_position(
-        self: &Arc<Self>,
-        sender: &Arc<SenderQueue>,
-        position: &Position,
-        now: Monotonic,
-        effects: &mut Effects,
-    ) {
-        let Some(log) = &self.log else { return };
-        let mut state = self.state.lock();
-        let Role::Leader(leading) = &mut state.role else {
-            // Under the lock, so that the thread that makes this broker the leader finds the position afterwards.
-            return sender.defer_position(position);
-        };
-        let (sent, current) = (position.stream_id.leader_epoch, leading.state.epoch());
-        if sent < current {
-            drop(state);
-            let rejection = Push::Rejected {
-                stream_id: position.stream_id,
-                reason: PositionRejection::FencedLeaderEpoch { current },
-            };
-            return reply(sender, effects, rejection);
-        }
-        // A new replica may learn of its assignment before the leader does.
-        if sent > current || !leading.state.metadata.replicas.contains(sender.follower) {
-            return sender.defer_position(position);
-        }
-        match leading.is_current_stream(sender, position) {
-            Some(false) => {}
-            Some(true) => {
-                self.record_position(&mut state, sender, position, now, effects);
-            }
-            None => {
-                drop(state);
-                self.begin_stream(log, sender, position, now, effects);
-            }
-        }
-    }
-
-    /// Starts a follower's new stream, provided that its log is a prefix of this one. Nothing else in the position is
-    /// used until that is known (I16).
-    fn begin_stream(
-        self: &Arc<Self>,
-        log: &Log,
-        sender: &Arc<SenderQueue>,
-        position: &Position,
-        now: Monotonic,
-        effects: &mut Effects,
-    ) {
-        if log.is_blocked() {
-            // This thread must not block on the log.
-            if sender.defer_blocked(self, position) {
-                effects.senders.push(Arc::clone(sender));
-            }
-            return;
-        }
-        let checked = self.check_start(log, position);
-        let mut state = self.state.lock();
-        let Role::Leader(leading) = &mut state.role else { return sender.defer_position(position) };
-        let same_epoch = leading.state.epoch() == position.stream_id.leader_epoch;
-        if !same_epoch || leading.is_current_stream(sender, position).is_some() {
-            return;
-        }
-        if is_planted!(self.shared, StateBeforeDivergence) {
-            leading.begin(sender, position);
-            self.record_position(&mut state, sender, position, now, effects);
-        }
-        if let Err(response) = checked {
-            drop(state);
-            return reply(sender, effects, response);
-        }
-        let Role::Leader(leading) = &mut state.role else { return };
-        leading.begin(sender, position);
-        // While the follower is paused, its stream is in no queue and nothing queues it.
-        let is_sent = !position.is_paused;
-        if is_sent && sender.push(self.queue_entry(&position.stream_id), leading.priority(sender.follower)) {
-            effects.senders.push(Arc::clone(sender));
-        }
-        self.record_position(&mut state, sender, position, now, effects);
-    }
-
-    /// Checks that the leader can send from a position: both its offset and its last epoch must match this log.
-    #[expect(clippy::result_large_err, reason = "the error is the message to send, once per stream start")]
-    fn check_start(&self, log: &Log, position: &Position) -> Result<(), Push> {
-        let Position { stream_id, next_offset, last_epoch, .. } = *position;
-        let reject = || Err(Push::Rejected { stream_id, reason: self.out_of_range(log) });
-        if next_offset < log.start() {
-            return reject();
-        }
-        let Some(last_epoch) = last_epoch else {
-            // The follower has no records.
-            let (epoch, end) = (LeaderEpoch(-1), log.end());
-            return if next_offset <= end { Ok(()) } else { Err(Push::Diverging { stream_id, epoch, end }) };
-        };
-        match log.end_offset_for(last_epoch) {
-            // For an epoch that ends at the log start, only its number is known. The follower may have different
-            // records below that offset.
-            Some((_, end)) if end <= log.start() && end > Offset::ZERO => reject(),
-            Some((epoch, end)) if epoch == last_epoch && end >= next_offset => Ok(()),
-            Some((epoch, end)) => Err(Push::Diverging { stream_id, epoch, end }),
-            None => {
-                let epoch = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
-                Err(Push::Diverging { stream_id, epoch, end: log.end() })
-            }
-        }
-    }
-
-    fn record_position(
-        self: &Arc<Self>,
-        state: &mut State,
-        sender: &Arc<SenderQueue>,
-        position: &Position,
-        now: Monotonic,
-        effects: &mut Effects,
-    ) {
-        let Role::Leader(leading) = &mut state.role else { return };
-        let log_end = self.log.as_ref().map_or(Offset::ZERO, Log::end);
-        leading.proofs.on_echo(&leading.state, sender.follower, position.probe);
-        leading.state.set_paused(sender.follower, position.is_paused);
-        let report = FollowerReport {
-            broker: sender.follower,
-            broker_epoch: sender.epoch,
-            replicated: position.replicated.min(position.next_offset).min(log_end),
-            log_start: position.log_start,
-            compacted_to: position.compacted_to.min(position.next_offset),
-        };
-        let advanced =
-            self.shared.with_context(now, |context| leading.state.on_follower(report, log_end, context));
-        if advanced.is_some() {
-            self.mark_advanced();
-        }
-        self.after_change(state, effects);
     }
 
     /// Runs time-driven work: checks for lagging followers and pushes changed offsets. Schedules another tick if
@@ -426,11 +287,5 @@ impl Partition {
         }
         drop(state);
         effects.run();
-    }
-}
-
-fn reply(sender: &Arc<SenderQueue>, effects: &mut Effects, push: Push) {
-    if sender.push_reply(push) {
-        effects.senders.push(Arc::clone(sender));
     }
 }

@@ -1,6 +1,6 @@
 //! Partition maintenance and status: the cleaning floor and the report for operators.
 
-use super::{Effects, Partition, Role, leader_role::LeaderRole};
+use super::{Effects, Partition, Role, State, tier::RESETTING};
 use crate::{FollowerLag, PartitionStatus};
 use cairn_base::{
     clock::Monotonic,
@@ -23,18 +23,20 @@ impl Partition {
     /// floor: no new record may follow that would trigger either.
     pub(crate) fn on_log_changed(self: &Arc<Self>) {
         let mut effects = Effects::default();
-        match &mut self.state.lock().role {
-            Role::Follower(followed) => self.queue_report(followed, &mut effects),
-            Role::Leader(leading) => self.update_floor(leading),
-            _ => {}
+        let mut state = self.state.lock();
+        if let Role::Follower(followed) = &mut state.role {
+            self.queue_report(followed, &mut effects);
         }
+        self.update_floor(&mut state);
+        drop(state);
         effects.run();
     }
 
-    /// Sets the log's cleaning floor from the replicas' reports. The next tick pushes a change to the followers.
-    pub(super) fn update_floor(self: &Arc<Self>, leading: &mut LeaderRole) {
-        let Some(log) = &self.log else { return };
+    /// Sets a leader's cleaning floor from the replicas' reports and its backup. The next tick pushes a change to the followers.
+    pub(super) fn update_floor(self: &Arc<Self>, state: &mut State) {
+        let (Some(log), Role::Leader(leading)) = (&self.log, &mut state.role) else { return };
         let floor = leading.state.cleaning_floor(log.checkpointed_compacted_to());
+        let floor = state.tier.as_ref().map_or(floor, |tier| tier.limit_floor(floor));
         let cleaning = Cleaning { floor, target: log.floor_wanted(), dropped_below: floor };
         if log.set_cleaning(cleaning) && !leading.streams.is_empty() {
             self.watch(leading);
@@ -64,10 +66,12 @@ impl Partition {
         };
         let mut problems = match &state.role {
             Role::Offline(reason) => vec![reason.clone()],
+            Role::Resetting(_) => vec![RESETTING.into()],
             _ => Vec::new(),
         };
-        drop(state);
         let log = self.log.as_ref();
+        let (log_start, local_start) = log.map(|log| state.starts(log)).unwrap_or_default();
+        drop(state);
         for range in log.map(Log::damaged_ranges).unwrap_or_default() {
             problems.push(format!(
                 "offsets {} to {} (exclusive) cannot be read: {} in {} at byte {}. With one replica they are lost; everything else is served",
@@ -78,7 +82,8 @@ impl Partition {
             leading,
             leader_epoch,
             maximal_isr: awaited,
-            log_start: log.map_or(Offset::ZERO, Log::start),
+            log_start,
+            local_start,
             high_watermark,
             durable_end: log.map_or(Offset::ZERO, Log::durable),
             log_end: log.map_or(Offset::ZERO, Log::end),

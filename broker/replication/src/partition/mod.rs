@@ -13,7 +13,9 @@ pub(crate) mod read;
 mod resume;
 mod settings;
 mod streams;
+pub(crate) mod tier;
 mod transactions;
+mod view;
 pub(crate) mod waiters;
 
 pub(crate) use append::Accepted;
@@ -21,11 +23,12 @@ pub(crate) use settings::Settings;
 pub(crate) use streams::SendOutcome;
 
 use crate::{
-    DeleteRecordsError, FetchError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
+    DeleteRecordsError, FetchWaker, Isolation, MarkerWatcher, OnDeleted, ProduceError,
     stream::{handles::PartitionHandle, receiver, registry, sender},
     traffic::PartitionTraffic,
 };
-use cairn_base::ids::{BrokerId, LeaderEpoch, LogId, Offset, ProducerId, TopicPartition};
+use cairn_base::ids::{BrokerId, LogId, Offset, ProducerId, TopicPartition};
+use cairn_metadata::PartitionRecord;
 use cairn_storage::{Cleaning, Log, LogOptions, StoreFailure};
 use follower_role::FollowerRole;
 use leader_role::LeaderRole;
@@ -34,6 +37,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
+use tier::TierState;
 use transactions::Grants;
 use waiters::{AckWaiters, Completion, FetchWaiters, Outbox, Parked, Wake};
 
@@ -48,6 +52,8 @@ pub(crate) type QueueEntry = sender::QueueEntry<Arc<Partition>>;
 enum Role {
     /// This broker is the leader.
     Leader(LeaderRole),
+    /// This broker was elected under this record, but must first reset its log to the end of the tiered prefix.
+    Resetting(Box<PartitionRecord>),
     /// Another broker is the leader.
     Follower(FollowerRole),
     /// There is no leader, or the log is not confirmed yet.
@@ -64,6 +70,8 @@ struct State {
     /// must not see it fall.
     last_high_watermark: Offset,
     settings: Arc<Settings>,
+    /// `None` unless the topic is tiered or backed up.
+    tier: Option<Box<TierState>>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
@@ -90,18 +98,6 @@ impl Effects {
         self.wakes.into_iter().for_each(Wake::wake);
         self.deleted.into_iter().for_each(|(done, result)| done(result));
     }
-}
-
-/// The partition state that a read needs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadView {
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) high_watermark: Offset,
-    /// The high watermark that clients may see. `None` on a new leader until it reaches the leader epoch's start offset
-    /// (I14).
-    pub(crate) visible_high_watermark: Option<Offset>,
-    /// Whether this broker is the leader. On a follower, an offset beyond the log end may only mean that it lags.
-    pub(crate) is_leader: bool,
 }
 
 /// One partition.
@@ -161,6 +157,7 @@ impl Partition {
             timestamp_after_max_ms: None,
             timestamp_before_max_ms: None,
             earlier_producers_below: ProducerId(0),
+            tier: None,
         };
         Self::with_role(id, log_id, None, Arc::new(settings), shared, Role::Offline(reason))
     }
@@ -175,7 +172,7 @@ impl Partition {
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
-        let state = State { role, last_high_watermark, settings, acks, outbox, fetches };
+        let state = State { role, last_high_watermark, settings, tier: None, acks, outbox, fetches };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);
@@ -282,28 +279,6 @@ impl Partition {
         fail_all(&mut self.state.lock(), effects, "the broker stopped before the batch was committed");
     }
 
-    /// Returns the log and the state for a read, if the client's leader epoch is current. With `from_follower`, an
-    /// in-sync follower may serve the read.
-    pub(crate) fn read_view(
-        &self,
-        sent: Option<LeaderEpoch>,
-        from_follower: bool,
-    ) -> Result<(&Log, ReadView), FetchError> {
-        let view = match &self.state.lock().role {
-            Role::Leader(leading) => leading.view(),
-            Role::Follower(followed) if from_follower && self.is_in_sync(followed) => followed.view(),
-            Role::Follower(_) | Role::Idle => return Err(FetchError::NotLeader),
-            Role::Offline(reason) => return Err(FetchError::Offline(reason.clone())),
-            Role::Deleted => return Err(FetchError::UnknownPartition),
-        };
-        let current = view.leader_epoch;
-        match sent {
-            Some(sent) if sent < current => Err(FetchError::FencedLeaderEpoch { sent, current }),
-            Some(sent) if sent > current => Err(FetchError::UnknownLeaderEpoch { sent, current }),
-            _ => self.log.as_ref().map(|log| (log, view)).ok_or(FetchError::NotLeader),
-        }
-    }
-
     /// See [`Replicas::wait_readable`](crate::Replicas::wait_readable).
     pub(crate) fn park_fetch(
         &self,
@@ -345,7 +320,7 @@ impl Partition {
         match &self.state.lock().role {
             Role::Leader(leading) => leading.state.has_intact_follower(),
             Role::Follower(_) => true,
-            Role::Idle | Role::Offline(_) | Role::Deleted => false,
+            Role::Idle | Role::Resetting(_) | Role::Offline(_) | Role::Deleted => false,
         }
     }
 

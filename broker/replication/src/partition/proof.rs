@@ -165,7 +165,7 @@ impl Partition {
             && match role {
                 Role::Leader(leading) => leading.proofs.is_cut_off(),
                 Role::Follower(followed) => self.shared.receiver(followed.state.leader).is_none(),
-                Role::Idle | Role::Offline(_) | Role::Deleted => false,
+                Role::Idle | Role::Resetting(_) | Role::Offline(_) | Role::Deleted => false,
             }
     }
 

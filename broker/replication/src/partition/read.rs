@@ -62,11 +62,17 @@ impl Read {
     }
 }
 
-/// The offset to look up.
+/// The offset to look up. Searches by time or epoch cover only the local records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
     /// The log start.
     Earliest,
+    /// The first offset on the leader's disk.
+    EarliestLocal,
+    /// The last offset of the tiered prefix.
+    LatestTiered,
+    /// The offset after the tiered prefix.
+    EarliestPendingUpload,
     /// The high watermark, or for a `read_committed` consumer the last stable offset.
     Latest,
     /// The first record with this timestamp or a later one, in ms.
@@ -97,17 +103,22 @@ impl Partition {
             return Err(FetchError::NotLeader);
         }
         let high_watermark = view.visible_high_watermark.ok_or(FetchError::NotAvailable)?;
-        let (start, end) = (log.start(), log.end());
-        let offset = request.offset;
+        let (start, end, offset) = (view.start, log.end(), request.offset);
         let out_of_range = FetchError::OutOfRange { offset, start, end: high_watermark };
-        if offset < start {
-            return Err(out_of_range);
+        let is_local = offset >= start.max(view.local_start);
+        if !is_local {
+            match self.below_local_start(log, offset, high_watermark) {
+                FetchError::Tiered if request.bytes_max == 0 => {}
+                error => return Err(error),
+            }
         }
-        if residency == Residency::Required && request.last_epoch.is_some() && log.is_blocked() {
+        // Only the manifest has the epochs below the local start.
+        let last_epoch = request.last_epoch.filter(|_| is_local);
+        if residency == Residency::Required && last_epoch.is_some() && log.is_blocked() {
             return Err(FetchError::WouldBlock);
         }
         // Check this before the log end, so that a client beyond the end also learns of a truncation.
-        self.check_not_truncated(log, offset, request.last_epoch)?;
+        self.check_not_truncated(log, offset, last_epoch)?;
         if offset > end {
             // A follower may just be lagging.
             return Err(if view.is_leader { out_of_range } else { FetchError::NotAvailable });
@@ -120,11 +131,8 @@ impl Partition {
         } else {
             let run = read_with_aborted(log, request, bound, residency);
             let (run, aborted) = run.map_err(|error| match self.client_read_error(error) {
-                // The log start has advanced in the meantime. Report the high watermark as the end, because nothing
-                // above it is readable.
-                FetchError::OutOfRange { offset, start, .. } => {
-                    FetchError::OutOfRange { offset, start, end: high_watermark }
-                }
+                // The local start has advanced in the meantime.
+                FetchError::OutOfRange { offset, .. } => self.below_local_start(log, offset, high_watermark),
                 error => error,
             })?;
             assert!(run.next_offset <= high_watermark, "I28: read up to {:?}", run.next_offset);
@@ -156,10 +164,23 @@ impl Partition {
         let readable = leader.visible_high_watermark.map(|visible| readable_end(log, visible, isolation));
         let bound = || readable.ok_or(FetchError::NotAvailable);
         let found = match query {
-            OffsetQuery::Earliest => return Ok(current(log.start())),
+            OffsetQuery::Earliest => return Ok(current(leader.start)),
+            OffsetQuery::EarliestLocal => return Ok(current(leader.local_start.max(leader.start))),
+            OffsetQuery::LatestTiered => {
+                let pointer = self.tiered_prefix();
+                let offset = pointer.map(|pointer| Offset(pointer.end.get() - 1));
+                let leader_epoch = pointer.and_then(|pointer| pointer.last_epoch);
+                return Ok(OffsetLookup { offset, timestamp_ms: None, leader_epoch });
+            }
+            OffsetQuery::EarliestPendingUpload => match self.tiered_prefix() {
+                Some(pointer) => return Ok(current(pointer.end)),
+                None => Ok(None),
+            },
             OffsetQuery::Latest => return Ok(current(bound()?)),
-            OffsetQuery::Timestamp(timestamp_ms) => log.offset_for_timestamp(timestamp_ms, bound()?),
-            OffsetQuery::MaxTimestamp => log.max_timestamp(bound()?),
+            OffsetQuery::Timestamp(timestamp_ms) => {
+                log.offset_for_timestamp_in(timestamp_ms, leader.start..bound()?)
+            }
+            OffsetQuery::MaxTimestamp => log.max_timestamp_in(leader.start..bound()?),
             OffsetQuery::EpochEnd(epoch) => {
                 let (epoch, end) = log.end_offset_for(epoch).unwrap_or_else(|| latest_end(log));
                 return Ok(OffsetLookup { leader_epoch: Some(epoch), ..current(end) });

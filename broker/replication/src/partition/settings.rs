@@ -2,7 +2,7 @@
 
 use crate::TRANSACTION_TOPIC;
 use cairn_base::ids::ProducerId;
-use cairn_metadata::{TimestampType, Topic, TopicConfig};
+use cairn_metadata::{TierPolicy, TimestampType, Topic, TopicConfig};
 use cairn_record::{Compression, RecordRules};
 use cairn_storage::{CompactionOptions, LogOptions};
 
@@ -23,10 +23,17 @@ pub(crate) struct Settings {
     pub(crate) timestamp_before_max_ms: Option<i64>,
     /// Producers with a lower id may have written to an earlier log under this topic's name.
     pub(crate) earlier_producers_below: ProducerId,
+    /// How the topic uses the remote store, if it does.
+    pub(crate) tier: Option<TierPolicy>,
 }
 
 impl Settings {
-    pub(crate) fn of(topic: &Topic, config: &TopicConfig, earlier_producers_below: ProducerId) -> Self {
+    pub(crate) fn of(
+        topic: &Topic,
+        config: &TopicConfig,
+        tier: Option<TierPolicy>,
+        earlier_producers_below: ProducerId,
+    ) -> Self {
         let stamped = config.timestamp_type == TimestampType::LogAppendTime;
         let cleanup = config.cleanup;
         let compaction = cleanup.compact.then_some(CompactionOptions {
@@ -56,6 +63,7 @@ impl Settings {
             timestamp_after_max_ms: (!stamped).then_some(config.timestamp_after_max_ms),
             timestamp_before_max_ms: config.timestamp_before_max_ms.filter(|_| !stamped),
             earlier_producers_below,
+            tier,
         }
     }
 

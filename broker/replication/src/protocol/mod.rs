@@ -11,3 +11,4 @@ pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;
 pub(crate) mod throttle;
+pub(crate) mod tiered_prefix;

@@ -4,6 +4,7 @@
 
 use super::{
     handles::PartitionHandle, proof_schedule::ProofSchedule, receiver::ReceiverQueue, sender::SenderQueue,
+    tier_schedule::TierSchedule,
 };
 use crate::{
     ReplicasOptions, RequestGrant,
@@ -52,6 +53,7 @@ pub(crate) struct SharedState<P> {
     pub(crate) plant: Option<crate::ReplicationPlant>,
     pub(crate) traffic: BrokerTraffic,
     pub(crate) proofs: ProofSchedule<P>,
+    pub(crate) tiers: TierSchedule<P>,
     pub(crate) rejections: Mutex<Rejections>,
     pub(crate) request_grant: OnceLock<RequestGrant>,
     /// See [`ClusterState::any_topic_may_be_recreated`](cairn_metadata::ClusterState::any_topic_may_be_recreated).
@@ -97,6 +99,7 @@ impl<P: PartitionHandle> SharedState<P> {
             plant: options.plant,
             traffic: BrokerTraffic::default(),
             proofs: ProofSchedule::new(),
+            tiers: TierSchedule::new(),
             rejections: Mutex::default(),
             request_grant: OnceLock::new(),
             any_topic_may_be_recreated: AtomicBool::new(false),
@@ -312,5 +315,6 @@ impl<P: PartitionHandle> SharedState<P> {
         receivers.values().for_each(|receiver| receiver.end());
         drop((self.take_watched(), self.take_advanced(), self.proofs.take_watched()));
         self.pending_isr.lock().clear();
+        self.tiers.clear();
     }
 }

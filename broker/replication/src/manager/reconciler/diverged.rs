@@ -15,7 +15,7 @@ impl Reconciler {
             // If the log cannot be recreated now, its receiver detects the divergence again.
             if let Some(partition) = image.partition(replica.id).filter(|one| self.may_start_empty(one)) {
                 self.remove_diverged(replica.id, partition);
-                self.reconcile_partition(replica.id, partition, &replica.settings(), record);
+                self.reconcile_partition(image, replica.id, partition, &replica.settings(), record);
             }
         }
     }

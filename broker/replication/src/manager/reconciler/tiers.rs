@@ -1,0 +1,30 @@
+//! Passes changes of the tiering state to the replicas. Such a change leaves the topics' records as they are.
+
+use super::Reconciler;
+use cairn_metadata::{BrokerRecord, ClusterState};
+use std::sync::{Arc, atomic::Ordering};
+
+impl Reconciler {
+    pub(super) fn reconcile_tiers(
+        &mut self,
+        image: &ClusterState,
+        last: &ClusterState,
+        record: &BrokerRecord,
+    ) {
+        if Arc::ptr_eq(&image.tiering, &last.tiering) {
+            return;
+        }
+        self.shared.tiers.has_store.store(image.tiering.store.is_some(), Ordering::Relaxed);
+        if image.tiering.changes_policies_since(&last.tiering) {
+            // New topics already have their policies.
+            for (id, topic) in image.topics.iter().filter(|(id, _)| last.topics.contains_key(*id)) {
+                if image.tier_kind(topic).is_some() {
+                    self.reconcile_topic(image, *id, None, topic, record);
+                }
+            }
+        }
+        for replica in image.tiering.changed_since(&last.tiering).filter_map(|id| self.table.get(id)) {
+            replica.update_tier(image);
+        }
+    }
+}

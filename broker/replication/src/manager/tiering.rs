@@ -1,0 +1,97 @@
+//! The calls of [`Replicas`] for tiered storage. They use the policies and pointers of the last applied image.
+
+use super::Replicas;
+use crate::{Backlog, FetchError, ProduceError, partition::read::fetch_error};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_record::Batch;
+use cairn_storage::{CompactionPause, Log, UploadRange};
+
+impl Replicas {
+    /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
+    pub fn starts(&self, partition: TopicPartition) -> Option<(Offset, Offset)> {
+        self.inner.table.get(partition)?.starts()
+    }
+
+    /// Returns the tiered and backed-up partitions that this broker leads, in a fixed order. Never blocks.
+    pub fn uploaded_partitions(&self) -> Vec<TopicPartition> {
+        let partitions = self.inner.shared.tiers.partitions();
+        partitions.iter().filter(|partition| partition.is_leading()).map(|partition| partition.id).collect()
+    }
+
+    /// Describes what waits for upload from offset `from` on. Does no I/O.
+    ///
+    /// # Errors
+    /// This broker cannot upload the partition now, or its log is blocked on disk I/O (`WouldBlock`).
+    pub fn backlog(&self, partition: TopicPartition, from: Offset) -> Result<Backlog, FetchError> {
+        self.partition(partition)?.backlog(from)
+    }
+
+    /// Reads from `from` towards [`Backlog::end`]: at most `bytes_max`, but at least one batch. Blocking.
+    ///
+    /// # Errors
+    /// This broker does not lead in `leader_epoch`, `from` is not local, or the first batch cannot be read.
+    pub fn read_upload(
+        &self,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<UploadRange, FetchError> {
+        let partition = self.partition(partition)?;
+        let (log, _, end) = partition.upload_view(Some(leader_epoch))?;
+        let range = log.read_upload(from..end, bytes_max).map_err(fetch_error)?;
+        // After a loss, a later epoch may have replaced the records during the read.
+        partition.read_view(Some(leader_epoch), false)?;
+        Ok(range)
+    }
+
+    /// Suspends the compaction of this broker's replica. A copy that reaches any later [`Backlog::end`] during the pause has
+    /// the newest value of every key at that offset. Never blocks.
+    pub fn pause_compaction(&self, partition: TopicPartition) -> Option<CompactionPause> {
+        self.inner.table.get(partition)?.log.as_ref().map(Log::pause_compaction)
+    }
+
+    /// Returns the partitions that serve nothing until [`Replicas::reset_to_tier`], with their leader epochs. Never blocks.
+    pub fn pending_resets(&self) -> Vec<(TopicPartition, LeaderEpoch)> {
+        let partitions = self.inner.shared.tiers.partitions();
+        partitions.iter().filter_map(|partition| Some((partition.id, partition.pending_reset()?))).collect()
+    }
+
+    /// Discards a new leader's log, continues it at the pointer's `end` and starts to lead. `producers` is the snapshot that
+    /// was uploaded with that end. Without it, the leader cannot recognize the retry of a tiered batch. Blocking.
+    ///
+    /// # Errors
+    /// The partition does not wait in this epoch or for this end, or the disk is full or has failed.
+    pub fn reset_to_tier(
+        &self,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        end: Offset,
+        producers: Option<Bytes>,
+    ) -> Result<(), FetchError> {
+        self.partition(partition)?.reset_to_tier(leader_epoch, end, producers)?;
+        self.inner.table.request_maintenance();
+        Ok(())
+    }
+
+    /// Appends batches of a backup at their own offsets, and replicates them. The caller has verified them and stamped them
+    /// with `leader_epoch`. Blocking.
+    ///
+    /// # Errors
+    /// This broker does not lead in that epoch, the partition is not being restored, or the log rejects a batch. The
+    /// batches before that one stay in the log.
+    pub fn append_restored(
+        &self,
+        partition: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        batches: &[Batch],
+    ) -> Result<(), ProduceError> {
+        let table = &self.inner.table;
+        let partition = table.get(partition).ok_or(ProduceError::UnknownPartition)?;
+        let appended = partition.append_restored(leader_epoch, batches);
+        table.track_retention(&partition);
+        table.request_maintenance();
+        appended
+    }
+}

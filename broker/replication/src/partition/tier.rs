@@ -1,0 +1,124 @@
+//! A replica's part in tiered storage. A tiered partition has two starts: clients see the pointer's, and the log has the
+//! local one. A replica never accesses the remote store.
+//!
+//! Invariants:
+//! * The local start passes an offset only after a committed pointer has covered or deleted it.
+//! * An offset at or above the pointer's start is never out of range because it is not local.
+//! * A compacted log keeps its tombstones and markers until its backup has them.
+
+mod rebuild;
+pub(crate) mod retention;
+mod upload;
+
+use super::{Partition, Role, State};
+use crate::FetchError;
+use cairn_base::ids::Offset;
+use cairn_metadata::{ClusterState, TierKind, TierPointer, TierPolicy};
+use cairn_storage::{CompactionPause, Log};
+use std::sync::{Arc, atomic::Ordering};
+
+pub(super) const RESETTING: &str = "the leader's log lacks tiered records, and it is waiting for the remote store: \
+     retry, and run `cairn tier status` if this continues";
+pub(super) const RESTORING: &str = "the partition is being restored from the remote store: retry later";
+
+/// What the applied image says about a tiered or backed-up partition.
+pub(super) struct TierState {
+    policy: TierPolicy,
+    pointer: Option<TierPointer>,
+    /// Whether a quorum recovery may have lost the pointer or moved it back.
+    is_recovered: bool,
+    /// Set while a compacted log is loaded from its backup.
+    restoring: Option<CompactionPause>,
+}
+
+impl TierState {
+    fn uploaded_end(&self) -> Offset {
+        self.pointer.map_or(Offset::ZERO, |pointer| pointer.end)
+    }
+
+    /// Limits the cleaning floor. A backup that has a value and misses its tombstone would restore the value.
+    pub(super) fn limit_floor(&self, floor: Offset) -> Offset {
+        if self.policy.uploads || self.pointer.is_some() { floor.min(self.uploaded_end()) } else { floor }
+    }
+}
+
+impl State {
+    /// Returns the tier state, unless the objects are only a backup.
+    fn tiered(&self) -> Option<&TierState> {
+        self.tier.as_deref().filter(|tier| tier.policy.kind == TierKind::Tier)
+    }
+
+    /// Returns the start that clients see, and the local start. The state lock keeps the two consistent.
+    pub(super) fn starts(&self, log: &Log) -> (Offset, Offset) {
+        let local_start = log.start();
+        match self.tiered() {
+            Some(TierState { pointer: Some(pointer), .. }) => (pointer.start, local_start),
+            // The store may have any earlier record, and consumers must not skip it.
+            Some(TierState { is_recovered: true, .. }) => (Offset::ZERO, local_start),
+            _ => (local_start, local_start),
+        }
+    }
+
+    pub(super) fn is_restoring(&self) -> bool {
+        self.tier.as_ref().is_some_and(|tier| tier.restoring.is_some())
+    }
+}
+
+impl Partition {
+    /// Applies the partition's pointer in `image` and the policy in its settings. Call it before the role changes.
+    pub(crate) fn update_tier(self: &Arc<Self>, image: &ClusterState) {
+        let Some(log) = &self.log else { return };
+        let Some(policy) = self.settings().tier else {
+            if self.state.lock().tier.take().is_some() {
+                self.shared.tiers.remove(self.log_id);
+            }
+            return;
+        };
+        let tier = Box::new(TierState {
+            policy,
+            pointer: image.tier_pointer(self.id).copied(),
+            is_recovered: image.tiering.is_recovered,
+            restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
+        });
+        // A deletion that bypasses the pointer must finish first, or an upload could bring its records back.
+        let becomes_tiered = policy.kind == TierKind::Tier && !self.is_tiered();
+        let _appending = becomes_tiered.then(|| self.appending.lock());
+        let mut state = self.state.lock();
+        state.tier = Some(tier);
+        self.update_floor(&mut state);
+        self.shared.tiers.on_change(self);
+    }
+
+    /// Whether the partition's start is in its pointer.
+    pub(super) fn is_tiered(&self) -> bool {
+        self.state.lock().tiered().is_some()
+    }
+
+    /// Returns the pointer, if consumers can read any record from the remote store.
+    pub(super) fn tiered_prefix(&self) -> Option<TierPointer> {
+        self.state.lock().tiered()?.pointer.filter(|pointer| !pointer.is_empty())
+    }
+
+    /// See [`Replicas::starts`](crate::Replicas::starts).
+    pub(crate) fn starts(&self) -> Option<(Offset, Offset)> {
+        Some(self.state.lock().starts(self.log.as_ref()?))
+    }
+
+    /// Returns the error for a read below one of the two starts.
+    pub(super) fn below_local_start(&self, log: &Log, offset: Offset, high_watermark: Offset) -> FetchError {
+        let state = self.state.lock();
+        // A follower may adopt its leader's local start before it learns of the pointer, or even of the policy.
+        if !matches!(state.role, Role::Leader(_)) && self.shared.tiers.has_store.load(Ordering::Relaxed) {
+            return FetchError::NotLeader;
+        }
+        let (start, local_start) = state.starts(log);
+        match state.tiered().filter(|_| offset >= start).map(TierState::uploaded_end) {
+            None => FetchError::OutOfRange { offset, start, end: high_watermark },
+            Some(end) if offset < end => FetchError::Tiered,
+            Some(end) => FetchError::Remote(format!(
+                "offsets {end} to {local_start} (exclusive) are neither local nor known to be in the remote store: \
+                 retry, and after a quorum recovery run `cairn tier adopt`"
+            )),
+        }
+    }
+}

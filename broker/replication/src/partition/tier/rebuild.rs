@@ -1,0 +1,105 @@
+//! Brings a leader's log up to what the remote store holds, after a loss or a restore. A tiered log is reset to the end of
+//! the tiered prefix, and a compacted log is loaded batch by batch. Followers replicate either result as usual.
+
+use crate::{
+    Acks, FetchError, ProduceError,
+    partition::{Effects, Partition, Role, leave_role},
+    protocol::tiered_prefix::{ElectedLog, Reset, required_reset},
+};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_metadata::PartitionRecord;
+use cairn_record::Batch;
+use cairn_storage::{AppendError, DeletionCause, Log, TruncateError, Urgency};
+use std::sync::Arc;
+
+impl Partition {
+    /// Returns whether the log may lead under `record`, which begins an epoch. If not, the partition serves nothing until
+    /// [`Self::reset_to_tier`]. The caller holds `appending`.
+    pub(in crate::partition) fn continue_tiered_prefix(&self, log: &Log, record: &PartitionRecord) -> bool {
+        let Some(reset) = self.required_reset(log, record) else { return true };
+        let (role, mut effects) = (Role::Resetting(Box::new(record.clone())), Effects::default());
+        leave_role(&mut self.state.lock(), role, &mut effects, "the partition's leadership changed");
+        effects.run();
+        !reset.has_snapshot && self.reset_log(log, reset.start, None).is_ok()
+    }
+
+    fn required_reset(&self, log: &Log, record: &PartitionRecord) -> Option<Reset> {
+        let state = self.state.lock();
+        let (pointer, is_restoring) = (state.tier.as_ref()?.pointer?, state.is_restoring());
+        drop(state);
+        let (epoch, has_loss) = (log.epoch_before(pointer.end), !record.loss_events.is_empty());
+        required_reset(&pointer, ElectedLog { end: log.end(), epoch, has_loss, is_restoring })
+    }
+
+    fn reset_log(&self, log: &Log, start: Offset, producers: Option<Bytes>) -> Result<(), TruncateError> {
+        let log_end = log.end();
+        let producers = producers.unwrap_or_else(|| Log::snapshot_of_unknown_producers(start));
+        log.reset(start, DeletionCause::Retention, producers)?;
+        self.state.lock().last_high_watermark = start;
+        tracing::info!(topic_id = %self.id.topic, partition = self.id.partition.get(), before = log_end.get(), after = start.get(),
+            "the new leader's log does not continue the records in the remote store, resetting it");
+        Ok(())
+    }
+
+    /// Returns the leader epoch in which the partition waits for [`Self::reset_to_tier`].
+    pub(crate) fn pending_reset(&self) -> Option<LeaderEpoch> {
+        match &self.state.lock().role {
+            Role::Resetting(record) => Some(record.leader_epoch),
+            _ => None,
+        }
+    }
+
+    /// See [`Replicas::reset_to_tier`](crate::Replicas::reset_to_tier).
+    pub(crate) fn reset_to_tier(
+        self: &Arc<Self>,
+        leader_epoch: LeaderEpoch,
+        end: Offset,
+        producers: Option<Bytes>,
+    ) -> Result<(), FetchError> {
+        let mut appending = self.appending.lock();
+        let (log, record) = match (&self.log, &self.state.lock().role) {
+            (Some(log), Role::Resetting(record)) if record.leader_epoch == leader_epoch => {
+                (log, record.clone())
+            }
+            _ => return Err(FetchError::NotLeader),
+        };
+        if let Some(Reset { start, has_snapshot }) = self.required_reset(log, &record) {
+            if has_snapshot && start != end {
+                return Err(FetchError::NotAvailable);
+            }
+            let reset = self.reset_log(log, start, producers.filter(|_| has_snapshot));
+            reset.map_err(|error| FetchError::Storage(error.to_string()))?;
+        }
+        self.lead_locked(&mut appending, &record);
+        Ok(())
+    }
+
+    /// See [`Replicas::append_restored`](crate::Replicas::append_restored).
+    pub(crate) fn append_restored(
+        self: &Arc<Self>,
+        leader_epoch: LeaderEpoch,
+        batches: &[Batch],
+    ) -> Result<(), ProduceError> {
+        let _appending = self.appending.lock();
+        let log = self.log.as_ref().ok_or(ProduceError::NotLeader)?;
+        let state = self.state.lock();
+        match &state.role {
+            Role::Leader(leading) if state.is_restoring() => {
+                leading.state.admit(Some(leader_epoch), Acks::Leader)?
+            }
+            _ => return Err(ProduceError::NotLeader),
+        };
+        drop(state);
+        let appended = log.append_all_as_follower(batches, Urgency::Backlog);
+        let mut effects = Effects::default();
+        if let Role::Leader(leading) = &mut self.state.lock().role {
+            self.push_records(leading, &mut effects);
+        }
+        effects.run();
+        appended.map_err(|error| match error {
+            AppendError::NoSpace(error) => ProduceError::StorageFull(error.to_string()),
+            error => ProduceError::StorageFailed(error.to_string()),
+        })
+    }
+}
