@@ -7,7 +7,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{Offset, PartitionIndex, TopicPartition},
 };
-use cairn_metadata::{BrokerSet, ClusterState};
+use cairn_metadata::{BrokerSet, ClusterState, Command};
 use cairn_replication::{DeleteRecordsError, FetchError, ProducerInfo};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::sync::oneshot;
@@ -17,6 +17,8 @@ use tokio::sync::oneshot;
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The first delay before such a deletion is tried again. It doubles each time.
 const DELETION_RETRY_AFTER: Duration = Duration::from_millis(2);
+/// The most tiered partitions whose starts one command raises.
+const STARTS_PER_COMMAND: usize = 1_000;
 
 /// Records to be deleted from one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +40,9 @@ impl Deletion {
                 Some(Self { before: Some(*offset), ..self.clone() })
             }
             DeleteError::Partition(DeleteRecordsError::NewLeader) => Some(self.clone()),
+            DeleteError::Partition(DeleteRecordsError::Tiered { before, .. }) => {
+                Some(Self { before: *before, ..self.clone() })
+            }
             _ => None,
         }
     }
@@ -137,6 +142,7 @@ impl Broker {
         let mut outcomes = self.try_deletions(context, &deletions, end).await;
         let mut delay = DELETION_RETRY_AFTER;
         while self.clock().now() < retry_until {
+            self.raise_tier_starts(&mut outcomes, end).await;
             let (retries, slots): (Vec<_>, Vec<_>) = deletions
                 .iter()
                 .zip(&mut outcomes)
@@ -157,6 +163,30 @@ impl Broker {
         audit.finish_items(&outcomes);
         self.maintenance().wake();
         Ok(outcomes)
+    }
+
+    /// Records the new starts that tiered partitions have requested, so that a retry can delete their local records. A
+    /// failure replaces their outcomes.
+    async fn raise_tier_starts(&self, outcomes: &mut [Result<Offset, DeleteError>], end: Monotonic) {
+        for outcomes in outcomes.chunks_mut(STARTS_PER_COMMAND) {
+            let (mut starts, mut waiting) = (Vec::new(), Vec::new());
+            for outcome in outcomes {
+                if let Err(DeleteError::Partition(DeleteRecordsError::Tiered { command, .. })) = &*outcome
+                    && let Command::RaiseTierStarts { starts: requested, .. } = &**command
+                {
+                    starts.extend_from_slice(requested);
+                    waiting.push(outcome);
+                }
+            }
+            if starts.is_empty() {
+                continue;
+            }
+            let commit = self.commit(Command::RaiseTierStarts { broker: self.id(), starts });
+            let committed = with_timeout(end.since(self.clock().now()), commit).await;
+            if let Err(error) = committed.unwrap_or(Err(TopicError::TimedOut)) {
+                waiting.into_iter().for_each(|outcome| *outcome = Err(error.clone().into()));
+            }
+        }
     }
 
     async fn try_deletions(
