@@ -145,14 +145,15 @@ class KafkaProtocolCluster(Cluster):
 
 
 class Kafka(KafkaProtocolCluster):
-    """Apache Kafka with its default settings, except that it removes a deleted topic's files at once."""
+    """Apache Kafka with its default settings, except that it removes a deleted topic's files at once, and for `overrides`."""
 
-    def __init__(self, size: int, directory: Path) -> None:
+    def __init__(self, size: int, directory: Path, overrides: tuple[str, ...] = ()) -> None:
         super().__init__(size, directory)
+        self.overrides = overrides
         self.launcher = ["env", f"KAFKA_PEER_DIR={directory}", str(LAUNCHER)]
 
     def start(self) -> None:
-        settings = ["--set=log.segment.delete.delay.ms=100", "--set=log.initial.task.delay.ms=100"]
+        settings = [f"--set={each}" for each in ("log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", *self.overrides)]
         self.addresses = run(*self.launcher, "start", "--brokers", str(self.size), "--port", str(KAFKA_PORT), *settings).strip()
         self.read_pids()
 
@@ -181,6 +182,9 @@ class Kafka(KafkaProtocolCluster):
 class Cairn(KafkaProtocolCluster):
     """Cairn with its default settings. `broker` is the command that starts one, and `index` selects the ports."""
 
+    # Whether each broker serves HTTP on its first port.
+    has_http = False
+
     def __init__(self, size: int, directory: Path, broker: list[str], index: int) -> None:
         super().__init__(size, directory)
         self.broker = broker
@@ -199,7 +203,8 @@ class Cairn(KafkaProtocolCluster):
         return any(log.exists() for log in self.logs[topic])
 
     def resume(self, broker: int) -> None:
-        command = [*self.broker, f"--broker-id={broker}", f"--data-dir={self.directory / str(broker)}", "--listen-http=off"]
+        http = f"127.0.0.1:{self.ports[broker]}" if self.has_http else "off"
+        command = [*self.broker, f"--broker-id={broker}", f"--data-dir={self.directory / str(broker)}", f"--listen-http={http}"]
         for offset, listener in enumerate(("grpc", "kafka", "internal"), 1):
             command.append(f"--listen-{listener}=127.0.0.1:{self.ports[broker] + offset}")
         # The launcher sets the same for Kafka.
