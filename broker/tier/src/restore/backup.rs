@@ -1,0 +1,113 @@
+//! The controller's task that backs up the metadata after a change, and deletes old backups.
+
+use super::{
+    catalog::{self, Stored, Version},
+    heartbeat,
+    rebuild::kind_of,
+};
+use crate::{context::Context, error::TierError};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{ClusterId, TopicId},
+};
+use cairn_metadata::Backup;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A restore falls back on an earlier backup if the later ones are corrupt.
+const BACKUPS_KEPT: usize = 10;
+
+/// The state of the metadata's backup. Only the controller knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// When this controller wrote its last backup, by the wall clock.
+    pub written_ms: Option<i64>,
+    /// Set if that backup lacks a change: when the attempts to replace it began to fail, or else now.
+    pub behind_since: Option<Monotonic>,
+    /// The partition count of each topic that uses the store according to that backup. A restore finds no other records.
+    pub partitions: BTreeMap<TopicId, usize>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    last: Option<Arc<Stored>>,
+    failing_since: Option<Monotonic>,
+}
+
+#[derive(Default)]
+pub(crate) struct Backups(Mutex<State>);
+
+impl Backups {
+    pub(crate) fn status(&self, context: &Context) -> BackupStatus {
+        let State { last, failing_since } = self.0.lock().clone();
+        let behind_since = Some(failing_since.unwrap_or_else(|| context.clock.now()));
+        let Some(last) = last else { return BackupStatus { behind_since, ..BackupStatus::default() } };
+        let image = context.host.image();
+        let is_current =
+            image.index == last.version.index || Backup::of(&image).as_ref() == Some(&last.backup);
+        let uploaded =
+            last.backup.topics.iter().filter(|topic| kind_of(&image, &last.backup, topic).is_some());
+        BackupStatus {
+            written_ms: Some(last.version.written_ms),
+            behind_since: behind_since.filter(|_| !is_current),
+            partitions: uploaded.map(|topic| (topic.id, topic.partitions.len())).collect(),
+        }
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
+        let (options, mut failures) = (&context.options, 0_u32);
+        loop {
+            // A recovered cluster may be a test copy, whose backups would outrank those of the real one.
+            let writer = Some(context.host.image()).filter(|image| image.tiering.accepts_commits());
+            let Some(cluster) =
+                writer.and_then(|image| image.cluster).filter(|_| context.host.is_controller())
+            else {
+                *self.0.lock() = State::default();
+                context.host.sleep(options.poll_interval).await;
+                continue;
+            };
+            let started = context.clock.now();
+            if let Err(error) = self.write(&context, cluster).await {
+                // `Health` logs the store's condition.
+                tracing::debug!("cannot back up the metadata: {error}");
+                self.0.lock().failing_since.get_or_insert(started);
+                failures = failures.saturating_add(1);
+            } else {
+                failures = 0;
+            }
+            context
+                .host
+                .sleep(if failures == 0 { options.backup_interval } else { options.backoff(failures) })
+                .await;
+        }
+    }
+
+    async fn write(&self, context: &Context, cluster: ClusterId) -> Result<(), TierError> {
+        context.check_marker().await?;
+        // A store that forbids overwriting must still get the backup.
+        if let Err(error) = heartbeat::write(context, cluster).await {
+            tracing::debug!("cannot write the heartbeat to the store: {error}");
+        }
+        let versions = catalog::versions(context, cluster).await?;
+        let last = self.0.lock().last.clone().filter(|last| versions.contains(&last.version));
+        let image = context.host.image();
+        let version = Version { index: image.index, written_ms: context.clock.wall_ms() };
+        let changed = context.blocking(move || {
+            let backup =
+                Backup::of(&image).filter(|backup| last.is_none_or(|last| last.backup != *backup))?;
+            Some((backup.encode(), backup))
+        });
+        if let Some((bytes, backup)) = changed.await {
+            context.put_verified(&version.name(cluster), vec![bytes.into()]).await?;
+            self.0.lock().last = Some(Arc::new(Stored { version, backup }));
+        }
+        self.0.lock().failing_since = None;
+        for old in versions.into_iter().skip(BACKUPS_KEPT) {
+            if let Err(error) = context.store.delete(&old.name(cluster)).await {
+                tracing::debug!("cannot delete an old backup of the metadata: {error}");
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,28 @@
+//! Backups of the metadata, and the operator's calls that restore, adopt and verify what the store holds.
+//!
+//! Any broker can run a call. A call keeps its state only in the metadata, so the operator can repeat it after any failure.
+//! A restore changes no object of its source.
+
+mod adopt;
+mod backup;
+mod call;
+mod catalog;
+mod download;
+mod heartbeat;
+mod inspect;
+mod rebuild;
+mod search;
+mod verify;
+
+pub(crate) use adopt::adopt;
+pub use adopt::{AdoptOptions, Adopted};
+pub use backup::BackupStatus;
+pub(crate) use backup::Backups;
+pub use call::{Damage, OnProgress, PartitionRange, Progress, RestoreError};
+pub use catalog::BackupSummary;
+pub(crate) use catalog::list_backups;
+pub(crate) use download::run as run_downloads;
+pub(crate) use rebuild::restore;
+pub use rebuild::{RestoreOptions, Restored};
+pub(crate) use verify::verify;
+pub use verify::{Verified, VerifyOptions};
