@@ -1,0 +1,167 @@
+//! Checks the objects of one manifest.
+
+use super::call::{Damage, PartitionRange, if_intact, retry};
+use crate::{
+    context::Context,
+    error::TierError,
+    format::{Chunk, Entry, Kind, Manifest, ObjectId, ObjectName, partition_prefix},
+};
+use bytes::Bytes;
+use cairn_base::ids::{ClusterId, Offset, TopicPartition};
+use futures_util::{StreamExt, stream, stream::BoxStream};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+/// How many chunks of one object are downloaded at once.
+const CHUNKS_IN_FLIGHT: usize = 4;
+
+/// The sizes of a partition's objects.
+pub(super) type Listing = BTreeMap<(ObjectId, Kind), u64>;
+
+/// Lists the objects that `cluster` wrote for a partition.
+pub(super) async fn list(
+    context: &Context,
+    cluster: ClusterId,
+    partition: TopicPartition,
+) -> Result<Listing, TierError> {
+    let prefix = partition_prefix(cluster, partition);
+    let objects = retry(context, || context.store.list(&prefix)).await?;
+    let parsed = objects.iter().filter_map(|object| Some((ObjectName::parse(&object.name)?, object.size)));
+    Ok(parsed.map(|(name, size)| ((name.id, name.kind), size)).collect())
+}
+
+/// Downloads and verifies chunks of the log object `name`, in order.
+pub(super) fn read_chunks<'a>(
+    context: &'a Context,
+    name: &'a str,
+    chunks: Vec<Chunk>,
+) -> BoxStream<'a, (Chunk, Result<Bytes, TierError>)> {
+    let read = move |chunk| async move { (chunk, retry(context, || read_chunk(context, name, chunk)).await) };
+    stream::iter(chunks).map(read).buffered(CHUNKS_IN_FLIGHT).boxed()
+}
+
+async fn read_chunk(context: &Context, name: &str, chunk: Chunk) -> Result<Bytes, TierError> {
+    let bytes = context
+        .store
+        .get_range(name, chunk.range())
+        .await
+        .map_err(|error| TierError::of_download(name, error))?;
+    if chunk.matches(&bytes) {
+        Ok(bytes)
+    } else {
+        Err(TierError::corrupt(name, "a chunk fails its checksum"))
+    }
+}
+
+/// The condition of a manifest and its objects.
+pub(super) struct Inspection {
+    partition: TopicPartition,
+    /// Records below this offset are deleted, so their objects need not exist.
+    start: Offset,
+    /// `None` if it is missing or corrupt.
+    pub(super) manifest: Option<Manifest>,
+    /// The log objects, without those of damaged pages.
+    pub(super) objects: Vec<Entry>,
+    pub(super) damaged: Vec<Damage>,
+}
+
+impl Inspection {
+    /// Downloads a manifest and its pages, and checks that its objects exist with their sizes. `known` are the offsets of
+    /// the partition's pointer.
+    pub(super) async fn of(
+        context: &Context,
+        partition: TopicPartition,
+        id: ObjectId,
+        known: Range<Offset>,
+    ) -> Result<Self, TierError> {
+        let mut found =
+            Self { partition, start: known.start, manifest: None, objects: Vec::new(), damaged: Vec::new() };
+        let Some(manifest) = if_intact(retry(context, || context.manifest(partition, id)).await)? else {
+            let is_missing = !list(context, id.cluster, partition).await?.contains_key(&(id, Kind::Manifest));
+            found.add_damage(Kind::Manifest, id, known, is_missing);
+            return Ok(found);
+        };
+        let start = known.start.max(manifest.start);
+        found.start = start;
+        let pages: Vec<_> = manifest.pages.iter().filter(|page| page.end > start).collect();
+        let mut damaged_pages = Vec::new();
+        for entry in pages {
+            match if_intact(retry(context, || context.page(partition, entry)).await)? {
+                Some(page) => found.objects.extend(page.objects),
+                None => damaged_pages.push(*entry),
+            }
+        }
+        found.objects.extend(&manifest.objects);
+        found.objects.retain(|object| object.end > start);
+        let writers: BTreeSet<_> =
+            found.objects.iter().chain(&damaged_pages).map(|entry| entry.id.cluster).collect();
+        let mut listing = Listing::new();
+        for cluster in writers {
+            listing.append(&mut list(context, cluster, partition).await?);
+        }
+        for page in damaged_pages {
+            found.add_damage(
+                Kind::Page,
+                page.id,
+                page.start..page.end,
+                !listing.contains_key(&(page.id, Kind::Page)),
+            );
+        }
+        for object in found.objects.clone() {
+            for (kind, expected) in [(Kind::Log, object.bytes), (Kind::Index, object.index_bytes)] {
+                let size = listing.get(&(object.id, kind)).copied();
+                if size.unwrap_or(0) != expected {
+                    found.add_damage(kind, object.id, object.start..object.end, size.is_none());
+                }
+            }
+        }
+        found.manifest = Some(manifest);
+        Ok(found)
+    }
+
+    /// Downloads the objects and verifies their checksums. Passes the size of each verified part to `on_bytes`.
+    pub(super) async fn read_objects(
+        &mut self,
+        context: &Context,
+        on_bytes: impl Fn(u64),
+    ) -> Result<(), TierError> {
+        let (partition, start) = (self.partition, self.start);
+        let known: BTreeSet<_> = self.damaged_ids().collect();
+        let unchecked: Vec<_> =
+            self.objects.iter().filter(|object| !known.contains(&object.id)).copied().collect();
+        for object in unchecked {
+            let Some(mut index) = if_intact(retry(context, || context.index(partition, &object)).await)?
+            else {
+                self.add_damage(Kind::Index, object.id, object.start..object.end, false);
+                continue;
+            };
+            index.chunks.retain(|chunk| chunk.end > start);
+            let name = Kind::Log.name(partition, object.id);
+            let (mut chunks, mut corrupt) =
+                (read_chunks(context, &name, index.chunks), None::<Range<Offset>>);
+            while let Some((chunk, bytes)) = chunks.next().await {
+                if if_intact(bytes)?.is_none() {
+                    corrupt.get_or_insert(chunk.start..chunk.end).end = chunk.end;
+                }
+                on_bytes(chunk.bytes.into());
+            }
+            match corrupt {
+                Some(offsets) => self.add_damage(Kind::Log, object.id, offsets, false),
+                None => context.health.record_intact(&name),
+            }
+        }
+        Ok(())
+    }
+
+    fn damaged_ids(&self) -> impl Iterator<Item = ObjectId> {
+        self.damaged.iter().filter_map(|damage| Some(ObjectName::parse(&damage.object)?.id))
+    }
+
+    fn add_damage(&mut self, kind: Kind, id: ObjectId, offsets: Range<Offset>, is_missing: bool) {
+        let (partition, offsets) = (self.partition, offsets.start.max(self.start)..offsets.end);
+        let range = Some(PartitionRange { partition, offsets });
+        self.damaged.push(Damage { object: kind.name(partition, id), is_missing, range });
+    }
+}
