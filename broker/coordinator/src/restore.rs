@@ -1,0 +1,90 @@
+//! Rewrites the offsets topic of a lost cluster for the cluster that restores it.
+
+use crate::record::{Key, decode_key, decode_offset, encode_offset};
+use bytes::Bytes;
+use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
+use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions, DecompressLimit};
+
+/// Above anything that a coordinator writes.
+const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 64 << 20 };
+
+/// Returns the batch to restore in place of `batch`, if any. It has the same base offset and at most as many records.
+///
+/// * Each committed offset is capped at its partition's restored end. Otherwise its group would skip new records.
+/// * Leader epochs are removed, because a restored log can have other epochs.
+/// * Members are dropped, so that no rebalance waits for their sessions.
+///
+/// # Errors
+/// The batch is malformed.
+pub fn restored_offsets(
+    batch: &Batch,
+    restored_end: impl Fn(TopicPartition) -> Offset,
+) -> Result<Option<Batch>, BatchError> {
+    let header = batch.header();
+    if header.is_control() {
+        return Ok(Some(batch.clone()));
+    }
+    let (compression, transactional) = (header.compression()?, header.is_transactional());
+    let mut builder =
+        BatchBuilder::new(BatchOptions { compression, transactional, ..BatchOptions::default() });
+    builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
+    for record in batch.records(DECOMPRESS_LIMIT)? {
+        let record = record?;
+        let Some(Ok(Key::Offset { partition, .. })) = record.key.as_ref().map(decode_key) else { continue };
+        let value = record.value.map(|value| capped(&value, partition, &restored_end).unwrap_or(value));
+        builder.append(record.timestamp_ms, record.key.as_deref(), value.as_deref(), &[])?;
+    }
+    if builder.is_empty() {
+        return Ok(None);
+    }
+    let stamped = Batch::parse(builder.finish()?)?.stamp(header.base_offset, header.leader_epoch, None);
+    Batch::parse(stamped.to_bytes()).map(Some)
+}
+
+fn capped(value: &Bytes, partition: i32, restored_end: impl Fn(TopicPartition) -> Offset) -> Option<Bytes> {
+    let mut committed = decode_offset(value).ok()?;
+    let partition = PartitionIndex(u32::try_from(partition).ok()?);
+    let end = restored_end(TopicPartition { topic: committed.topic, partition });
+    (committed.offset, committed.leader_epoch) = (committed.offset.min(end.get()), None);
+    Some(encode_offset(&committed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        batch::{Record, build_batch},
+        record::{CommittedOffset, encode_key},
+    };
+    use cairn_base::ids::TopicId;
+
+    fn commit(offset: Option<i64>, leader_epoch: Option<i32>) -> Record {
+        let topic = TopicId(uuid::Uuid::from_u128(1));
+        let committed =
+            |offset| CommittedOffset { topic, offset, leader_epoch, metadata: "m".into(), committed_ms: 5 };
+        let key = encode_key(&Key::Offset { group: "g".into(), topic: "t".into(), partition: 0 });
+        Record { key, value: offset.map(|offset| encode_offset(&committed(offset))) }
+    }
+
+    fn batch(records: &[Record]) -> Batch {
+        let options = BatchOptions {
+            producer_id: 7,
+            producer_epoch: 1,
+            transactional: true,
+            ..BatchOptions::default()
+        };
+        let batch = Batch::parse(build_batch(records, options, 5).unwrap()).unwrap();
+        Batch::parse(batch.stamp(40, 2, None).to_bytes()).unwrap()
+    }
+
+    #[test]
+    fn restore_caps_offsets_keeps_tombstones_and_drops_members() {
+        let members =
+            Record { key: encode_key(&Key::Group("g".into())), value: Some(Bytes::from_static(b"x")) };
+        let source =
+            [commit(Some(9), Some(3)), members.clone(), commit(Some(11), Some(3)), commit(None, None)];
+        let expected = [commit(Some(9), None), commit(Some(10), None), commit(None, None)];
+        assert_eq!(restored_offsets(&batch(&source), |_| Offset(10)).unwrap(), Some(batch(&expected)));
+        assert_eq!(restored_offsets(&batch(&[members]), |_| Offset(10)).unwrap(), None);
+    }
+}
