@@ -225,12 +225,14 @@ fn cluster_rules() -> Vec<Rule> {
                 "Cluster/Status",
                 "Admin/ListReassignments",
                 "Admin/DescribeQuorum",
+                "Backups/ListBackups",
                 "Balancer/DescribeBalancer",
                 "Balancer/PlanRebalance",
                 "Diagnostics/Report",
                 "ObservedHealth/GetHealth",
                 "Security/ListUsers",
                 "Security/ListAcls",
+                "Tiering/GetTierReport",
             ],
         ),
         (
@@ -242,6 +244,8 @@ fn cluster_rules() -> Vec<Rule> {
                 "Admin/ElectLeaders",
                 "Admin/AddVoter",
                 "Admin/RemoveVoter",
+                "Backups/AdoptStore",
+                "Backups/VerifyStore",
                 "Balancer/AlterBalancer",
                 "Balancer/DecommissionBroker",
                 "Security/SetPassword",
@@ -265,6 +269,7 @@ fn cluster_rules() -> Vec<Rule> {
         rule("ObservedHealth/GetAvailability", (), []),
         // Past events would quote earlier denials.
         rule("Telemetry/ListEvents", m!(ListEventsRequest { since_ms: 1_i64 << 50 }), [(Describe, cluster)]),
+        rule("Backups/RestoreCluster", (), [(Alter, cluster), (AlterConfigs, cluster)]),
         rule("Admin/ElectLeaders", unclean, [(Alter, cluster)]),
         // The end of a started rebalance would change the metadata during a later check.
         rule("Balancer/Rebalance", m!(RebalanceRequest { cancel: true }), [(Alter, cluster)]),

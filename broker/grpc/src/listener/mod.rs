@@ -3,6 +3,7 @@
 
 mod activity;
 mod admin;
+mod backups;
 mod call;
 mod cluster;
 mod configuration;
@@ -135,6 +136,7 @@ impl ClientServices {
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
             .add_service(tiering::server(&services))
+            .add_service(backups::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
@@ -208,6 +210,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::tiering_server::SERVICE_NAME,
+        cairn_proto::v1::backups_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

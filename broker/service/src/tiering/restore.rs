@@ -1,0 +1,160 @@
+//! Authorizes and audits restores, adoptions and verifications, and runs them on the tier's runtime.
+
+use crate::{Access, AdmissionError, Broker, Context, admin::audit::Audit};
+use cairn_access::Operation;
+use cairn_base::ids::{ClusterId, TopicId};
+use cairn_tier::{
+    Tier,
+    restore::{OnProgress, RestoreOptions, VerifyOptions},
+};
+use futures_util::{FutureExt, future::BoxFuture};
+use tokio::{sync::watch, task::JoinSet};
+
+pub use cairn_tier::restore::{
+    AdoptOptions, Adopted, BackupSummary, Damage, PartitionRange, Progress, RestoreError, Restored, Verified,
+};
+
+/// An operator's request about the store's contents.
+#[derive(Debug)]
+pub enum BackupRequest {
+    List,
+    Restore { source: String, dry_run: bool, accept_data_loss: bool },
+    Adopt(AdoptOptions),
+    Verify { topics: Vec<String>, quick: bool },
+}
+
+/// The result of the request of the same name. Pass topic names through [`Broker::topic_label`].
+#[derive(Debug)]
+pub enum BackupResult {
+    List(Vec<BackupSummary>),
+    Restore(Restored),
+    Adopt(Adopted),
+    Verify(Verified),
+}
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Admission(#[from] AdmissionError),
+    #[error(transparent)]
+    Failed(#[from] RestoreError),
+}
+
+/// A request in progress. Dropping it stops the work.
+pub type BackupCall = BoxFuture<'static, Result<BackupResult, BackupError>>;
+
+/// A request whose names are resolved.
+enum Work {
+    List,
+    Restore(ClusterId, RestoreOptions),
+    Adopt(AdoptOptions),
+    Verify(VerifyOptions),
+}
+
+impl Broker {
+    /// Starts a request. It has no deadline, because its duration depends on the amount of data.
+    #[doc(hidden)]
+    pub fn start_backup_call(
+        &self,
+        context: &Context,
+        request: BackupRequest,
+        progress: watch::Sender<Progress>,
+    ) -> Result<BackupCall, BackupError> {
+        // A verification changes nothing, but it can download the whole store.
+        let operation =
+            if matches!(request, BackupRequest::List) { Operation::Describe } else { Operation::Alter };
+        self.admission().admit(context, Access::cluster(operation))?;
+        if matches!(request, BackupRequest::Restore { .. }) {
+            self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
+        }
+        let no_store = || {
+            RestoreError::Rejected(format!("broker {} has no store: start it with --remote-store", self.id()))
+        };
+        let (tier, runtime) = self.tier().cloned().zip(self.tier_runtime()).ok_or_else(no_store)?;
+        let work = self.resolve_backup_request(context, request)?;
+        let (audit, mut task) = (work.audit(), JoinSet::new());
+        task.spawn_on(async move { work.run(&tier, &|now| _ = progress.send_replace(now)).await }, runtime);
+        let call = async move {
+            let result = task.join_next().await.and_then(Result::ok).ok_or(AdmissionError::ShuttingDown)?;
+            match (audit, &result) {
+                (
+                    Some(audit),
+                    Ok(
+                        BackupResult::Restore(Restored { applied: false, .. })
+                        | BackupResult::Adopt(Adopted { applied: false, .. }),
+                    ),
+                ) => audit.finish(&Err::<(), _>("the loss of data was not accepted")),
+                (Some(audit), result) => audit.finish(result),
+                (None, _) => {}
+            }
+            Ok(result?)
+        };
+        Ok(call.boxed())
+    }
+
+    /// Returns a topic's name if the caller may describe it, and otherwise its id. `name` is for a topic that need not exist.
+    #[doc(hidden)]
+    pub fn topic_label(&self, context: &Context, topic: TopicId, name: Option<&str>) -> String {
+        let (image, permissions) = (self.metadata().image(), self.security().permissions(&context.principal));
+        let name = name.or_else(|| Some(image.topic(topic)?.name.as_str()));
+        name.filter(|name| permissions.may_describe_topic(name))
+            .map_or_else(|| topic.to_string(), str::to_owned)
+    }
+
+    fn resolve_backup_request(&self, context: &Context, request: BackupRequest) -> Result<Work, BackupError> {
+        let image = self.metadata().image();
+        Ok(match request {
+            BackupRequest::List => Work::List,
+            BackupRequest::Adopt(options) => Work::Adopt(options),
+            BackupRequest::Restore { source, dry_run, accept_data_loss } => {
+                let invalid = "the source is not a cluster id: list the ids with cairn cluster restore";
+                let source = source.parse().ok().ok_or_else(|| RestoreError::Rejected(invalid.into()))?;
+                let restores_acl_mode =
+                    self.security().is_super_user(&image.security, context.principal.name());
+                Work::Restore(
+                    ClusterId(source),
+                    RestoreOptions { dry_run, accept_data_loss, restores_acl_mode },
+                )
+            }
+            BackupRequest::Verify { topics, quick } => {
+                let mut options = VerifyOptions { quick, ..VerifyOptions::default() };
+                for name in &topics {
+                    self.admission().admit(context, Access::topic(Operation::Describe, name))?;
+                    let topic = image.topic_by_name(name).filter(|topic| image.tier_kind(topic).is_some());
+                    let unknown =
+                        || RestoreError::Rejected(format!("topic {name:?} does not exist or is not tiered"));
+                    options.topics.insert(topic.ok_or_else(unknown)?.id);
+                }
+                Work::Verify(options)
+            }
+        })
+    }
+}
+
+impl Work {
+    fn audit(&self) -> Option<Audit> {
+        match self {
+            Self::Restore(source, RestoreOptions { dry_run: false, accept_data_loss, .. }) => Some(
+                Audit::begin("restore_cluster")
+                    .detail(format!("from={source} accept_data_loss={accept_data_loss}")),
+            ),
+            Self::Adopt(AdoptOptions { dry_run: false, force, accept_data_loss }) => Some(
+                Audit::begin("adopt_store")
+                    .detail(format!("force={force} accept_data_loss={accept_data_loss}")),
+            ),
+            _ => None,
+        }
+    }
+
+    async fn run(self, tier: &Tier, on_progress: OnProgress<'_>) -> Result<BackupResult, RestoreError> {
+        match self {
+            Self::List => tier.list_backups().await.map(BackupResult::List),
+            Self::Restore(source, options) => {
+                tier.restore(source, options, on_progress).await.map(BackupResult::Restore)
+            }
+            Self::Adopt(options) => tier.adopt(options, on_progress).await.map(BackupResult::Adopt),
+            Self::Verify(options) => tier.verify(options, on_progress).await.map(BackupResult::Verify),
+        }
+    }
+}
