@@ -13,6 +13,7 @@ mod log_level;
 mod rebalance;
 pub(crate) mod recover;
 mod remove;
+mod restore;
 pub(crate) mod up;
 mod voters;
 
@@ -78,6 +79,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Rebuild the metadata quorum from one stopped voter, after most voters lost their data; a dry run by default
     Recover(recover::RecoverArgs),
+    /// Rebuild a lost cluster from the remote store into this empty one; run it again to resume after an interruption
+    Restore(restore::RestoreArgs),
     /// Give up a data directory of a stopped broker, so that the broker copies its replicas again
     DeclareLost(declare_lost::DeclareLostArgs),
     /// Start a cluster on this machine, for development, until Ctrl-C
@@ -96,6 +99,7 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
         ClusterCommand::Decommission { number, if_exists } => {
             Box::pin(decommission::run(*number, *if_exists, session)).await
         }
+        ClusterCommand::Restore(args) => restore::run(args, session).await,
         ClusterCommand::Drain(args) => drain::run(args, session).await,
         ClusterCommand::RemoveBroker { number } => remove::run(*number, session).await,
         ClusterCommand::AddVoter { number } => voters::change(*number, true, session).await,

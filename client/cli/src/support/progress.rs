@@ -27,6 +27,11 @@ impl Progress {
         Self::visible(|| ProgressBar::new(0), "{bar:30} {pos} of {len} moves  {elapsed}  {wide_msg}")
     }
 
+    /// Counts what the status text names.
+    pub(crate) fn steps() -> Self {
+        Self::visible(|| ProgressBar::new(0), "{bar:30} {elapsed}  {human_pos} of {human_len} {wide_msg}")
+    }
+
     /// Counts bytes up to `total`, or shows a spinner if the total is unknown.
     pub(crate) fn bytes(total: Option<u64>) -> Self {
         match total {
