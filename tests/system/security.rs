@@ -14,6 +14,7 @@ mod names;
 mod permissions;
 mod quorum_loss;
 mod quotas;
+mod restore;
 mod revocation;
 mod rollout;
 mod sasl;

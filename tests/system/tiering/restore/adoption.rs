@@ -1,0 +1,98 @@
+//! Rehearsals, and `cairn tier adopt` after a restore or a recovery.
+
+use super::{FLAGS, Tiered, expect_records, files, produce, restored_range, tiered_topic};
+use anyhow::{Result, ensure};
+use cairn_tests::waiting::eventually;
+use serde_json::json;
+use std::{fs, process::Command};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
+    let mut real = Tiered::start(1, FLAGS).await?;
+    for topic in ["kept", "dropped"] {
+        real.client.admin().create_topic(tiered_topic(topic)).await?;
+        produce(&real.client, topic, 0, 0..40).await?;
+        real.wait_stored(topic, 40).await?;
+    }
+    real.client.admin().delete_records("kept", 0, Some(3)).await?;
+    let (source, rehearsal) = (real.wait_backed_up().await?, real.sibling().await?);
+    let (admin, restore) = (rehearsal.client.admin(), format!("cluster restore --from {source}"));
+    admin.create_topic(tiered_topic("other")).await?;
+    ensure!(rehearsal.run_line(&restore, 1)?.errors.contains("needs an empty cluster"));
+    ensure!(rehearsal.run_line("cluster restore --from x", 1)?.errors.contains("not a cluster id"));
+    ensure!(real.run_line(&restore, 1)?.errors.contains("comes from this cluster"));
+    admin.delete_topic("other").await?;
+    ensure!(restored_range(&rehearsal.run_json(&restore, 0)?, "kept")? == (3, 40));
+
+    admin.delete_topic("dropped").await?;
+    for (tiered, end) in [(&rehearsal, 50), (&real, 60)] {
+        produce(&tiered.client, "kept", 0, 40..end).await?;
+        tiered.wait_stored("kept", end).await?;
+        expect_records(&tiered.client, "kept", 3..end).await?;
+    }
+    ensure!(rehearsal.run_line("tier adopt", 1)?.errors.contains("is still running"));
+    real.run_line("tier verify", 0)?;
+    expect_records(&real.client, "dropped", 0..40).await?;
+
+    real.wait_backed_up().await?;
+    real.cluster.kill_all()?;
+    // Without a heartbeat, adoption does not wait for the next one.
+    fs::remove_file(real.bucket.join(&source).join("metadata/heartbeat"))?;
+    ensure!(rehearsal.run_line("tier adopt", 1)?.errors.contains("has changed since this restore"));
+    ensure!(rehearsal.run_json("tier adopt --force", 0)?["applied"] == true);
+    rehearsal.run_line("tier verify", 0)?;
+    expect_records(&rehearsal.client, "kept", 3..50).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
+    let mut tiered = Tiered::start(1, FLAGS).await?;
+    for topic in ["behind", "current"] {
+        tiered.client.admin().create_topic(tiered_topic(topic)).await?;
+        produce(&tiered.client, topic, 0, 0..10).await?;
+    }
+    let (data, copy) = (tiered.cluster.data(1)?, tiered.fixture.path().join("copy"));
+    tiered.wait_backed_up().await?;
+    tiered.cluster.stop(1)?;
+    ensure!(Command::new("cp").arg("-a").args([&data, &copy]).status()?.success());
+    tiered.start_again().await?;
+    produce(&tiered.client, "behind", 0, 10..40).await?;
+    tiered.wait_stored("behind", 40).await?;
+    tiered.wait_stored("current", 10).await?;
+    let backups = tiered.bucket.join(tiered.wait_backed_up().await?).join("metadata");
+    tiered.cluster.kill_all()?;
+    for index in 0..20 {
+        fs::write(backups.join(format!("{:020}-{index}.backup", 0)), "old")?;
+    }
+    let before = files(&backups, "backup")?;
+    fs::remove_dir_all(&data)?;
+    fs::rename(copy, &data)?;
+    tiered
+        .cairn()
+        .run(["cluster", "recover", "--accept-data-loss", "--data-dir", &data.to_string_lossy()])?
+        .expect_code(0)?;
+    tiered.start_again().await?;
+    expect_records(&tiered.client, "behind", 0..10).await?;
+    produce(&tiered.client, "current", 0, 10..12).await?;
+
+    let rejected = tiered.run_json("tier adopt --force", 1)?;
+    ensure!(
+        rejected["replaced"] == json!([{ "topic": "behind", "partition": 0, "end_offset": 40 }]),
+        "{rejected}"
+    );
+    ensure!(files(&backups, "backup")? == before, "a recovered cluster changed the store");
+    tiered.run_line("tier adopt --accept-data-loss", 0)?;
+    eventually("the later records", async || expect_records(&tiered.client, "behind", 0..40).await.map(Some))
+        .await?;
+    produce(&tiered.client, "behind", 0, 40..42).await?;
+    for (topic, end) in [("behind", 42), ("current", 12)] {
+        tiered.wait_stored(topic, end).await?;
+        expect_records(&tiered.client, topic, 0..end).await?;
+    }
+    eventually(
+        "old backups are deleted",
+        async || Ok((files(&backups, "backup")?.len() == 10).then_some(())),
+    )
+    .await?;
+    tiered.run_line("tier verify", 0).map(drop)
+}
