@@ -1,7 +1,14 @@
 //! Deletes garbage after a delay, during which readers and the metadata's backup move to a newer manifest. The queue is
 //! only in memory: the sweep finds what a restart loses.
+//!
+//! A manifest is deleted before the objects that it lists. A restore would take a manifest without its objects for
+//! corruption.
 
-use crate::{context::Context, error::TierError, format::ObjectName};
+use crate::{
+    context::Context,
+    error::TierError,
+    format::{Kind, ObjectName},
+};
 use cairn_base::{clock::Monotonic, ids::ClusterId};
 use cairn_metadata::ClusterState;
 use futures_util::future::join_all;
@@ -24,10 +31,11 @@ impl Deletions {
         Self { context, queue: Mutex::default() }
     }
 
-    pub(crate) fn schedule(&self, garbage: Vec<ObjectName>) {
+    pub(crate) fn schedule(&self, mut garbage: Vec<ObjectName>) {
         if garbage.is_empty() {
             return;
         }
+        garbage.sort_by_key(|name| name.kind != Kind::Manifest);
         let due = Monotonic(self.context.clock.now().0 + self.context.options.deletion_delay);
         let mut queue = self.queue.lock();
         let room = QUEUED_MAX.saturating_sub(queue.len());
@@ -49,10 +57,24 @@ impl Deletions {
                 context.host.sleep(context.options.poll_interval).await;
             } else if let Err(error) = delete(context, &due).await {
                 tracing::debug!("cannot delete unused objects: {error}");
-                self.schedule(due);
+                self.postpone(due);
                 context.host.sleep(context.options.retry_max).await;
             }
         }
+    }
+
+    /// Moves everything of the failed objects' partitions to the back, so that other partitions can continue.
+    fn postpone(&self, mut failed: Vec<ObjectName>) {
+        let partitions: Vec<_> = failed.iter().map(|name| name.partition).collect();
+        self.queue.lock().retain(|(_, name)| {
+            let is_affected = partitions.contains(&name.partition);
+            failed.extend(is_affected.then_some(*name));
+            !is_affected
+        });
+        // Each sweep adds the objects that are still there.
+        failed.sort_unstable();
+        failed.dedup();
+        self.schedule(failed);
     }
 
     fn take_due(&self) -> Vec<ObjectName> {
@@ -62,8 +84,15 @@ impl Deletions {
     }
 }
 
-/// Deletes those of the objects that this cluster owns, all at once.
+/// Deletes those of the objects that this cluster owns.
 pub(super) async fn delete(context: &Context, garbage: &[ObjectName]) -> Result<(), TierError> {
+    let (manifests, others): (Vec<ObjectName>, _) =
+        garbage.iter().partition(|name| name.kind == Kind::Manifest);
+    delete_at_once(context, &manifests).await?;
+    delete_at_once(context, &others).await
+}
+
+async fn delete_at_once(context: &Context, garbage: &[ObjectName]) -> Result<(), TierError> {
     let image = context.host.image();
     let mut requests = Vec::new();
     for object in garbage {
@@ -84,10 +113,10 @@ pub(super) fn owned_clusters(image: &ClusterState) -> Vec<ClusterId> {
     clusters.filter(|cluster| image.may_delete_objects_of(*cluster)).collect()
 }
 
-/// Lists the objects below `prefix` in order, without those whose names no broker writes.
+/// Lists the objects below `prefix`, manifests first, without those whose names no broker writes.
 pub(super) async fn list(context: &Context, prefix: &str) -> Result<Vec<ObjectName>, TierError> {
     let listed = context.store.list(prefix).await?;
     let mut names: Vec<_> = listed.iter().filter_map(|object| ObjectName::parse(&object.name)).collect();
-    names.sort_unstable();
+    names.sort_unstable_by_key(|name| (name.kind != Kind::Manifest, *name));
     Ok(names)
 }

@@ -91,6 +91,10 @@ async fn report_unknown_prefixes(context: &Context) -> Result<(), TierError> {
         let segments = context.store.list_prefixes(&cluster.to_string()).await?;
         // A topic may have been created during the listing.
         let image = context.host.image();
+        // A restore copies the manifests before it creates their topics.
+        if image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_created) {
+            return Ok(());
+        }
         let is_known = |topic| {
             image.tiering.cleanups.contains_key(&topic)
                 || image.topic(topic).is_some_and(|topic| image.tier_kind(topic).is_some())
