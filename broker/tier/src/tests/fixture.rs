@@ -1,0 +1,300 @@
+//! One broker with real replicas, metadata without a quorum, and a store in memory. The test advances the time.
+
+use crate::{
+    Host, Tier, TierOptions, TierSetup,
+    format::{Kind, ObjectName},
+};
+use bytes::Bytes;
+use cairn_base::{
+    clock::{Clock, Monotonic},
+    ids::{BrokerId, TopicPartition},
+    levels::Feature,
+};
+use cairn_disk::OsDisk;
+use cairn_metadata::{
+    ClusterState, Command, Committed, ProposeError, TierPointer,
+    testing::{Cluster, map, partition, topic_id, uuid},
+};
+use cairn_objects::{MemoryStore, Object, Store, StoreFuture};
+use cairn_record::{Batch, BatchBuilder, BatchOptions};
+use cairn_replication::{
+    Acks, AppendWorkers, CommitDriver, ProduceRequest, Replicas, ReplicasOptions, ReplicasSetup,
+};
+use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
+use tokio::sync::oneshot;
+
+const BROKER: BrokerId = BrokerId(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+/// An object holds four such records, and a segment six.
+const VALUE_BYTES: usize = 10_000;
+
+pub(super) struct World {
+    pub(super) cluster: Mutex<Cluster>,
+    /// While this is `Some`, proposals collect here and have an unknown outcome.
+    pub(super) delayed: Mutex<Option<Vec<Command>>>,
+    pub(super) wall_jump_ms: Mutex<i64>,
+    now: Mutex<Duration>,
+    timers: Mutex<Vec<(Duration, oneshot::Sender<()>)>>,
+}
+
+impl Clock for World {
+    fn wall_ms(&self) -> i64 {
+        1_700_000_000_000 + *self.wall_jump_ms.lock() + i64::try_from(self.now().0.as_millis()).unwrap()
+    }
+    fn now(&self) -> Monotonic {
+        Monotonic(*self.now.lock())
+    }
+    fn sleep(&self, _: Duration) {}
+}
+
+impl Host for World {
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        let (timer, dropped) = oneshot::channel();
+        self.timers.lock().push((self.now().0 + duration, timer));
+        dropped.map(drop).boxed()
+    }
+    fn image(&self) -> Arc<ClusterState> {
+        Arc::new(self.cluster.lock().state.clone())
+    }
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+        if let Some(delayed) = &mut *self.delayed.lock() {
+            delayed.push(command);
+            return async { Err(ProposeError::Unanswered) }.boxed();
+        }
+        let outcome = self.cluster.lock().apply(command);
+        let index = self.image().index;
+        async move { Ok(Committed { index, outcome: outcome? }) }.boxed()
+    }
+    fn is_controller(&self) -> bool {
+        true
+    }
+    fn random_id(&self) -> ::uuid::Uuid {
+        uuid(99)
+    }
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+/// Acknowledges uploads whose names end in `truncates`, and drops their last byte.
+#[derive(Debug, Default)]
+pub(super) struct LossyStore {
+    pub(super) memory: MemoryStore,
+    pub(super) truncates: Mutex<Option<&'static str>>,
+}
+
+impl Store for LossyStore {
+    fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        let mut bytes = parts.concat();
+        bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
+        self.memory.put(name, vec![bytes.into()])
+    }
+    fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
+        self.memory.get(name)
+    }
+    fn get_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> StoreFuture<'a, Bytes> {
+        self.memory.get_range(name, range)
+    }
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>> {
+        self.memory.list(prefix)
+    }
+    fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>> {
+        self.memory.list_prefixes(prefix)
+    }
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
+        self.memory.delete(name)
+    }
+}
+
+/// Returns the result of a request that succeeds without waiting.
+pub(super) fn ready<T, E: std::fmt::Debug>(future: impl Future<Output = Result<T, E>>) -> T {
+    future.now_or_never().unwrap().unwrap()
+}
+
+pub(super) struct Node {
+    pub(super) world: Arc<World>,
+    pub(super) store: Arc<LossyStore>,
+    pub(super) tier: Tier,
+    /// The first of the tiered topic's two partitions.
+    pub(super) partition: TopicPartition,
+    tasks: BoxFuture<'static, ()>,
+    _directory: tempfile::TempDir,
+}
+
+impl Node {
+    pub(super) fn start(settings: &[(&str, &str)]) -> Self {
+        Self::with_options(settings, |_| {})
+    }
+
+    pub(super) fn with_options(settings: &[(&str, &str)], adjust: impl FnOnce(&mut TierOptions)) -> Self {
+        let mut cluster = Cluster::with_brokers(1);
+        cluster.state.feature_level = Feature::Tiering.level();
+        cluster.create_on(
+            1,
+            &[&[("remote.storage.enable", "true"), ("segment.bytes", "65536")], settings].concat(),
+            &[1],
+        );
+        let (delayed, wall_jump_ms, now, timers) = Default::default();
+        let world = Arc::new(World { cluster: cluster.into(), delayed, wall_jump_ms, now, timers });
+        let directory = tempfile::tempdir().unwrap();
+        let setup = ReplicasSetup {
+            disk: OsDisk::shared(),
+            path: directory.path().join("data"),
+            broker: BROKER,
+            options: ReplicasOptions::default(),
+            clock: world.clone(),
+            driver: CommitDriver::Stepped,
+            workers: AppendWorkers::Inline,
+        };
+        let replicas = Replicas::open(setup).unwrap().0;
+        replicas.set_epoch(world.cluster.lock().epoch(1));
+        let mut options = TierOptions {
+            object_bytes: VALUE_BYTES * 9 / 2,
+            chunk_bytes: VALUE_BYTES * 5 / 2,
+            page_entries: 3,
+            deletion_delay: 20 * SECOND,
+            empty_prefix_gap: 20 * SECOND,
+            diverged_backup_hold: 60 * SECOND,
+            ..TierOptions::with_interval(2 * SECOND)
+        };
+        adjust(&mut options);
+        let (store, host, clock) = (Arc::new(LossyStore::default()), world.clone(), world.clone());
+        let url = "memory".to_string();
+        let tier = Tier::new(TierSetup {
+            broker: BROKER,
+            store: store.clone(),
+            url,
+            host,
+            replicas,
+            clock,
+            options,
+        });
+        let mut node =
+            Self { world, store, tasks: tier.run(), tier, partition: partition(1, 0), _directory: directory };
+        // The first sweep passes, so that it cannot hide a missed deletion.
+        node.run(25);
+        node
+    }
+
+    pub(super) fn run(&mut self, seconds: u32) {
+        let replicas = self.tier.context().replicas.clone();
+        for _ in 0..seconds {
+            let now = self.world.now().0 + SECOND;
+            *self.world.now.lock() = now;
+            self.world.timers.lock().retain(|(due, _)| *due > now);
+            replicas.apply_image(&self.world.image()).into_iter().for_each(|command| self.apply(command));
+            while replicas.step() {}
+            replicas.maintain();
+            // A task that yields needs another poll.
+            for _ in 0..8 {
+                assert!((&mut self.tasks).now_or_never().is_none());
+            }
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn run_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        for _ in 0..200 {
+            if condition(self) {
+                return;
+            }
+            self.run(1);
+        }
+        panic!("timed out with {:?} and {:?}", self.pointer(), self.tier.status());
+    }
+
+    pub(super) fn apply(&self, command: Command) {
+        self.world.cluster.lock().apply(command).unwrap();
+    }
+
+    pub(super) fn alter(&self, settings: &[(&str, &str)]) {
+        let (assignment, partitions, reset) = Default::default();
+        self.apply(Command::AlterTopic {
+            topic: topic_id(1),
+            set: map(settings),
+            assignment,
+            partitions,
+            reset,
+        });
+    }
+
+    /// Appends batches of one record each, all with the same key.
+    pub(super) fn produce_to(&self, partition: TopicPartition, count: usize) {
+        for _ in 0..count {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.append(self.world.wall_ms(), Some(b"key"), Some(&[7; VALUE_BYTES]), &[]).unwrap();
+            let request = ProduceRequest {
+                partition,
+                leader_epoch: None,
+                acks: Acks::All,
+                batch: builder.finish().unwrap(),
+            };
+            self.tier
+                .context()
+                .replicas
+                .produce(request, Box::new(|result| assert!(result.is_ok(), "{result:?}")));
+        }
+    }
+
+    pub(super) fn produce(&self, count: usize) {
+        self.produce_to(self.partition, count);
+    }
+
+    /// Produces, and waits for the commit.
+    #[track_caller]
+    pub(super) fn upload(&mut self, count: usize) {
+        self.produce(count);
+        let end = self.tier.context().replicas.describe(self.partition).unwrap().log_end.get();
+        self.run_until(|node| node.range().end == end);
+    }
+
+    pub(super) fn pointer(&self) -> Option<TierPointer> {
+        self.world.image().tier_pointer(self.partition).copied()
+    }
+
+    pub(super) fn range(&self) -> Range<i64> {
+        self.pointer().map_or(0..0, |pointer| pointer.start.get()..pointer.end.get())
+    }
+
+    pub(super) fn local_start(&self) -> i64 {
+        self.tier.context().replicas.starts(self.partition).unwrap().1.get()
+    }
+
+    pub(super) fn error(&self) -> String {
+        self.tier.status().pending.into_iter().filter_map(|pending| pending.error).collect()
+    }
+
+    /// The names of all partitions' objects.
+    pub(super) fn stored(&self) -> BTreeSet<String> {
+        self.store.memory.objects().into_keys().filter(|name| ObjectName::parse(name).is_some()).collect()
+    }
+
+    /// Verifies everything that the committed manifest uses. Returns the names, and the offsets of the records.
+    pub(super) fn committed(&self) -> (BTreeSet<String>, Vec<i64>) {
+        let (context, partition) = (self.tier.context(), self.partition);
+        let manifest = ready(context.manifest(partition, self.pointer().unwrap().manifest.unwrap()));
+        let (mut names, mut offsets) =
+            (BTreeSet::from([Kind::Manifest.name(partition, manifest.id)]), Vec::new());
+        names.extend(manifest.pages.iter().map(|page| Kind::Page.name(partition, page.id)));
+        let objects = ready(context.objects(&manifest));
+        assert_eq!(manifest.bytes(), objects.iter().map(|object| object.bytes).sum::<u64>());
+        for object in objects {
+            let log = Kind::Log.name(partition, object.id);
+            for chunk in ready(context.index(partition, &object)).chunks {
+                let mut bytes = ready(self.store.get_range(&log, chunk.range()));
+                assert!(chunk.matches(&bytes) && bytes.len() <= context.options.chunk_bytes);
+                while let Some(batch) = Batch::split_first(&mut bytes).unwrap() {
+                    offsets.extend((batch.header().record_count > 0).then_some(batch.header().base_offset));
+                }
+            }
+            names.extend([log, Kind::Index.name(partition, object.id)]);
+        }
+        (names, offsets)
+    }
+
+    pub(super) fn has_no_garbage(&self) -> bool {
+        self.stored() == self.committed().0
+    }
+}
