@@ -27,6 +27,7 @@ pub mod security;
 pub mod socket;
 mod status;
 mod tasks;
+mod tiering;
 mod topic_patterns;
 mod transactions;
 mod view;
@@ -72,6 +73,7 @@ pub use tasks::isr_changes::IsrProposer;
 pub use tasks::maintenance::{Maintenance, MaintenanceThread};
 pub use tasks::repair::Repair;
 pub use tasks::topic_defaults::DefaultsReporter;
+pub use tiering::restore;
 pub use transactions::{Exchanged, TransactionCallError, TransactionPeers};
 pub use transactions::{TransactionRef, serve_calls};
 pub use view::{ClusterView, TopicAccessError};
@@ -90,7 +92,14 @@ use cairn_telemetry::{
 use image_cache::ImageCache;
 use produce::producer_ids::ProducerIds;
 use status::group_lag::LagTracker;
-use std::{borrow::Borrow, fmt, future::Future, ops::Deref, sync::Arc, time::Duration};
+use std::{
+    borrow::Borrow,
+    fmt,
+    future::Future,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::sync::{RwLock, Semaphore};
 
 /// The components of a broker.
@@ -166,6 +175,7 @@ struct Inner {
     config_changes: RwLock<()>,
     /// Has one permit, so that two changes cannot each remove one of the last two administrators.
     revocations: Semaphore,
+    tiering: OnceLock<tiering::Tiering>,
 }
 
 impl fmt::Debug for Broker {
@@ -187,6 +197,7 @@ impl Broker {
                 partition_changes: parking_lot::Mutex::default(),
                 lag: LagTracker::default(),
                 revocations: Semaphore::new(1),
+                tiering: OnceLock::new(),
                 balancer: Arc::new(Balancer::new(&parts, started)),
                 partition_summary: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),
