@@ -85,6 +85,8 @@ fn record(context: &Context, result: Result<(), TierError>) {
         }
         _ => {}
     }
+    // If the store was emptied, the local segments are the last copy of their records.
+    context.replicas.pause_local_retention(marker == MarkerState::Mismatch);
     let mut status = context.status.lock();
     (status.marker, status.marker_error) = (marker, result.err().map(|error| error.to_string()));
 }

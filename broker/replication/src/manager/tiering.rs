@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_record::Batch;
 use cairn_storage::{CompactionPause, Log, UploadRange};
+use std::sync::atomic::Ordering;
 
 impl Replicas {
     /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
@@ -44,6 +45,11 @@ impl Replicas {
         // After a loss, a later epoch may have replaced the records during the read.
         partition.read_view(Some(leader_epoch), false)?;
         Ok(range)
+    }
+
+    /// Suspends or resumes `local.retention.*`. Total retention and a nearly full disk still delete segments. Never blocks.
+    pub fn pause_local_retention(&self, is_paused: bool) {
+        self.inner.shared.tiers.is_retention_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Suspends the compaction of this broker's replica. A copy that reaches any later [`Backlog::end`] during the pause has

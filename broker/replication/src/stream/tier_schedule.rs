@@ -14,6 +14,8 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct TierSchedule<P> {
     /// Whether the cluster has a remote store.
     pub(crate) has_store: AtomicBool,
+    /// Whether the local retention limits are suspended.
+    pub(crate) is_retention_paused: AtomicBool,
     /// The stores in which a rejected append can free space.
     pub(crate) stores: Mutex<Option<StoreSet>>,
     partitions: Mutex<BTreeMap<LogId, P>>,
@@ -31,6 +33,7 @@ impl<P: PartitionHandle> TierSchedule<P> {
     pub(crate) fn new() -> Self {
         Self {
             has_store: AtomicBool::new(false),
+            is_retention_paused: AtomicBool::new(false),
             stores: Mutex::default(),
             partitions: Mutex::default(),
             timers: Mutex::default(),

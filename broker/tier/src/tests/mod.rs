@@ -64,6 +64,18 @@ fn emptied_store_gets_no_uploads_until_its_marker_is_back() {
 }
 
 #[test]
+fn local_retention_waits_while_the_marker_is_missing() {
+    let mut node = Node::start(&[("local.retention.ms", "30000")]);
+    node.upload(10);
+    let objects = node.store.memory.objects();
+    objects.keys().for_each(|name| ready(node.store.delete(name)));
+    node.run(60);
+    assert_eq!(node.local_start(), 0);
+    objects.into_iter().for_each(|(name, bytes)| ready(node.store.put(&name, vec![bytes])));
+    node.run_until(|node| node.local_start() == 10);
+}
+
+#[test]
 fn commits_with_unknown_outcomes_survive_sweeps_and_may_apply_late() {
     let mut node = Node::with_options(&[], |options| options.sweep_interval = SECOND);
     node.upload(3);

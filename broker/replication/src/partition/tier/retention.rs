@@ -9,7 +9,10 @@ use crate::{
 };
 use cairn_base::ids::Offset;
 use cairn_storage::{DeletionCause, Log, LogOptions, Store, StoreSet};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// Runs the deletions that are due. Returns the longest delay before the next call. Blocking.
 pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Duration> {
@@ -81,6 +84,7 @@ impl Partition {
         let (retention_ms, retention_bytes) = (policy.local_retention_ms, policy.local_retention_bytes);
         let limits = LogOptions { retention_ms, retention_bytes, ..LogOptions::default() };
         let expired = self.locally_deletable().and_then(|(_, bound)| log.expired_below(&limits, bound));
+        let expired = expired.filter(|_| !self.shared.tiers.is_retention_paused.load(Ordering::Relaxed));
         let start = leader.start.min(leader.high_watermark).max(expired.unwrap_or_default());
         if start > leader.local_start && log.failure().is_none() {
             self.raise_local_start(log, start);
