@@ -34,6 +34,7 @@ mod security;
 mod several_brokers;
 mod several_directories;
 mod shutdown;
+mod tiering;
 mod topic_settings;
 mod traces;
 mod transactions_client;
