@@ -14,6 +14,7 @@ mod replaced_process;
 mod replicating;
 mod sequences;
 mod throttles;
+mod tiering;
 
 use super::*;
 use crate::{

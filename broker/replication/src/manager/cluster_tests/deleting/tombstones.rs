@@ -267,3 +267,39 @@ fn replica_that_lost_its_disk_holds_the_floor_back_again() {
     scenario.idle();
     scenario.assert_gone_everywhere();
 }
+
+#[test]
+fn tombstone_stays_until_the_backup_has_it() {
+    let mut scenario = Scenario::new(3);
+    let (cluster, partition) = (&mut scenario.cluster, scenario.partition);
+    cluster.add_store();
+    let (topic, set) = (partition.topic, BTreeMap::from([("remote.storage.enable".into(), "true".into())]));
+    cluster.commit(Command::AlterTopic {
+        assignment: Vec::new(),
+        topic,
+        partitions: None,
+        set,
+        reset: Vec::new(),
+    });
+    cluster.upload(partition);
+    cluster.apply_images();
+    scenario.delete_key();
+    scenario.idle();
+    scenario.assert_holds(&[1, 2, 3], &TOMBSTONE);
+    scenario.cluster.upload(partition);
+    scenario.cluster.apply_images();
+    scenario.idle();
+    scenario.assert_gone_everywhere();
+}
+
+#[test]
+fn paused_compaction_resumes_without_another_append() {
+    let mut scenario = Scenario::new(1);
+    let pause = scenario.cluster.leading(scenario.partition).pause_compaction(scenario.partition);
+    scenario.delete_key();
+    scenario.idle();
+    scenario.assert_holds(&[1], &[Some("value"), None]);
+    drop(pause);
+    scenario.idle();
+    scenario.assert_gone_everywhere();
+}
