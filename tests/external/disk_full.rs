@@ -3,6 +3,7 @@
 //! on a full disk and regain space by deleting records.
 
 mod file_systems;
+mod tiered;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
