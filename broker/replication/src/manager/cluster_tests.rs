@@ -26,6 +26,7 @@ use bytes::Bytes;
 use cairn_base::{
     clock::Clock,
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId, PartitionIndex, TopicId},
+    levels::FeatureLevel,
 };
 use cairn_disk::{OsDisk, SharedDisk};
 use cairn_metadata::ProposeError;
@@ -173,7 +174,7 @@ impl Cluster {
             disk_epoch,
             boot_id: None,
             suspect_logs: self.suspect.clone(),
-            level_max: None,
+            level_max: Some(self.state.feature_level).filter(|level| *level > FeatureLevel::FIRST),
         }))
         .expect("registered");
         BrokerEpoch(self.state.index.get())

@@ -4,7 +4,7 @@ mod rebuilding;
 
 use super::*;
 use crate::UploadRange;
-use cairn_base::{ids::StoreId, levels::FeatureLevel};
+use cairn_base::ids::StoreId;
 use cairn_disk::{
     DiskError, DiskErrorKind, OpenMode,
     testing::{DiskOp, HookedDisk},
