@@ -203,6 +203,9 @@ impl Partition {
     ) -> Result<(), FetchError> {
         let Some(last_epoch) = last_epoch else { return Ok(()) };
         match log.end_offset_for(last_epoch) {
+            Some(found) if found == (last_epoch, offset) && offset == log.start() => {
+                self.check_forgotten_epoch(offset, last_epoch)
+            }
             Some((epoch, end)) if epoch == last_epoch && end >= offset => Ok(()),
             // A replica of a compacted log does not know epochs whose records have all been compacted away.
             Some((_, end)) if end >= offset && self.settings().log.compaction.is_some() => Ok(()),

@@ -12,7 +12,7 @@ mod upload;
 
 use super::{Partition, Role, State};
 use crate::FetchError;
-use cairn_base::ids::Offset;
+use cairn_base::ids::{LeaderEpoch, Offset};
 use cairn_metadata::{ClusterState, TierKind, TierPointer, TierPolicy};
 use cairn_storage::{CompactionPause, Log};
 use std::sync::{Arc, atomic::Ordering};
@@ -27,6 +27,8 @@ pub(super) struct TierState {
     pointer: Option<TierPointer>,
     /// Whether a quorum recovery may have lost the pointer or moved it back.
     is_recovered: bool,
+    /// Whether consumers may have read records that the log no longer has.
+    has_loss: bool,
     /// Set while a compacted log is loaded from its backup.
     restoring: Option<CompactionPause>,
 }
@@ -78,6 +80,7 @@ impl Partition {
             policy,
             pointer: image.tier_pointer(self.id).copied(),
             is_recovered: image.tiering.is_recovered,
+            has_loss: image.partition(self.id).is_some_and(|record| !record.loss_events.is_empty()),
             restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
         });
         // A deletion that bypasses the pointer must finish first, or an upload could bring its records back.
@@ -102,6 +105,20 @@ impl Partition {
     /// See [`Replicas::starts`](crate::Replicas::starts).
     pub(crate) fn starts(&self) -> Option<(Offset, Offset)> {
         Some(self.state.lock().starts(self.log.as_ref()?))
+    }
+
+    /// Checks a consumer that continues at the local start, `offset`. The log reports that offset as the end of every epoch
+    /// that it has forgotten, so only the pointer or the manifest can show that the consumer read lost records.
+    pub(super) fn check_forgotten_epoch(&self, offset: Offset, epoch: LeaderEpoch) -> Result<(), FetchError> {
+        let state = self.state.lock();
+        let pointer = state.tiered().filter(|tier| tier.has_loss).and_then(|tier| tier.pointer);
+        match pointer.filter(|pointer| pointer.start < offset && Some(epoch) < pointer.last_epoch) {
+            None => Ok(()),
+            Some(_) if !matches!(state.role, Role::Leader(_)) => Err(FetchError::NotLeader),
+            Some(pointer) if offset < pointer.end => Err(FetchError::Tiered),
+            // The caller finds the epoch's real end in the manifest.
+            Some(_) => Err(FetchError::Truncated { epoch, end: offset }),
+        }
     }
 
     /// Returns the error for a read below one of the two starts.

@@ -104,7 +104,7 @@ impl Reader {
             .replicas
             .read(&ReadRequest { bytes_max: 0, last_epoch: None, ..*request }, Residency::Required)?;
         match self.prefix(request.partition)? {
-            Some(prefix) if (prefix.start..prefix.end.min(prefix.local_start)).contains(&request.offset) => {
+            Some(prefix) if (prefix.start..prefix.end).contains(&request.offset) => {
                 self.fetcher.read(prefix, request, bounds, waiter)
             }
             _ => Err(not_listed(request.offset)),

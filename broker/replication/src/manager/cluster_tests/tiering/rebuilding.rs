@@ -12,6 +12,7 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
         let partition = cluster.create_tiered(SHORT_LOCAL);
         let (stale, other) = (cluster.leader(partition), cluster.followers(partition)[0]);
         cluster.write_sequences(partition, 0..1);
+        let stale_epoch = cluster.record(partition).leader_epoch;
         (0..stale_batches).for_each(|_| drop(cluster.produce(partition, Acks::Leader, batch(&["stale"]))));
         while cluster.sync() {}
         cluster.kill(stale);
@@ -41,6 +42,25 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
         assert_eq!([stale, other].map(|broker| cluster.starts(broker, partition)), [[0, 3]; 2]);
         assert_eq!(cluster.bytes(other, partition), cluster.bytes(stale, partition));
         assert_eq!(cluster.record(partition).isr.len(), 2);
+
+        // A consumer of the stale records continues at exactly the local start.
+        let continue_after = |cluster: &Cluster, last_epoch| {
+            let request = ReadRequest {
+                partition,
+                offset: Offset(3),
+                leader_epoch: None,
+                last_epoch: Some(last_epoch),
+                bytes_max: 1,
+                from_follower: false,
+                isolation: crate::Isolation::ReadUncommitted,
+            };
+            cluster.leading(partition).read(&request, Residency::MayBlock)
+        };
+        assert!(continue_after(&cluster, uploaded.epochs.last().expect("an epoch").0).is_ok());
+        assert!(matches!(continue_after(&cluster, stale_epoch), Err(FetchError::Truncated { .. })));
+        cluster.upload(partition);
+        cluster.apply_images();
+        assert!(matches!(continue_after(&cluster, stale_epoch), Err(FetchError::Tiered)));
     }
 }
 
