@@ -1,16 +1,20 @@
 //! The simulated operator, which creates topics and changes them while the workload and faults run.
 
 use super::{
+    clients::Client,
     consumer::Consumer,
     event::Event,
     pipelined_producer::PipelinedProducer,
     producer::Producer,
     proposals::Purpose,
-    transactions,
-    world::{Client, World, partitions_of},
+    tiering, transactions,
+    world::{World, partitions_of},
 };
 use anyhow::Result;
-use cairn_base::ids::{BrokerId, TopicId};
+use cairn_base::{
+    ids::{BrokerId, TopicId},
+    levels::FeatureLevel,
+};
 use cairn_metadata::{ClusterState, Command, Durability};
 use rand::{
     Rng,
@@ -27,6 +31,7 @@ impl World {
     pub(super) fn run_admin_action(&mut self) -> Result<()> {
         self.env.schedule_between(200, 800, Event::Administration);
         self.step_balancer();
+        self.operate_tiering();
         self.delete_first_topic()?;
         let latest = self.env.quorum.latest();
         let wants_topic = if self.env.settings.transactions {
@@ -49,14 +54,20 @@ impl World {
         } else {
             self.unclean_election(&latest)
         };
-        let Some(command) = command else { return Ok(()) };
+        if let Some(command) = command {
+            self.propose_as_operator(command);
+        }
+        Ok(())
+    }
+
+    /// Proposes a command through any running broker.
+    pub(super) fn propose_as_operator(&mut self, command: Command) {
         let mut running: Vec<_> =
             self.machines.values_mut().filter_map(|machine| machine.process.as_mut()).collect();
         let index = self.env.random.random_range(0..running.len().max(1));
         if let Some(process) = running.get_mut(index) {
             process.propose(command, Purpose::Notify, &mut self.env);
         }
-        Ok(())
     }
 
     /// In some runs, allocates all producer ids, then creates a topic and deletes it before clients see it.
@@ -95,6 +106,7 @@ impl World {
                 .get(&partition.topic)
                 .is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
             oracle.is_lossless = self.env.settings.several_directories;
+            oracle.has_store = self.env.settings.tier.is_some();
             oracle.has_transactions = self.env.settings.transactions;
         }
     }
@@ -115,6 +127,9 @@ impl World {
             if let Command::CreateTopic { name: new_name, partitions, configs, internal, .. } = &mut command {
                 (*new_name, *partitions, *internal) = (name.into(), count, is_internal);
                 configs.insert("durability".into(), "fsync".into());
+                if !is_internal && name != "input" {
+                    tiering::configure_topic(configs, &mut self.env);
+                }
             }
             if self.env.quorum.leader.is_some() && self.env.quorum.preview(&command).is_ok() {
                 self.env.quorum.commit(&command)?;
@@ -138,7 +153,7 @@ impl World {
                 } else if number < self.env.settings.producers {
                     Client::Producer(Producer::new(client, partition, &mut self.env))
                 } else {
-                    Client::Consumer(Consumer::new(client, partition))
+                    Client::Consumer(Consumer::new(client, partition, &self.env))
                 });
                 self.env.schedule_between(0, 100, Event::Client(client));
             }
@@ -149,6 +164,11 @@ impl World {
         let live = latest.brokers.values().filter(|record| record.is_live()).count();
         let factor_max =
             u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.env.settings.replicas_max);
+        // A scenario without random changes would never turn tiering on.
+        let is_level_due = self.env.settings.tier.is_some() && self.env.settings.level_held_until.is_zero();
+        if is_level_due && latest.feature_level < FeatureLevel::LATEST {
+            return None;
+        }
         let lossy = self.lossy_count();
         let random = &mut self.env.random;
         // The operator usually waits until all brokers are up.
@@ -178,8 +198,11 @@ impl World {
             configs.insert("delete.retention.ms".to_string(), random.random_range(0..500_u32).to_string());
             configs.insert("segment.ms".to_string(), random.random_range(200..3_000_u32).to_string());
         }
+        if !self.env.settings.transactions {
+            tiering::configure_topic(&mut configs, &mut self.env);
+        }
         Some(Command::CreateTopic {
-            topic: TopicId(Uuid::from_u128(random.random())),
+            topic: TopicId(Uuid::from_u128(self.env.random.random())),
             name: format!("topic-{}", latest.topics.len()),
             partitions: 1,
             replication_factor,

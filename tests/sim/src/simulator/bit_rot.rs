@@ -142,7 +142,7 @@ impl World {
         for id in self.partitions() {
             let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { continue };
             view.for_each_replica(|view, replica| {
-                let (start, end) = (replica.status.log_start, view.oracle.high_watermark);
+                let (start, end) = (replica.status.local_start, view.oracle.high_watermark);
                 let found = replica.headers(start, end)?;
                 let found =
                     found.with_context(|| format!("I37: b{} has undetected corruption", replica.broker))?;

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 const SLEEPS_MAX: u32 = 100;
 
 /// The wall-clock time at the start of the simulation.
-const WALL_START_MS: i64 = 1_700_000_000_000;
+pub(super) const WALL_START_MS: i64 = 1_700_000_000_000;
 
 struct ClockState {
     /// The simulation's time and this clock's time when the rate was last set.

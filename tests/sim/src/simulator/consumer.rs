@@ -1,6 +1,8 @@
 //! A consumer of one partition. It reads from the beginning to the end and checks every response against the committed
 //! log.
 
+mod rereads;
+
 use super::{
     env::Env,
     event::{Request, Response},
@@ -11,7 +13,7 @@ use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_record::{Batch, BatchHeader};
-use cairn_replication::{FetchError, Read, ReadRequest};
+use cairn_replication::{FetchError, Isolation, Read, ReadRequest};
 use rand::Rng;
 use std::{sync::Arc, time::Duration};
 
@@ -26,10 +28,12 @@ pub(super) struct Consumer {
     /// The highest high watermark received.
     high_watermark_seen: Offset,
     in_flight: Option<(u64, Duration)>,
+    /// Whether the last pass over the whole log has yet to begin.
+    owes_reread: bool,
 }
 
 impl Consumer {
-    pub(super) fn new(client: usize, partition: TopicPartition) -> Self {
+    pub(super) fn new(client: usize, partition: TopicPartition, env: &Env) -> Self {
         let (position, high_watermark_seen) = (Offset::ZERO, Offset::ZERO);
         Self {
             session: Session::new(client, partition),
@@ -37,13 +41,14 @@ impl Consumer {
             last_epoch: None,
             high_watermark_seen,
             in_flight: None,
+            owes_reread: env.settings.tier.is_some(),
         }
     }
 
     /// Whether the consumer has read all committed records.
     pub(super) fn is_done(&self, env: &Env) -> bool {
         let oracle = env.oracle.partitions.get(&self.session.partition);
-        oracle.is_none_or(|oracle| self.position >= oracle.high_watermark)
+        !self.owes_reread && oracle.is_none_or(|oracle| self.position >= oracle.high_watermark)
     }
 
     /// Returns the position, for failure messages.
@@ -60,9 +65,14 @@ impl Consumer {
         if self.in_flight.is_some() || !self.session.connect(image, env) {
             return;
         }
+        let request = self.revisit(env).unwrap_or_else(|| self.next_request(env));
+        self.in_flight = self.session.send(request, env).map(|number| (number, now));
+    }
+
+    fn next_request(&self, env: &mut Env) -> Request {
         let partition = self.session.partition;
         let deletes = env.random.random_bool(env.settings.delete_probability);
-        let request = match env.random.random_range(0..40_u8) {
+        match env.random.random_range(0..40_u8) {
             _ if deletes => {
                 let oracle = env.oracle.partition(partition);
                 oracle.delete_requested_to = oracle.delete_requested_to.max(self.position);
@@ -76,10 +86,13 @@ impl Consumer {
                 last_epoch: self.last_epoch,
                 bytes_max: env.random.random_range(1..4_000),
                 from_follower: false,
-                isolation: cairn_replication::Isolation::ReadUncommitted,
+                isolation: if env.settings.transactions {
+                    Isolation::ReadCommitted
+                } else {
+                    Isolation::ReadUncommitted
+                },
             }),
-        };
-        self.in_flight = self.session.send(request, env).map(|number| (number, now));
+        }
     }
 
     /// Handles a lost connection.
@@ -103,7 +116,8 @@ impl Consumer {
                 self.check_high_watermark(response.offset.unwrap_or_default(), env)
             }
             Response::Fetched(Err(error)) => self.on_fetch_error(&error, env),
-            Response::Latest(Err(_)) => {
+            Response::Lookup(query, Ok(found)) => self.check_lookup(query, found, env),
+            Response::Latest(Err(_)) | Response::Lookup(_, Err(_)) => {
                 self.reconnect(env);
                 Ok(())
             }
@@ -149,6 +163,14 @@ impl Consumer {
         );
         let checked = oracle.check(&seen, first.min(self.position), read.next_offset);
         checked.with_context(|| format!("I7, I27: read at {}", self.position))?;
+        if oracle.has_transactions {
+            oracle.model.check_read(
+                read.batches.clone(),
+                &read.aborted,
+                self.position..read.next_offset,
+                oracle.is_compacted,
+            )?;
+        }
         self.last_epoch = seen.last().map(|last| LeaderEpoch(last.leader_epoch)).or(self.last_epoch);
         self.position = read.next_offset;
         env.oracle.reads += seen.len() as u64;
@@ -159,10 +181,16 @@ impl Consumer {
         let oracle = env.oracle.partition(self.session.partition);
         match error {
             FetchError::OutOfRange { start, .. }
-                if *start > self.position && *start <= oracle.delete_requested_to =>
+                if *start > self.position && *start <= oracle.deleted_to() =>
             {
                 self.position = *start;
                 self.last_epoch = None;
+            }
+            FetchError::OutOfRange { start, .. } if *start > self.position => {
+                bail!(
+                    "I27: a consumer at {} must skip to {start}, past records that were not deleted",
+                    self.position
+                )
             }
             FetchError::OutOfRange { .. } | FetchError::Truncated { .. } if oracle.losses > 0 => {
                 self.position = self.position.min(oracle.high_watermark);

@@ -73,7 +73,7 @@ impl World {
         Ok(())
     }
 
-    fn is_fully_replicated(&self) -> bool {
+    pub(super) fn is_fully_replicated(&self) -> bool {
         let latest = self.env.quorum.latest();
         let all_run = self.machines.values().all(|machine| {
             let epoch = machine.process.as_ref().and_then(|process| process.epoch);

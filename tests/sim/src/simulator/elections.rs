@@ -100,6 +100,7 @@ fn commit(command: &Command, proposer: BrokerId, env: &mut Env) -> ProposalResul
         Ok(committed) => {
             let index = committed.index;
             env.log(format_args!("{index} of b{proposer}: {}", summarize(command)));
+            env.tiering.last_command = env.settings.tier.as_ref().map(|_| (proposer, command.clone()));
             publish(env);
             Ok(committed)
         }

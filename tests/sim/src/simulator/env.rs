@@ -8,6 +8,7 @@ use super::{
     oracle::Oracle,
     quorum::Quorum,
     settings::Settings,
+    tiering::Tiering,
     trace::Trace,
     transactions::History,
 };
@@ -25,6 +26,7 @@ pub(super) struct Env {
     pub(super) trace: Trace,
     pub(super) oracle: Oracle,
     pub(super) history: Rc<RefCell<History>>,
+    pub(super) tiering: Tiering,
     pub(super) settings: Settings,
     /// Whether a topic is deleted before the others are created, so that producers may have outlived it.
     pub(super) deletes_a_topic: bool,

@@ -1,12 +1,12 @@
 //! All events and messages of the simulation. They are plain values, so the event queue holds all pending activity.
 
-use super::{network::ConnectionId, transactions::Packet};
+use super::{network::ConnectionId, tiering::StoreRequest, transactions::Packet};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataIndex, Offset, TopicPartition};
 use cairn_metadata::{Command, Heartbeat, InboundLinks};
 use cairn_replication::{
-    Acks, DeleteRecordsError, FetchError, OffsetLookup, ProduceError, ProduceRequest, Produced, Read,
-    ReadRequest,
+    Acks, DeleteRecordsError, FetchError, OffsetLookup, OffsetQuery, ProduceError, ProduceRequest, Produced,
+    Read, ReadRequest,
     stream::{Push, Report},
 };
 use std::fmt;
@@ -57,6 +57,7 @@ pub(super) enum Request {
     Produce(Produce),
     Fetch(ReadRequest),
     Latest(TopicPartition),
+    Lookup(TopicPartition, OffsetQuery, LeaderEpoch),
     DeleteRecords(TopicPartition, Option<Offset>),
 }
 
@@ -66,6 +67,7 @@ pub(super) enum Response {
     Produced(Result<Produced, ProduceError>),
     Fetched(Result<Read, FetchError>),
     Latest(Result<OffsetLookup, FetchError>),
+    Lookup(OffsetQuery, Result<OffsetLookup, FetchError>),
     Deleted(Result<Offset, DeleteRecordsError>),
 }
 
@@ -109,6 +111,8 @@ pub(super) enum Work {
     Maintain,
     /// Periodic work: heartbeats, retries and the controller.
     Tick,
+    /// The tier's tasks run, after the timer with this number has fired.
+    Tier(Option<u64>),
 }
 
 /// A simulation event.
@@ -138,4 +142,8 @@ pub(super) enum Event {
     Administration,
     /// The nemesis injects the next fault.
     Fault,
+    /// A request reaches the object store.
+    Store(Box<StoreRequest>),
+    /// The condition of the object store changes.
+    StoreFault,
 }

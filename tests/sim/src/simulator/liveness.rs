@@ -1,10 +1,7 @@
 //! I46 and I29: within bounded time after the last fault, every partition has a leader and a full ISR, every producer
 //! has its responses, and consumers have read all committed records. All replicas are then intact (I37).
 
-use super::{
-    machine::Crash,
-    world::{Client, World},
-};
+use super::{clients::Client, machine::Crash, world::World};
 use anyhow::{Result, bail};
 use cairn_metadata::PartitionRecord;
 use std::fmt::Write as _;
@@ -13,7 +10,7 @@ impl World {
     /// Returns whether the cluster has recovered. Fails if it has not by the recovery deadline.
     pub(super) fn has_recovered(&mut self) -> Result<bool> {
         let Some(cleared_at) = self.nemesis.faults_cleared_at else { return Ok(false) };
-        let waited = self.env.now().saturating_sub(cleared_at);
+        let waited = self.env.now().saturating_sub(self.env.tiering.healed_at.unwrap_or(cleared_at));
         // Check only periodically, because the check costs more than most events.
         if !self.events.is_multiple_of(64) && waited < self.env.settings.recovery_timeout {
             return Ok(false);
@@ -23,7 +20,7 @@ impl World {
         let has_ended =
             !self.env.settings.transactions || self.has_transactional_workload_ended(unmet.is_empty())?;
         if unmet.is_empty() {
-            if !has_ended {
+            if !has_ended || !self.have_tiers_settled()? {
                 return Ok(false);
             }
             self.check_replicas()?;
@@ -72,12 +69,7 @@ impl World {
             unmet += "the machine with bit rot has not finished scrubbing; ";
         }
         for (number, client) in self.clients.iter().enumerate() {
-            let done = match client {
-                Client::Producer(producer) => producer.is_done(),
-                Client::Pipelined(producer) => producer.is_done(),
-                Client::Consumer(consumer) => consumer.is_done(&self.env),
-            };
-            if !done {
+            if !client.is_done(&self.env) {
                 let state = match client {
                     Client::Producer(_) | Client::Pipelined(_) => "waits for a response".to_string(),
                     Client::Consumer(consumer) => format!("is at {}", consumer.position()),

@@ -15,6 +15,7 @@
 
 mod administration;
 mod bit_rot;
+mod clients;
 mod clock;
 mod compaction;
 mod consumer;
@@ -44,6 +45,7 @@ mod session;
 mod settings;
 mod streams;
 mod targeted_faults;
+mod tiering;
 mod trace;
 mod transactions;
 mod view;
@@ -53,3 +55,4 @@ pub use lasting_faults::LastingFault;
 pub use outage::AfterRebuild;
 pub use run::{Failure, Report, simulate, simulate_all};
 pub use scenario::{FaultProfile, Plants, Scenario};
+pub use tiering::{Coverage, Path};

@@ -321,6 +321,7 @@ impl World {
                 let hours = [-24, -1, 1, 24];
                 let step_ms = hours.choose(&mut env.random).copied().unwrap_or(1) * 3_600_000;
                 machine.clock.step_wall(step_ms);
+                env.tiering.has_clock_fault = true;
                 machine.clock.set_rate(env.random.random_range(900_000..1_100_000));
             }
             Fault::DiskFull => {

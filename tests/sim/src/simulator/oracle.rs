@@ -55,6 +55,9 @@ pub(super) struct PartitionOracle {
     /// Whether brokers write batches too. `model` then checks what the batches are.
     pub(super) has_transactions: bool,
     pub(super) model: super::transactions::Model,
+    /// Whether the run has an object store.
+    pub(super) has_store: bool,
+    pub(super) tier: super::tiering::TierOracle,
 }
 
 /// The state of a log when its broker stopped.

@@ -2,18 +2,19 @@
 //! metadata updates, client requests and heartbeats.
 
 mod membership;
+mod requests;
 
 use super::{
     clock::MachineClock,
     controller::Controller,
     directories,
     env::Env,
-    event::{Datagram, Endpoint, Event, Incarnation, Message, Request, Response, Work},
+    event::{Datagram, Endpoint, Event, Incarnation, Message, Work},
     machine::Machine,
     network::ConnectionId,
-    oracle::{BatchId, batch_id},
     proposals::{Proposals, Purpose},
     streams::Streams,
+    tiering::BrokerTier,
     trace::summarize,
     transactions::Coordinators,
 };
@@ -28,11 +29,10 @@ use cairn_disk::{
 };
 use cairn_metadata::{ClusterState, Command, Endpoints, Registration};
 use cairn_replication::{
-    Acks, AppendWorkers, CommitDriver, ExtraStore, Produced, RecoveryReport, Replicas, ReplicasSetup,
-    Residency, record_level,
+    AppendWorkers, CommitDriver, ExtraStore, RecoveryReport, Replicas, ReplicasSetup, record_level,
 };
-use parking_lot::Mutex;
 use rand::{Rng, seq::IndexedRandom};
+use requests::Outbox;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
@@ -45,17 +45,6 @@ use uuid::Uuid;
 /// Interval of a broker's periodic work.
 const TICK_MS: u64 = 60;
 
-/// A response that is waiting to be sent.
-struct PendingResponse {
-    connection: ConnectionId,
-    number: u64,
-    response: Response,
-    /// For acks=all, the acknowledged batch, which must never be lost.
-    ack: Option<(TopicPartition, BatchId, Produced)>,
-}
-
-type Outbox = Arc<Mutex<Vec<PendingResponse>>>;
-
 /// A running broker.
 pub(super) struct Process {
     pub(super) id: BrokerId,
@@ -63,6 +52,8 @@ pub(super) struct Process {
     pub(super) replicas: Replicas,
     /// Set in a run with transactions.
     pub(super) coordinators: Option<Coordinators>,
+    /// Set in a run with tiering.
+    pub(super) tier: Option<BrokerTier>,
     directory: DataDirectory,
     extra: Vec<ExtraDirectory>,
     registration: Registration,
@@ -137,11 +128,12 @@ impl Process {
         ));
         let known = env.quorum.latest().index.get();
         let image = env.quorum.image(MetadataIndex(env.random.random_range(0..=known)));
-        let coordinators =
-            || Coordinators::new((id, machine.incarnation), &replicas, Arc::new(machine.clock.clone()), env);
+        let tier = BrokerTier::new(machine, &replicas, env);
+        let coordinators = || Coordinators::new(machine, &replicas, tier.as_ref(), env);
         Ok(Self {
             id,
             coordinators: env.settings.transactions.then(coordinators),
+            tier,
             incarnation: machine.incarnation,
             isr_updates: replicas.isr_events(),
             image_updates: replicas.report_events(),
@@ -223,9 +215,18 @@ impl Process {
             }
             Work::Maintain => {
                 let next = self.replicas.maintain().unwrap_or(Duration::from_millis(500));
+                // Local retention or a reset may have moved a log start.
+                if self.tier.is_some() {
+                    self.schedule_commit(0, env);
+                }
                 let delay = next.clamp(Duration::from_millis(100), Duration::from_millis(500));
                 let (broker, incarnation) = (self.id, self.incarnation);
                 env.schedule_after(delay, Event::Work { broker, incarnation, work });
+            }
+            Work::Tier(timer) => {
+                if let Some((tier, timer)) = self.tier.as_mut().zip(timer) {
+                    tier.on_timer(timer);
+                }
             }
             Work::Tick => {
                 self.tick(env);
@@ -297,13 +298,21 @@ impl Process {
                 Purpose::Register => self.on_registered(&response, env),
                 Purpose::Isr(change) => self.replicas.on_isr_response(&change, response),
                 Purpose::Proof(proof) => self.replicas.on_quorum_proof(&proof, &response),
+                Purpose::Tier(number) => {
+                    if let Some(tier) = &mut self.tier {
+                        tier.on_proposed(number, response);
+                    }
+                }
                 Purpose::Notify | Purpose::Unfence | Purpose::Control(_) => {}
             }
         }
     }
 
-    /// Lets the coordinators react to the last event.
-    pub(super) fn run_coordinators(&mut self, env: &mut Env) {
+    /// Lets the tier and the coordinators react to the last event.
+    pub(super) fn run_tasks(&mut self, env: &mut Env) {
+        if let Some(tier) = self.tier.as_mut().filter(|_| self.epoch.is_some()) {
+            tier.run(&self.image, self.controller.is_some());
+        }
         if self.coordinators.as_mut().is_some_and(|coordinators| coordinators.run(env.now())) {
             self.schedule_commit(0, env);
         }
@@ -381,37 +390,6 @@ impl Process {
         }
     }
 
-    fn handle_request(&mut self, connection: ConnectionId, number: u64, request: Request, env: &mut Env) {
-        let respond = {
-            let outbox = Arc::clone(&self.outbox);
-            move |response, ack| outbox.lock().push(PendingResponse { connection, number, response, ack })
-        };
-        match request {
-            Request::Produce(request) => {
-                let (partition, acks) = (request.partition, request.acks);
-                let batch = batch_id(&request.batch);
-                let done = move |result: Result<Produced, _>| {
-                    let acknowledged = result.as_ref().ok().filter(|_| acks == Acks::All);
-                    let ack = acknowledged.zip(batch).map(|(produced, batch)| (partition, batch, *produced));
-                    respond(Response::Produced(result), ack);
-                };
-                self.replicas.produce(request.into(), Box::new(done));
-                self.schedule_commit(0, env);
-            }
-            Request::Fetch(request) => {
-                respond(Response::Fetched(self.replicas.read(&request, Residency::MayBlock)), None);
-            }
-            Request::Latest(partition) => {
-                let query = cairn_replication::OffsetQuery::Latest;
-                respond(Response::Latest(self.replicas.list_offset(partition, query, None)), None);
-            }
-            Request::DeleteRecords(partition, before) => {
-                let done = move |result| respond(Response::Deleted(result), None);
-                self.replicas.delete_records(partition, before, Box::new(done));
-            }
-        }
-    }
-
     fn propose_isr_changes(&mut self, env: &mut Env) {
         for change in self.replicas.isr_changes() {
             self.propose(change.command(), Purpose::Isr(change), env);
@@ -424,18 +402,15 @@ impl Process {
             self.isr_updates.mark_unchanged();
             self.propose_isr_changes(env);
         }
+        for (number, command) in self.tier.as_mut().map(|tier| tier.flush(env)).unwrap_or_default() {
+            self.propose(command, Purpose::Tier(number), env);
+        }
         self.streams.flush(self.id, env);
         self.coordinators.iter_mut().for_each(|coordinators| coordinators.flush(env));
         for (to, datagram) in std::mem::take(&mut self.datagrams) {
             env.send_datagram(self.endpoint(), to, &datagram);
         }
-        let responses = std::mem::take(&mut *self.outbox.lock());
-        for PendingResponse { connection, number, response, ack } in responses {
-            if let Some((partition, batch, produced)) = ack {
-                env.oracle.acknowledge(partition, batch, produced);
-            }
-            env.send(connection, self.endpoint(), Message::Response(number, response));
-        }
+        self.send_responses(env);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs one simulation, or many on all cores. A failed assertion in the broker counts as a failure of the run.
 
-use super::{Scenario, world::World};
+use super::{Coverage, Scenario, world::World};
 use anyhow::anyhow;
 use parking_lot::Mutex;
 use std::{
@@ -26,6 +26,8 @@ pub struct Report {
     pub read: u64,
     /// Committed transactions.
     pub transactions: u64,
+    /// What happened in tiered storage.
+    pub tiering: Coverage,
 }
 
 impl Report {
@@ -39,6 +41,7 @@ impl Report {
             acknowledged: self.acknowledged + other.acknowledged,
             read: self.read + other.read,
             transactions: self.transactions + other.transactions,
+            tiering: self.tiering.plus(other.tiering),
         }
     }
 }
@@ -88,6 +91,7 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         acknowledged: env.oracle.acknowledgements,
         read: env.oracle.reads,
         transactions: env.history.borrow().commits(),
+        tiering: env.tiering.coverage,
     })
 }
 

@@ -4,6 +4,7 @@ use crate::storage::planted::DiskPlant;
 use cairn_coordinator::GroupOptions;
 use cairn_metadata::ClusterState;
 use cairn_replication::ReplicasOptions;
+use cairn_tier::TierOptions;
 
 /// Planted bugs, by the layer that they affect.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,6 +15,8 @@ pub struct Plants {
     pub replicas: Option<fn(&mut ReplicasOptions)>,
     /// In the coordinators.
     pub coordinators: Option<fn(&mut GroupOptions)>,
+    /// In tiered storage.
+    pub tier: Option<fn(&mut TierOptions)>,
     /// In the application of commands.
     pub metadata: Option<fn(&mut ClusterState)>,
     /// In the controller: it fences brokers unless a majority reports that it cannot connect back.
@@ -53,6 +56,10 @@ pub struct Scenario {
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
     /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,
+    /// Whether topics use a faulty object store. Does not combine with `lasting_fault`.
+    pub tiering: bool,
+    /// Whether the run starts with elections that lose committed records. Requires `tiering`.
+    pub unclean_election: bool,
     /// The planted bugs.
     pub plants: Plants,
 }

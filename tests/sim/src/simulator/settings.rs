@@ -4,6 +4,7 @@ use super::{FaultProfile, Scenario};
 use crate::storage::{planted::DiskPlant, small_store_options};
 use cairn_base::levels::FeatureLevel;
 use cairn_replication::ReplicasOptions;
+use cairn_tier::TierOptions;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
@@ -42,6 +43,9 @@ pub(super) struct Settings {
     /// Brokers stay at feature level 1 until this time, so that some runs raise the level during the fault phase.
     pub(super) level_held_until: Duration,
     pub(super) replicas: ReplicasOptions,
+    /// Set in a run with tiering.
+    pub(super) tier: Option<TierOptions>,
+    pub(super) tier_plant: Option<fn(&mut TierOptions)>,
     pub(super) disk_plant: Option<DiskPlant>,
     pub(super) coordinator_plant: Option<fn(&mut cairn_coordinator::GroupOptions)>,
     pub(super) fences_without_majority: bool,
@@ -101,6 +105,8 @@ impl Settings {
                 0
             }),
             replicas,
+            tier: None,
+            tier_plant: None,
             disk_plant: plants.disk,
             coordinator_plant: plants.coordinators,
             fences_without_majority: plants.fences_without_majority,

@@ -95,8 +95,11 @@ impl<'a> View<'a> {
 impl View<'_> {
     /// Compares a replica with the committed log below `to`. Skips offsets that were already compared.
     pub(super) fn compare(&mut self, replica: &Replica, to: Offset) -> Result<()> {
+        if self.oracle.tier.diverged.contains(&replica.broker) {
+            return Ok(());
+        }
         let compared = self.compared.entry((replica.broker, self.id)).or_default();
-        let from = (*compared).min(replica.status.log_end).max(replica.status.log_start);
+        let from = (*compared).min(replica.status.log_end).max(replica.status.local_start);
         if to <= from {
             *compared = (*compared).min(replica.status.log_end);
             return Ok(());

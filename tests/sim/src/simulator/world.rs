@@ -3,7 +3,7 @@
 
 use super::{
     Scenario,
-    consumer::Consumer,
+    clients::Client,
     elections,
     env::Env,
     event::{Datagram, Endpoint, Event, Message},
@@ -15,10 +15,9 @@ use super::{
     network::{ConnectionId, Network},
     oracle::Oracle,
     outage::Script,
-    pipelined_producer::PipelinedProducer,
-    producer::Producer,
     quorum::Quorum,
     settings::Settings,
+    tiering::{DataLoss, Tiering},
     trace::Trace,
     transactions::{self, check_partition},
     view::View,
@@ -27,7 +26,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use cairn_base::ids::{BrokerId, ClusterId, MetadataIndex, TopicPartition};
 use cairn_metadata::{ClusterState, Command};
 use cairn_replication::PartitionStatus;
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,13 +39,6 @@ use uuid::Uuid;
 /// Far more events than a run needs.
 const EVENTS_MAX: u64 = 1_000_000;
 
-/// A simulated client.
-pub(super) enum Client {
-    Producer(Producer),
-    Pipelined(PipelinedProducer),
-    Consumer(Consumer),
-}
-
 /// The whole simulation.
 pub(super) struct World {
     pub(super) env: Env,
@@ -58,6 +50,8 @@ pub(super) struct World {
     pub(super) nemesis: Nemesis,
     /// See [`Scenario::after_rebuild`].
     pub(super) script: Option<Script>,
+    /// See [`Scenario::unclean_election`].
+    pub(super) data_loss: Option<DataLoss>,
     pub(super) stored_logs: StoredLogs,
     /// Number of events processed.
     pub(super) events: u64,
@@ -81,9 +75,14 @@ impl World {
             trace: Trace::new(scenario.full_trace),
             oracle: Oracle::default(),
             history: Default::default(),
+            tiering: Tiering::default(),
             settings,
         };
         let script = scenario.after_rebuild.map(|sequel| Script::new(sequel, &mut env.settings));
+        if scenario.tiering {
+            env.settings.enable_tiering(scenario, &mut env.random);
+            env.schedule_between(1_000, 4_000, Event::StoreFault);
+        }
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
         env.quorum.commit(&Command::FormCluster { cluster })?;
         let mut machines = BTreeMap::new();
@@ -102,6 +101,7 @@ impl World {
             served: BTreeSet::new(),
             nemesis: Nemesis::default(),
             script,
+            data_loss: scenario.unclean_election.then_some(DataLoss::Forming),
             stored_logs: StoredLogs::default(),
             events: 0,
             checked: MetadataIndex(0),
@@ -119,6 +119,7 @@ impl World {
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(true));
             self.check(affected)?;
             self.check_log_deletions(affected)?;
+            self.check_uploads(affected)?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(false));
             if self.has_recovered()? {
                 return Ok(());
@@ -185,8 +186,11 @@ impl World {
             }
             Event::Administration => self.run_admin_action()?,
             Event::Fault if self.env.settings.full_disks => self.keep_disks_full()?,
+            Event::Fault if self.data_loss.is_some() => self.continue_data_loss()?,
             Event::Fault if self.is_scripted() => self.continue_script()?,
             Event::Fault => self.inject_fault()?,
+            Event::Store(request) => return self.serve_store_request(*request),
+            Event::StoreFault => self.change_store_condition()?,
         }
         Ok(None)
     }
@@ -205,7 +209,7 @@ impl World {
         }
         let process = machine.process.as_mut()?;
         action(process, env);
-        process.run_coordinators(env);
+        process.run_tasks(env);
         if machine.take_pending_crash(env) {
             env.schedule_between(100, 3_000, Event::Start(broker));
         } else if let Some(process) = &mut machine.process {
@@ -237,7 +241,9 @@ impl World {
         to: BrokerId,
         deliver_datagram: Datagram,
     ) -> Option<BrokerId> {
-        if let Some(delay) = self.delay_isr_proposal(&deliver_datagram) {
+        if let Some(delay) =
+            self.delay_isr_proposal(&deliver_datagram).or_else(|| self.delay_tier_proposal(&deliver_datagram))
+        {
             self.env.schedule_after(delay, Event::Datagram { from, to, datagram: deliver_datagram });
             return None;
         }
@@ -257,53 +263,6 @@ impl World {
         self.with_process(to, deferred, |process, env| process.receive(from, deliver_datagram, env))
     }
 
-    fn message_to_client(&mut self, client: usize, connection: ConnectionId, message: Message) -> Result<()> {
-        let (Message::Response(number, response), env) = (message, &mut self.env) else { return Ok(()) };
-        match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
-                producer.receive(number, response, env)
-            }
-            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
-                producer.receive(number, response, env)
-            }
-            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
-                consumer.receive(number, response, env)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn disconnect_client(&mut self, connection: ConnectionId, client: usize) {
-        match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
-                producer.on_disconnect(&mut self.env);
-            }
-            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
-                producer.reconnect(&mut self.env);
-            }
-            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
-                consumer.reconnect(&mut self.env);
-            }
-            _ => {}
-        }
-    }
-
-    fn step_client(&mut self, client: usize) -> Result<()> {
-        self.env.schedule_between(20, 80, Event::Client(client));
-        // Use a random broker's metadata, which may be stale.
-        let running: Vec<_> = self.machines.values().filter_map(|machine| machine.process.as_ref()).collect();
-        let image = running.choose(&mut self.env.random).map(|process| Arc::clone(&process.image));
-        match self.clients.get_mut(client) {
-            Some(Client::Producer(producer)) => producer.step(image.as_ref(), &mut self.env),
-            Some(Client::Pipelined(producer)) => producer.step(image.as_ref(), &mut self.env),
-            Some(Client::Consumer(consumer)) => {
-                consumer.step(image.as_ref(), &mut self.env);
-                Ok(())
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Checks all partitions after a new command, and otherwise the changed partitions of the affected broker.
     fn check(&mut self, affected: Option<BrokerId>) -> Result<()> {
         let latest = self.env.quorum.latest();
@@ -312,6 +271,7 @@ impl World {
             self.checked = latest.index;
             self.partitions = partitions_of(&latest);
             self.describe_partitions(&latest);
+            self.check_pointers(&latest)?;
             changed.clone_from(&self.partitions);
         } else if let Some(broker) = affected {
             let process = self.machines.get(&broker).and_then(|machine| machine.process.as_ref());

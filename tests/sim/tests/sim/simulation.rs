@@ -6,8 +6,9 @@ mod lasting_faults;
 mod outages;
 mod planted;
 mod planted_transactions;
+mod tiering;
 
-use cairn_sim::simulator::{FaultProfile, Scenario, simulate, simulate_all};
+use cairn_sim::simulator::{FaultProfile, Report, Scenario, simulate, simulate_all};
 use std::time::Instant;
 
 fn env_number(variable: &str) -> Option<u64> {
@@ -16,7 +17,7 @@ fn env_number(variable: &str) -> Option<u64> {
 
 /// `SIMULATION_SEED` repeats one seed and prints the full trace. `SIMULATION_SEEDS` sets the number of seeds and
 /// `SIMULATION_FIRST` the first one. `SIMULATION_FAILURES` continues until that many seeds have failed.
-fn run(scenario: Scenario, seeds: u64) {
+fn run(scenario: Scenario, seeds: u64) -> Report {
     let (started, replay_seed) = (Instant::now(), env_number("SIMULATION_SEED"));
     let scenario = Scenario { full_trace: replay_seed.is_some(), ..scenario };
     let first = replay_seed.or_else(|| env_number("SIMULATION_FIRST")).unwrap_or(1);
@@ -42,6 +43,7 @@ fn run(scenario: Scenario, seeds: u64) {
         report.acknowledged > 20 * count
     };
     assert!(replay_seed.is_some() || has_worked, "the clusters did next to nothing");
+    report
 }
 
 /// `.ci/extended simulation` runs more seeds.

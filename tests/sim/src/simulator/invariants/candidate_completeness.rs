@@ -13,8 +13,11 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         }
         let (replicated, committed) =
             (replica.replicated_offset(record.durability_of(replica.broker)), view.oracle.high_watermark);
+        // After an unclean election, the new leader may have to take the tiered prefix from the store.
+        let is_tiered = record.loss_events.last().is_some_and(|loss| loss.replica == replica.broker)
+            && view.oracle.tier.end() >= committed;
         ensure!(
-            replicated >= committed,
+            replicated >= committed || is_tiered,
             "b{} may lead but has replicated only {replicated}, the committed offset is {committed}",
             replica.broker
         );

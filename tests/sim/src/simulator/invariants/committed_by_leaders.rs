@@ -10,7 +10,7 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         if !replica.status.leading || to <= from {
             return Ok(());
         }
-        let begin = from.max(replica.status.log_start);
+        let begin = from.max(replica.status.local_start);
         let Some(headers) = replica.headers(begin, to)? else {
             bail!("b{} commits {from} to {to}, and cannot read it", replica.broker);
         };

@@ -30,7 +30,7 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
         let has_passed = |replica: &Replica| replica.status.high_watermark.get() > *tombstone;
         let without_tombstone = logs.iter().filter(|(replica, batches)| {
             has_passed(replica)
-                && replica.status.log_start.get() <= *tombstone
+                && replica.status.local_start.get() <= *tombstone
                 && !batches.contains(tombstone)
         });
         let without_tombstone: Vec<_> = without_tombstone.map(|(replica, _)| replica.broker).collect();
@@ -61,7 +61,7 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
 
 /// Returns the base offsets of a replica's committed batches that have records; `None` if it is corrupt.
 fn committed_batches(view: &View<'_>, replica: &Replica) -> Result<Option<BTreeSet<i64>>> {
-    let start = replica.status.log_start;
+    let start = replica.status.local_start;
     let Some(headers) = replica.headers(start, replica.status.log_end)? else { return Ok(None) };
     let is_committed =
         |base, epoch| view.oracle.committed.get(&base).is_some_and(|header| header.leader_epoch == epoch);

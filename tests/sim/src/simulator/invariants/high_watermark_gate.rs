@@ -10,7 +10,7 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         let is_ordered = status.high_watermark <= status.log_end && status.durable_end <= status.log_end;
         // A replica that is neither leader nor follower reports a high watermark of zero.
         let start_is_valid =
-            status.log_start <= status.high_watermark || status.high_watermark == Offset::ZERO;
+            status.local_start <= status.high_watermark || status.high_watermark == Offset::ZERO;
         ensure!(is_ordered && start_is_valid, "b{}: {status:?}", replica.broker);
         Ok(())
     })

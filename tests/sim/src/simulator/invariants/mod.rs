@@ -7,6 +7,7 @@ mod deleted_keys;
 mod durable_acknowledgement;
 mod high_watermark_gate;
 mod leader_completeness;
+mod local_start;
 mod log_matching;
 mod log_start;
 mod one_leader_per_epoch;
@@ -35,6 +36,7 @@ const CHECKS: &[Check] = &[
     ("I1 leader completeness", leader_completeness::check),
     ("I2 candidate completeness", candidate_completeness::check),
     ("I39 log start", log_start::check),
+    ("R1 local start", local_start::check),
     ("deleted keys stay deleted", deleted_keys::check),
 ];
 

@@ -9,11 +9,10 @@ use super::{
 use crate::simulator::{
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation},
+    machine::Machine,
+    tiering::{BrokerTier, TierService},
 };
-use cairn_base::{
-    clock::SharedClock,
-    ids::{BrokerId, Offset, ProducerId, TopicPartition},
-};
+use cairn_base::ids::{BrokerId, Offset, ProducerId, TopicPartition};
 use cairn_coordinator::{
     CommittedOffsets, Coordinator, CoordinatorParts, GroupOptions, Worker,
     transaction::{Outgoing, Route, TransactionCoordinator, TransactionWorker, route},
@@ -41,6 +40,7 @@ type Pending = Pin<Box<dyn Future<Output = Packet>>>;
 pub(in crate::simulator) struct Coordinators {
     id: (BrokerId, Incarnation),
     replicas: Replicas,
+    tier: Option<TierService>,
     images: watch::Sender<Arc<ClusterState>>,
     groups: (Coordinator, Worker),
     transactions: (TransactionCoordinator, TransactionWorker),
@@ -59,9 +59,9 @@ pub(in crate::simulator) struct Coordinators {
 
 impl Coordinators {
     pub(in crate::simulator) fn new(
-        id: (BrokerId, Incarnation),
+        machine: &Machine,
         replicas: &Replicas,
-        clock: SharedClock,
+        tier: Option<&BrokerTier>,
         env: &Env,
     ) -> Self {
         let images = watch::Sender::new(Arc::new(ClusterState::new()));
@@ -75,9 +75,9 @@ impl Coordinators {
             plant(&mut groups);
         }
         let parts = CoordinatorParts {
-            broker: id.0,
+            broker: machine.id,
             replicas: replicas.clone(),
-            clock,
+            clock: Arc::new(machine.clock.clone()),
             images: images.subscribe(),
             on_written: Arc::new(|| ()),
             groups,
@@ -88,7 +88,8 @@ impl Coordinators {
             (Coordinator::new(parts), (coordinator, worker), replicas.clone());
         let (calls, serving, outbox, committing) = Default::default();
         Self {
-            id,
+            id: (machine.id, machine.incarnation),
+            tier: tier.map(|tier| tier.service.clone()),
             replicas,
             images,
             groups,
@@ -157,6 +158,7 @@ impl Coordinators {
     fn serve(&self, request: Request, env: &mut Env) -> Pin<Box<dyn Future<Output = Response>>> {
         let (groups, transactions, replicas) =
             (self.groups.0.clone(), self.transactions.0.clone(), self.replicas.clone());
+        let tier = self.tier.clone();
         let allocated = ProducerId(env.history.borrow_mut().next_number().cast_signed());
         let holders = match &request {
             Request::Commit { group: GROUP, offsets, .. } => env.history.borrow().holders(offsets),
@@ -174,12 +176,9 @@ impl Coordinators {
                     replicas.produce_observed(request.into(), Some(writer), None, done);
                     Response::Produced(receiver.await.unwrap_or(Err(ProduceError::ShuttingDown)))
                 }
-                Request::Fetch(partition, offset) => fetch(&replicas, partition, offset),
+                Request::Fetch(partition, offset) => fetch(&replicas, tier, partition, offset).await,
                 Request::Latest(partition) => latest(&replicas, partition).await,
-                Request::DeleteRecords(partition) => {
-                    replicas.delete_records(partition, None, Box::new(drop));
-                    Response::Committed(Ok(Vec::new()))
-                }
+                Request::DeleteRecords(partition) => delete_records(&replicas, tier, partition).await,
                 Request::Commit { group, member, producer, offsets } => {
                     let committed = match &producer {
                         Some((id, producer, registers)) => {
@@ -306,7 +305,24 @@ async fn latest(replicas: &Replicas, partition: TopicPartition) -> Response {
     Response::Latest(proved.and_then(|()| replicas.list_offset(partition, OffsetQuery::Latest, None)))
 }
 
-fn fetch(replicas: &Replicas, partition: TopicPartition, offset: Offset) -> Response {
+async fn delete_records(
+    replicas: &Replicas,
+    tier: Option<TierService>,
+    partition: TopicPartition,
+) -> Response {
+    match tier {
+        Some(tier) => drop(tier.delete_records(partition, None).await),
+        None => replicas.delete_records(partition, None, Box::new(drop)),
+    }
+    Response::Committed(Ok(Vec::new()))
+}
+
+async fn fetch(
+    replicas: &Replicas,
+    tier: Option<TierService>,
+    partition: TopicPartition,
+    offset: Offset,
+) -> Response {
     let request = ReadRequest {
         partition,
         offset,
@@ -316,7 +332,10 @@ fn fetch(replicas: &Replicas, partition: TopicPartition, offset: Offset) -> Resp
         from_follower: false,
         isolation: Isolation::ReadCommitted,
     };
-    Response::Fetched(replicas.read(&request, Residency::MayBlock))
+    Response::Fetched(match tier {
+        Some(tier) => tier.fetch(&request).await,
+        None => replicas.read(&request, Residency::MayBlock),
+    })
 }
 
 /// Sends a call or a result. During faults, some arrive late or twice, so that they meet a later transaction.

@@ -76,6 +76,6 @@ impl World {
         let complete = record.isr.union(&record.elr);
         complete
             .iter()
-            .all(|broker| status(broker).is_some_and(|replica| replica.log_start >= leader.high_watermark))
+            .all(|broker| status(broker).is_some_and(|replica| replica.local_start >= leader.high_watermark))
     }
 }

@@ -18,6 +18,8 @@ pub(super) use model::{Model, check_partition};
 pub(super) use rpc::Packet;
 
 use super::{
+    clients::Client,
+    consumer::Consumer,
     event::{Datagram, Endpoint, Event},
     world::World,
 };
@@ -101,6 +103,13 @@ impl World {
         };
         let layout = Layout { input: input.topic, outputs: [first, second], offsets };
         self.transactional.layout = Some(layout);
+        if self.env.settings.tier.is_some() {
+            for output in layout.outputs {
+                let client = self.clients.len();
+                self.clients.push(Client::Consumer(Consumer::new(client, output, &self.env)));
+                self.env.schedule_between(0, 100, Event::Client(client));
+            }
+        }
         self.transactional.has_late_member = self.env.random.random_bool(0.2).then_some(false);
         let begins_classic = self.env.random.random_bool(0.5);
         let is_steady = self.env.settings.stale_resolvers;

@@ -8,7 +8,10 @@ use cairn_base::ids::{Offset, TopicPartition};
 use cairn_coordinator::transaction::inspect;
 use cairn_record::{Batch, DecompressLimit, Record};
 use cairn_storage::{AbortedTransaction, ReadError, Residency};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 /// The views of all replicas are read in full once per this many changes, and whenever a replica starts or stops.
 const CHECK_EVERY: u64 = 32;
@@ -74,6 +77,24 @@ impl Model {
         self.open.iter().map(|(producer_id, (first, _))| (*producer_id, *first))
     }
 
+    /// T6: these batches deliver exactly the committed records at `offsets`, or after compaction some of them.
+    pub(in crate::simulator) fn check_read(
+        &self,
+        batches: Bytes,
+        aborted: &[AbortedTransaction],
+        offsets: Range<Offset>,
+        is_compacted: bool,
+    ) -> Result<()> {
+        let delivered = read_committed(batches, aborted)?.into_iter().map(|(offset, _)| offset);
+        let delivered: BTreeSet<_> = delivered.filter(|offset| offsets.contains(offset)).collect();
+        let committed: BTreeSet<_> = self.committed.range(offsets).map(|(offset, _)| *offset).collect();
+        ensure!(
+            delivered == committed || (is_compacted && delivered.is_subset(&committed)),
+            "T6: a read delivers {delivered:?} with {aborted:?}, committed are {committed:?}"
+        );
+        Ok(())
+    }
+
     /// Adds the next committed batch.
     fn add(&mut self, partition: TopicPartition, batch: &Batch, history: &mut History) -> Result<()> {
         let (header, base) = (batch.header(), Offset(batch.header().base_offset));
@@ -108,7 +129,7 @@ impl Model {
 
     /// T5. A replica whose log was compacted or starts late may know less of a transaction, which has then been decided.
     fn check_stable_offset(&self, replica: &Replica, is_compacted: bool) -> Result<()> {
-        let (start, high_watermark) = (replica.status.log_start, replica.status.high_watermark);
+        let (start, high_watermark) = (replica.status.local_start, replica.status.high_watermark);
         let Some(expected) = self.stable.get(&high_watermark).map(|stable| start.max(*stable)) else {
             return Ok(());
         };
@@ -132,7 +153,7 @@ impl Model {
 
     /// T6: a replica's `read_committed` view has the committed records, or after compaction each key's last one.
     fn check_view(&self, replica: &Replica, is_compacted: bool) -> Result<()> {
-        let (log, broker, start) = (&replica.log, replica.broker, replica.status.log_start);
+        let (log, broker, start) = (&replica.log, replica.broker, replica.status.local_start);
         let (bound, mut at, mut found) =
             (log.stable_offset(replica.status.high_watermark.min(self.end)), start, BTreeSet::new());
         while at < bound {
@@ -209,7 +230,7 @@ pub(in crate::simulator) fn check_partition(
     let reads = is_final || running != view.replicas.len() || changes.is_multiple_of(CHECK_EVERY);
     for replica in view.replicas.iter().filter(|replica| replica.log.first_damaged().is_none()) {
         let unknown =
-            replica.log.aborted(replica.status.log_start..replica.status.log_end, 0, Residency::MayBlock);
+            replica.log.aborted(replica.status.local_start..replica.status.log_end, 0, Residency::MayBlock);
         if unknown.is_ok() {
             model.check_stable_offset(replica, is_compacted)?;
         }

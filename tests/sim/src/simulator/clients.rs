@@ -1,0 +1,97 @@
+//! Passes events to the producers and consumers.
+
+use super::{
+    consumer::Consumer,
+    env::Env,
+    event::{Event, Message},
+    network::ConnectionId,
+    pipelined_producer::PipelinedProducer,
+    producer::Producer,
+    world::World,
+};
+use anyhow::Result;
+use rand::seq::IndexedRandom;
+use std::sync::Arc;
+
+/// A simulated client.
+pub(super) enum Client {
+    Producer(Producer),
+    Pipelined(PipelinedProducer),
+    Consumer(Consumer),
+}
+
+impl Client {
+    /// Whether the client's topic was deleted. The checks then no longer follow its log.
+    fn is_orphaned(&self, env: &Env) -> bool {
+        let session = match self {
+            Self::Producer(producer) => &producer.session,
+            Self::Pipelined(producer) => &producer.session,
+            Self::Consumer(consumer) => &consumer.session,
+        };
+        env.quorum.latest().partition(session.partition).is_none()
+    }
+
+    /// Whether the client has nothing left to write or read.
+    pub(super) fn is_done(&self, env: &Env) -> bool {
+        let is_done = match self {
+            Self::Producer(producer) => producer.is_done(),
+            Self::Pipelined(producer) => producer.is_done(),
+            Self::Consumer(consumer) => consumer.is_done(env),
+        };
+        is_done || self.is_orphaned(env)
+    }
+}
+
+impl World {
+    pub(super) fn message_to_client(
+        &mut self,
+        client: usize,
+        connection: ConnectionId,
+        message: Message,
+    ) -> Result<()> {
+        let (Message::Response(number, response), env) = (message, &mut self.env) else { return Ok(()) };
+        match self.clients.get_mut(client).filter(|client| !client.is_orphaned(env)) {
+            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
+                producer.receive(number, response, env)
+            }
+            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
+                producer.receive(number, response, env)
+            }
+            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
+                consumer.receive(number, response, env)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn disconnect_client(&mut self, connection: ConnectionId, client: usize) {
+        match self.clients.get_mut(client) {
+            Some(Client::Producer(producer)) if producer.session.uses(connection) => {
+                producer.on_disconnect(&mut self.env);
+            }
+            Some(Client::Pipelined(producer)) if producer.session.uses(connection) => {
+                producer.reconnect(&mut self.env);
+            }
+            Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
+                consumer.reconnect(&mut self.env);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn step_client(&mut self, client: usize) -> Result<()> {
+        self.env.schedule_between(20, 80, Event::Client(client));
+        // Use a random broker's metadata, which may be stale.
+        let running: Vec<_> = self.machines.values().filter_map(|machine| machine.process.as_ref()).collect();
+        let image = running.choose(&mut self.env.random).map(|process| Arc::clone(&process.image));
+        match self.clients.get_mut(client) {
+            Some(Client::Producer(producer)) => producer.step(image.as_ref(), &mut self.env),
+            Some(Client::Pipelined(producer)) => producer.step(image.as_ref(), &mut self.env),
+            Some(Client::Consumer(consumer)) => {
+                consumer.step(image.as_ref(), &mut self.env);
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Changes the store's condition, and interrupts brokers between the steps of an upload or a deletion.
+
+use super::{
+    Path,
+    store::{Condition, StoreFault},
+};
+use crate::simulator::{
+    clients::Client,
+    event::{Datagram, Event},
+    machine::Crash,
+    world::World,
+};
+use anyhow::{Result, ensure};
+use cairn_base::ids::BrokerId;
+use cairn_metadata::Command;
+use cairn_objects::ErrorKind;
+use rand::{Rng, seq::IndexedRandom};
+use std::time::Duration;
+
+const FAULTS: &[StoreFault] = &[
+    StoreFault::Slow,
+    StoreFault::Slow,
+    StoreFault::Stalled,
+    StoreFault::Stalled,
+    StoreFault::Stalled,
+    StoreFault::Corrupt,
+    StoreFault::Corrupt,
+    StoreFault::Rejected(ErrorKind::Unavailable),
+    StoreFault::Rejected(ErrorKind::Denied),
+    StoreFault::Rejected(ErrorKind::Full),
+];
+const OUTAGE: Condition = Condition { fault: StoreFault::Stalled, fraction: 1.0, broker: None };
+/// How long producers may take to finish during an outage of the store, after all other faults have ended.
+const PRODUCED_WITHIN: Duration = Duration::from_secs(45);
+
+impl World {
+    /// Starts the store's next fault, or ends its last one.
+    pub(in crate::simulator) fn change_store_condition(&mut self) -> Result<()> {
+        let condition = match self.nemesis.faults_cleared_at {
+            None => self.sample_condition(),
+            Some(cleared_at) => self.keeps_store_down(cleared_at)?.then_some(OUTAGE),
+        };
+        self.env.log(format_args!("fault of the store: {condition:?}"));
+        self.env.tiering.bucket.condition = condition;
+        if condition.is_none() && self.nemesis.is_over() {
+            self.env.tiering.healed_at = Some(self.env.now());
+        } else {
+            self.env.schedule_between(300, 2_000, Event::StoreFault);
+        }
+        Ok(())
+    }
+
+    fn sample_condition(&mut self) -> Option<Condition> {
+        let random = &mut self.env.random;
+        let broker = Some(BrokerId(random.random_range(1..=self.env.settings.brokers)))
+            .filter(|_| random.random_bool(0.2));
+        let (fault, fraction) = (*FAULTS.choose(random)?, *[0.1, 0.3, 1.0].choose(random)?);
+        random.random_bool(0.6).then_some(Condition { fault, fraction, broker })
+    }
+
+    /// R5: in some runs, the store responds again only after the producers have finished. Only a leader that must reset
+    /// its log after a loss may wait for it.
+    fn keeps_store_down(&mut self, cleared_at: Duration) -> Result<bool> {
+        let mut processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
+        let is_resetting = processes.any(|process| !process.replicas.pending_resets().is_empty());
+        let has_loss = self.env.oracle.partitions.values().any(|oracle| oracle.losses > 0);
+        let is_producing = self
+            .clients
+            .iter()
+            .any(|client| !matches!(client, Client::Consumer(_)) && !client.is_done(&self.env));
+        let is_chosen = self.env.tiering.bucket.condition == Some(OUTAGE) || self.env.random.random_bool(0.2);
+        let stays_down = is_chosen && is_producing && !(is_resetting && has_loss);
+        ensure!(
+            !stays_down || self.env.now() < cleared_at + PRODUCED_WITHIN,
+            "R5: producers do not finish while the store is down"
+        );
+        self.env.tiering.coverage.record(Path::AppendsDuringOutage, stays_down);
+        Ok(stays_down)
+    }
+
+    /// Whether the scenario tolerates additional faults and changes now.
+    pub(super) fn allows_interference(&self) -> bool {
+        !self.nemesis.is_over() && !self.is_scripted() && !self.env.settings.full_disks
+    }
+
+    /// Sometimes kills or pauses a broker whose write is about to take effect.
+    pub(super) fn interrupt_writer(&mut self, broker: BrokerId) {
+        if !self.allows_interference() || !self.env.random.random_bool(0.008) {
+            return;
+        }
+        self.env.log(format_args!("ambush: b{broker} is interrupted during a write to the store"));
+        if self.env.random.random_bool(0.6) {
+            self.crash(broker, Crash::Kill);
+        } else if let Some(machine) = self.machines.get_mut(&broker) {
+            let until = self.env.now() + Duration::from_millis(self.env.random.random_range(1_000..5_000));
+            machine.paused_until = machine.paused_until.max(until);
+        }
+    }
+
+    /// Returns how long to delay the change of a pointer, if at all. Its proposer may lose the leadership meanwhile.
+    pub(in crate::simulator) fn delay_tier_proposal(&mut self, datagram: &Datagram) -> Option<Duration> {
+        let Datagram::Propose { command, .. } = datagram else { return None };
+        let partition = match &**command {
+            Command::CommitTiers { commits, .. } => commits.first()?.partition,
+            Command::RaiseTierStarts { starts, .. } => starts.first()?.partition,
+            _ => return None,
+        };
+        if !self.allows_interference() || !self.env.random.random_bool(0.1) {
+            return None;
+        }
+        let latest = self.env.quorum.latest();
+        let record = latest.partition(partition)?;
+        if self.env.random.random_bool(0.6) {
+            let to = record.isr.as_slice().choose(&mut self.env.random).copied();
+            self.propose_as_operator(Command::MoveLeader {
+                partition,
+                partition_epoch: record.partition_epoch,
+                to,
+            });
+        }
+        Some(Duration::from_millis(self.env.random.random_range(100..2_000)))
+    }
+}

@@ -1,0 +1,44 @@
+//! Tiered storage. Each broker runs the real `cairn-tier` against one faulty store, whose faults come on top of the
+//! scenario's. `pointers` and `objects` check safety after each event, and `liveness` checks the end of the run.
+//!
+//! A run without tiering executes none of this code, and draws no random number for it.
+
+mod broker;
+mod coverage;
+mod data_loss;
+mod faults;
+mod host;
+mod liveness;
+mod objects;
+mod operator;
+mod pointers;
+mod settings;
+mod store;
+
+pub(super) use broker::{BrokerTier, TierService};
+pub use coverage::{Coverage, Path};
+pub(super) use data_loss::{DataLoss, apply_loss};
+pub(super) use operator::configure_topic;
+pub(super) use pointers::TierOracle;
+pub(super) use store::StoreRequest;
+
+use cairn_base::ids::BrokerId;
+use cairn_metadata::{ClusterState, Command};
+use std::{sync::Arc, time::Duration};
+
+/// The store, and the state of its checks.
+#[derive(Default)]
+pub(super) struct Tiering {
+    pub(super) coverage: Coverage,
+    /// The command that the last event committed, and its proposer.
+    pub(super) last_command: Option<(BrokerId, Command)>,
+    /// Whether a wall clock has been wrong, so that retention may misjudge ages.
+    pub(super) has_clock_fault: bool,
+    /// When the store became healthy permanently.
+    pub(super) healed_at: Option<Duration>,
+    bucket: store::Bucket,
+    /// The image whose pointers were checked last.
+    checked: Arc<ClusterState>,
+    /// When the rest of the cluster had recovered, and the clients had finished.
+    idle_since: Option<Duration>,
+}

@@ -1,0 +1,111 @@
+//! The operator's use of tiering: topic settings, their changes, deleted topics, and the adoption after a recovery.
+
+use crate::simulator::{
+    env::Env,
+    world::{World, partitions_of},
+};
+use cairn_base::levels::Feature;
+use cairn_metadata::{ClusterState, Command};
+use rand::{
+    Rng,
+    seq::{IndexedRandom, IteratorRandom, SliceRandom},
+};
+use std::collections::BTreeMap;
+
+const ENABLE: &str = "remote.storage.enable";
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// Adds the settings of tiering to those of a new topic. Below its feature level, the operator turns it on later.
+pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, String>, env: &mut Env) {
+    if env.settings.tier.is_none() {
+        return;
+    }
+    let (is_compacted, random) = (configs.contains_key("cleanup.policy"), &mut env.random);
+    let is_enabled = env.quorum.latest().feature_level.allows(Feature::Tiering);
+    let mut set = |name: &str, value: &dyn ToString| configs.insert(name.into(), value.to_string());
+    set(ENABLE, &is_enabled);
+    // The checks know the start that retention has chosen only from the pointer, so such a topic stays tiered.
+    let expires = is_enabled && !is_compacted && !env.settings.transactions && random.random_bool(0.35);
+    set(DELETE_ON_DISABLE, &!expires);
+    if is_compacted {
+        return;
+    }
+    set("segment.ms", &random.random_range(300..2_000_u32));
+    if expires && random.random_bool(0.5) {
+        set("retention.bytes", &random.random_range(8_000..25_000_u32));
+    } else if expires {
+        set("retention.ms", &random.random_range(4_000..12_000_u32));
+    }
+    if random.random_bool(if env.settings.full_disks { 0.6 } else { 0.15 }) {
+        return;
+    }
+    if random.random_bool(0.6) {
+        set(
+            "local.retention.bytes",
+            &random.random_range(1..if env.settings.transactions { 300 } else { 4_000_u32 }),
+        );
+    } else {
+        set("local.retention.ms", &random.random_range(1..2_000_u32));
+    }
+}
+
+impl World {
+    /// Performs at most one action.
+    pub(in crate::simulator) fn operate_tiering(&mut self) {
+        if self.env.settings.tier.is_none() {
+            return;
+        }
+        let latest = self.env.quorum.latest();
+        if latest.tiering.is_recovered {
+            // An adoption may begin before the elections, and several may run at once.
+            let tiers = self.machines.values().filter_map(|machine| machine.process.as_ref()?.tier.as_ref());
+            if let Some(tier) =
+                tiers.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.2))
+            {
+                tier.spawn(tier.service.clone().adopt());
+            }
+        } else if self.allows_interference()
+            && let Some(command) = self.tiering_change(&latest)
+        {
+            self.propose_as_operator(command);
+        }
+    }
+
+    fn tiering_change(&mut self, latest: &ClusterState) -> Option<Command> {
+        let may_reassign = self.lossy_count() == 0 && self.nemesis.bit_rot.is_none();
+        let Env { random, settings, .. } = &mut self.env;
+        let partition = *partitions_of(latest).choose(random)?;
+        let (topic, record) =
+            (latest.topic(partition.topic).filter(|topic| !topic.internal)?, latest.partition(partition)?);
+        let is_set = |name| topic.configs.get(name).is_some_and(|value| value == "true");
+        // The operator creates the last topic again, under the same name.
+        let is_last = topic.name == format!("topic-{}", settings.topics - 1);
+        let changes: &[(&str, &str)] = match random.random_range(0..200_u8) {
+            0..100 if !is_set(ENABLE) => &[(ENABLE, "true")],
+            0..100 if is_set(COPY_DISABLE) => &[(COPY_DISABLE, "false"), ("local.retention.bytes", "1")],
+            0..3 if is_set(DELETE_ON_DISABLE) => &[(ENABLE, "false")],
+            3..5 => &[(COPY_DISABLE, "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")],
+            5 if is_last && self.script.is_none() => return Some(Command::DeleteTopic { topic: topic.id }),
+            6..20 if may_reassign && !settings.several_directories => {
+                let mut brokers: Vec<_> = latest.brokers.keys().copied().collect();
+                brokers.shuffle(random);
+                let replicas = brokers.into_iter().take(random.random_range(2..=3)).collect();
+                return Some(Command::ReassignPartition {
+                    partition,
+                    partition_epoch: record.partition_epoch,
+                    replicas,
+                });
+            }
+            _ => return None,
+        };
+        let set = changes.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        Some(Command::AlterTopic {
+            topic: topic.id,
+            partitions: None,
+            assignment: Vec::new(),
+            set,
+            reset: Vec::new(),
+        })
+    }
+}

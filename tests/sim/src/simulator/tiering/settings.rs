@@ -1,0 +1,56 @@
+//! Sizes and intervals so small that every run has pages, evictions, sweeps and deletions.
+
+use crate::simulator::{Scenario, settings::Settings};
+use cairn_tier::{TierOptions, read::ReadOptions};
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+use std::time::Duration;
+
+impl Settings {
+    /// Gives the brokers a store. Shrinks the workload, because the store's requests add many events.
+    pub(in crate::simulator) fn enable_tiering(&mut self, scenario: &Scenario, random: &mut ChaCha8Rng) {
+        self.tier = Some(options(random));
+        self.tier_plant = scenario.plants.tier;
+        (self.producers, self.consumers, self.batches) = (2, 1, random.random_range(30..=50));
+        self.fault_phase = Duration::from_secs(random.random_range(10..=16));
+        // Frequent deletions would leave few records that only the store has.
+        self.delete_probability = if random.random_bool(0.4) { 0.01 } else { 0.0 };
+        if !self.several_directories {
+            self.topics = random.random_range(1..=2);
+        }
+        if scenario.after_rebuild.is_some() || scenario.unclean_election {
+            (self.level_held_until, self.batches) = (Duration::ZERO, 60);
+        }
+        if scenario.unclean_election {
+            self.brokers = 3;
+        }
+    }
+}
+
+fn options(random: &mut ChaCha8Rng) -> TierOptions {
+    let ms = Duration::from_millis;
+    let mut options = TierOptions::with_interval(ms(random.random_range(400..1_500)));
+    options.object_bytes = random.random_range(500..6_000);
+    options.chunk_bytes = random.random_range(200..2_500);
+    options.page_entries = random.random_range(2..=6);
+    options.uploads_max = random.random_range(1..=3);
+    options.commit_partitions_max = random.random_range(1..=3);
+    options.upload_bytes_per_second = random.random_bool(0.2).then_some(30_000);
+    options.commit_interval = ms(random.random_range(100..1_000));
+    (options.retry_min, options.retry_max) = (ms(100), ms(600));
+    (options.probe_interval, options.backup_interval) = (ms(1_000), ms(1_500));
+    // Safety must not depend on this delay.
+    options.deletion_delay = ms(random.random_range(0..1_000));
+    (options.sweep_interval, options.empty_prefix_gap) = (ms(1_500), ms(2_000));
+    options.diverged_backup_hold = ms(2_000);
+    options.read = ReadOptions {
+        cache_bytes: random.random_range(8 << 10..32 << 10),
+        prefetch_chunks_max: 4,
+        unread_hold: ms(300),
+        idle_expiry: ms(3_000),
+        retry_delay: ms(100),
+        requests_max: random.random_range(1..=4),
+        ..options.read
+    };
+    options
+}

@@ -1,0 +1,159 @@
+//! Tiered storage on a faulty store, combined with the other scenarios, and its planted bugs.
+
+use super::{env_number, run};
+use cairn_metadata::{ClusterState, MetadataPlant};
+use cairn_replication::{ReplicasOptions, ReplicationPlant};
+use cairn_sim::simulator::{AfterRebuild, FaultProfile, Path, Plants, Scenario, simulate};
+use cairn_tier::{TierOptions, TierPlant};
+use std::time::Duration;
+
+/// The seeds after which a bug counts as not found, or a path as not taken.
+const SEEDS_MAX: u64 = 200;
+
+fn tiering() -> Scenario {
+    Scenario { tiering: true, ..Scenario::default() }
+}
+
+fn transactions() -> Scenario {
+    Scenario { transactions: true, ..tiering() }
+}
+
+fn recovery() -> Scenario {
+    Scenario { after_rebuild: Some(AfterRebuild::QuorumRecovery), ..tiering() }
+}
+
+/// Runs `seeds` seeds, and then more until each of `paths` has been taken.
+fn run_through(scenario: Scenario, seeds: u64, paths: &[Path]) {
+    let (mut report, mut further) = (run(scenario, seeds), seeds + 1..SEEDS_MAX);
+    let mut missing = [paths, &[Path::Deletion]].concat();
+    loop {
+        missing.retain(|path| report.tiering.count(*path) == 0);
+        if missing.is_empty() || env_number("SIMULATION_SEED").is_some() {
+            return;
+        }
+        let seed = further.next().unwrap_or_else(|| panic!("no seed takes {missing:?}"));
+        report = simulate(seed, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+fn random_faults_break_no_invariant() {
+    let uploads = [Path::Commit, Path::Page, Path::DeposedCommit, Path::DeposedUpload, Path::Reassignment];
+    let deletions = [Path::DeleteRecords, Path::Retention, Path::PointerDropped];
+    let reads = [Path::RemoteRead, Path::RemoteReadError, Path::RemoteLookup, Path::CorruptResponse];
+    let store = [Path::LatePut, Path::LateDelete, Path::WriteAfterCrash, Path::AppendsDuringOutage];
+    run_through(tiering(), 80, &[&uploads[..], &deletions, &reads, &store].concat());
+}
+
+#[test]
+fn failing_disks_break_no_invariant() {
+    run_through(Scenario { faults: FaultProfile::Disks, ..tiering() }, 10, &[Path::RemoteRead]);
+}
+
+#[test]
+fn backups_of_compacted_topics_revive_no_key() {
+    run_through(Scenario { only_compacted: true, ..tiering() }, 10, &[Path::Backup, Path::BackupRewrite]);
+}
+
+#[test]
+fn remote_reads_hide_aborted_transactions() {
+    run_through(transactions(), 15, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
+}
+
+#[test]
+fn cut_off_leaders_leave_only_garbage() {
+    run_through(Scenario { stale_resolvers: true, ..transactions() }, 6, &[Path::RemoteRead]);
+}
+
+#[test]
+fn full_disks_free_uploaded_segments() {
+    run_through(Scenario { full_disks: true, ..transactions() }, 6, &[Path::SpaceFreed, Path::DeleteRecords]);
+}
+
+#[test]
+fn missing_directories_lose_no_record() {
+    run_through(Scenario { several_directories: true, ..tiering() }, 6, &[Path::RemoteRead]);
+}
+
+#[test]
+fn unclean_elections_keep_the_tiered_prefix() {
+    run_through(Scenario { unclean_election: true, ..tiering() }, 15, &[Path::Reset, Path::RemoteRead]);
+}
+
+#[test]
+fn adoption_after_a_quorum_recovery_loses_no_record() {
+    run_through(recovery(), 8, &[Path::Adoption, Path::Reassignment, Path::RemoteRead]);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    for (seed, scenario) in [(1, tiering()), (2, tiering()), (3, transactions()), (4, recovery())] {
+        let run = || simulate(seed, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
+        assert_eq!(run(), run(), "seed {seed}");
+    }
+}
+
+/// Requires a seed that fails with `finding`, and that passes without the bug.
+fn assert_found(plants: Plants, finding: &str) {
+    let failures = (1..SEEDS_MAX).filter_map(|seed| simulate(seed, &Scenario { plants, ..tiering() }).err());
+    let mut failures = failures.inspect(|failure| println!("seed {}: {}", failure.seed, failure.finding));
+    let found = failures.find(|failure| failure.finding.contains(finding));
+    let seed = found.unwrap_or_else(|| panic!("no seed finds {finding:?}")).seed;
+    simulate(seed, &tiering()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+fn in_tier(plant: fn(&mut TierOptions)) -> Plants {
+    Plants { tier: Some(plant), ..Plants::default() }
+}
+
+fn in_replicas(plant: fn(&mut ReplicasOptions)) -> Plants {
+    Plants { replicas: Some(plant), ..Plants::default() }
+}
+
+#[test]
+fn finds_a_local_deletion_before_the_commit() {
+    let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::LocalDeletionBeforeCommit));
+    assert_found(plants, "R1 local start");
+}
+
+#[test]
+fn finds_an_upload_above_the_high_watermark() {
+    let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::UploadAboveHighWatermark));
+    assert_found(plants, "above the high watermark");
+}
+
+#[test]
+fn finds_a_commit_without_the_epoch_check() {
+    let plant = |state: &mut ClusterState| state.plant = Some(MetadataPlant::TierEpochUnchecked);
+    assert_found(Plants { metadata: Some(plant), ..Plants::default() }, "R3: its proposer is not");
+}
+
+#[test]
+fn finds_a_remote_deletion_before_the_commit() {
+    let plants = in_tier(|options| options.plant = Some(TierPlant::DeletionBeforeCommit));
+    assert_found(plants, "which the committed manifest uses");
+}
+
+#[test]
+fn finds_a_sweep_without_the_name_rule() {
+    let plants = in_tier(|options| options.plant = Some(TierPlant::SweepWithoutNameRule));
+    assert_found(plants, "which does not exist");
+}
+
+#[test]
+fn finds_garbage_that_no_sweep_removes() {
+    assert_found(
+        in_tier(|options| options.sweep_interval = Duration::from_secs(3_600)),
+        "R4: the unused object",
+    );
+}
+
+#[test]
+fn finds_a_cache_above_its_budget() {
+    assert_found(in_tier(|options| options.read.cache_bytes *= 2), "R5: a cache");
+}
+
+#[test]
+fn finds_records_that_are_never_uploaded() {
+    assert_found(in_tier(|options| options.upload_interval = Duration::from_secs(3_600)), "R6: the uploads");
+}
