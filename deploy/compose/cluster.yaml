@@ -26,6 +26,14 @@ x-environment: &environment
   CAIRN_API: "on" # Set it to auto before you publish the HTTP ports beyond loopback.
   # A recreated container may have a new address. Clients get this long to find it before its leaderships return.
   CAIRN_PREFERRED_LEADER_DELAY_MS: 65s
+  # Tiered storage is off unless the shell sets a URL, such as file:///var/lib/cairn-store. Only then are its keys passed on.
+  CAIRN_REMOTE_STORE: ${CAIRN_REMOTE_STORE:-}
+  CAIRN_REMOTE_UPLOAD_INTERVAL_MS: ${CAIRN_REMOTE_UPLOAD_INTERVAL_MS:-1h}
+  AWS_ACCESS_KEY_ID: ${CAIRN_REMOTE_STORE:+${AWS_ACCESS_KEY_ID:-}}
+  AWS_SECRET_ACCESS_KEY: ${CAIRN_REMOTE_STORE:+${AWS_SECRET_ACCESS_KEY:-}}
+  AWS_SESSION_TOKEN: ${CAIRN_REMOTE_STORE:+${AWS_SESSION_TOKEN:-}}
+  AZURE_STORAGE_CONNECTION_STRING: ${CAIRN_REMOTE_STORE:+${AZURE_STORAGE_CONNECTION_STRING:-}}
+  GOOGLE_SERVICE_ACCOUNT_KEY: ${CAIRN_REMOTE_STORE:+${GOOGLE_SERVICE_ACCOUNT_KEY:-}}
 
 services:
   broker-1:
@@ -40,7 +48,7 @@ services:
         kafka://:19092?name=outside&advertise=localhost
         grpc://:19095?name=outside&advertise=localhost
     ports: ["127.0.0.1:19092:19092", "127.0.0.1:19095:19095", "127.0.0.1:19644:9644"]
-    volumes: ["data-1:/var/lib/cairn"]
+    volumes: ["data-1:/var/lib/cairn", "store:/var/lib/cairn-store"]
 
   broker-2:
     <<: *broker
@@ -54,7 +62,7 @@ services:
         kafka://:29092?name=outside&advertise=localhost
         grpc://:29095?name=outside&advertise=localhost
     ports: ["127.0.0.1:29092:29092", "127.0.0.1:29095:29095", "127.0.0.1:29644:9644"]
-    volumes: ["data-2:/var/lib/cairn"]
+    volumes: ["data-2:/var/lib/cairn", "store:/var/lib/cairn-store"]
 
   broker-3:
     <<: *broker
@@ -68,7 +76,7 @@ services:
         kafka://:39092?name=outside&advertise=localhost
         grpc://:39095?name=outside&advertise=localhost
     ports: ["127.0.0.1:39092:39092", "127.0.0.1:39095:39095", "127.0.0.1:39644:9644"]
-    volumes: ["data-3:/var/lib/cairn"]
+    volumes: ["data-3:/var/lib/cairn", "store:/var/lib/cairn-store"]
 
   canary:
     <<: *broker
@@ -110,5 +118,6 @@ volumes:
   data-1:
   data-2:
   data-3:
+  store:
   prometheus:
   grafana:

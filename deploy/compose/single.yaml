@@ -17,12 +17,21 @@ services:
         grpc://:29095?name=inside&advertise=broker
       CAIRN_API: "on" # Set it to auto before you publish port 9644 beyond loopback.
       CAIRN_HTTP_HOSTS: broker
+      # Tiered storage is off unless the shell sets a URL, such as file:///var/lib/cairn-store. Only then are its keys passed on.
+      CAIRN_REMOTE_STORE: ${CAIRN_REMOTE_STORE:-}
+      CAIRN_REMOTE_UPLOAD_INTERVAL_MS: ${CAIRN_REMOTE_UPLOAD_INTERVAL_MS:-1h}
+      AWS_ACCESS_KEY_ID: ${CAIRN_REMOTE_STORE:+${AWS_ACCESS_KEY_ID:-}}
+      AWS_SECRET_ACCESS_KEY: ${CAIRN_REMOTE_STORE:+${AWS_SECRET_ACCESS_KEY:-}}
+      AWS_SESSION_TOKEN: ${CAIRN_REMOTE_STORE:+${AWS_SESSION_TOKEN:-}}
+      AZURE_STORAGE_CONNECTION_STRING: ${CAIRN_REMOTE_STORE:+${AZURE_STORAGE_CONNECTION_STRING:-}}
+      GOOGLE_SERVICE_ACCOUNT_KEY: ${CAIRN_REMOTE_STORE:+${GOOGLE_SERVICE_ACCOUNT_KEY:-}}
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9095:9095
       - 127.0.0.1:9644:9644
     volumes:
       - data:/var/lib/cairn
+      - store:/var/lib/cairn-store
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
@@ -31,3 +40,4 @@ services:
 
 volumes:
   data:
+  store:

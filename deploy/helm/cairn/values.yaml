@@ -63,6 +63,17 @@ storage:
   # Empty for the default storage class.
   className: ""
 
+# The store for tiered topics and backups (docs/reference/object-stores.md).
+remoteStore:
+  # For example, s3://BUCKET/PREFIX?region=eu-west-1. Empty for no store.
+  url: ""
+  # A Secret whose key `credentials` is the credentials file. Brokers pick up a change without a restart.
+  secret: ""
+  # A Secret with `ca.crt`, for a server with a private certificate authority.
+  caSecret: ""
+  # With a file:// URL: a ReadWriteMany PersistentVolumeClaim, which all brokers mount at that path.
+  claim: ""
+
 # The broker derives its thread counts and buffer sizes from the limits.
 resources:
   requests: {cpu: "1", memory: 2Gi}
@@ -127,6 +138,8 @@ upgrade:
 # For the brokers' pods.
 podAnnotations: {}
 podLabels: {}
+# An existing ServiceAccount, for example one with a cloud identity for remoteStore.
+serviceAccountName: ""
 # For the pods of the chart's jobs, for example to pass a network policy or to turn off a service mesh's sidecar.
 jobs:
   podAnnotations: {}

@@ -65,7 +65,33 @@
   {{- end }}
 {{- end }}
 
+{{- $store := .Values.remoteStore | default dict }}
+{{- $url := $store.url | default "" }}
+{{- if not $url }}
+  {{- if or $store.secret $store.caSecret $store.claim }}
+    {{- fail "set remoteStore.url, or unset the other values under remoteStore" }}
+  {{- end }}
+{{- else if hasPrefix "file:///" $url }}
+  {{- if not (or $store.claim .Values.extraVolumeMounts) }}
+    {{- fail "a file:// store needs remoteStore.claim, a volume that all brokers share" }}
+  {{- end }}
+{{- else if not (regexMatch "^(s3|gs|az)://[^@]+$" $url) }}
+  {{- fail "remoteStore.url must begin with s3://, gs://, az:// or file:///, and must not contain credentials" }}
+{{- else if $store.claim }}
+  {{- fail "remoteStore.claim needs a file:// URL" }}
+{{- else if contains "credentials=instance" $url }}
+  {{- if $store.secret }}
+    {{- fail "credentials=instance excludes remoteStore.secret" }}
+  {{- end }}
+{{- else if not (or $store.secret .Values.serviceAccountName .Values.extraEnv (hasKey (.Values.config | default dict) "remote-store-credentials")) }}
+  {{- fail "the store needs credentials: set remoteStore.secret or serviceAccountName, or add credentials=instance to remoteStore.url" }}
+{{- end }}
+{{- $storeKeys := dict "remote-store" $url "remote-store-credentials" $store.secret "remote-store-ca" $store.caSecret }}
+
 {{- range $key, $_ := .Values.config }}
+  {{- if get $storeKeys $key }}
+    {{- fail (printf "config.%s repeats a value under remoteStore: unset one of them" $key) }}
+  {{- end }}
   {{- if regexMatch "^(broker-id|data-dir|quorum|rack|insecure|security-dir|tls-cert|tls-key|listeners|listen-.*|advertise-.*|safe-stop-timeout-ms|preferred-leader-delay-ms)$" $key }}
     {{- fail (printf "the chart sets config.%s itself: use the values under security, external, placement or upgrade" $key) }}
   {{- end }}

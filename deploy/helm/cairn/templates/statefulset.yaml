@@ -1,6 +1,7 @@
 {{- include "cairn.validate" . }}
 {{- $name := include "cairn.name" . }}
 {{- $security := .Values.security }}
+{{- $store := .Values.remoteStore | default dict }}
 {{- $placement := .Values.placement }}
 {{- $scheme := $security.insecure | ternary "HTTP" "HTTPS" }}
 {{- /* These repeat the defaults of values.yaml, which `helm upgrade --reuse-values` does not add to an older release. */}}
@@ -38,6 +39,9 @@ spec:
     spec:
       {{- include "cairn.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add $safeStopSeconds .Values.terminationGracePeriodSeconds }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- with $placement.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
@@ -92,6 +96,15 @@ spec:
             - {name: CAIRN_TLS_CERT, value: /etc/cairn/tls/tls.crt}
             - {name: CAIRN_TLS_KEY, value: /etc/cairn/tls/tls.key}
             {{- end }}
+            {{- with $store.url }}
+            - {name: CAIRN_REMOTE_STORE, value: {{ quote . }}}
+            {{- end }}
+            {{- if $store.secret }}
+            - {name: CAIRN_REMOTE_STORE_CREDENTIALS, value: /etc/cairn/store/credentials}
+            {{- end }}
+            {{- if $store.caSecret }}
+            - {name: CAIRN_REMOTE_STORE_CA, value: /etc/cairn/store-ca/ca.crt}
+            {{- end }}
             {{- range $key, $value := .Values.config }}
             - name: CAIRN_{{ $key | upper | replace "-" "_" }}
               {{- /* toJson keeps a large number out of exponent notation. */}}
@@ -136,16 +149,34 @@ spec:
             {{- if include "cairn.hasBrokerFiles" . }}
             - {name: brokers, mountPath: /etc/cairn/brokers, readOnly: true}
             {{- end }}
+            {{- if $store.secret }}
+            - {name: store-credentials, mountPath: /etc/cairn/store, readOnly: true}
+            {{- end }}
+            {{- if $store.caSecret }}
+            - {name: store-ca, mountPath: /etc/cairn/store-ca, readOnly: true}
+            {{- end }}
+            {{- if $store.claim }}
+            - {name: store, mountPath: {{ (urlParse $store.url).path | quote }}}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $security.brokerSecret (include "cairn.hasBrokerFiles" .) .Values.extraVolumes }}
+      {{- if or $security.brokerSecret (include "cairn.hasBrokerFiles" .) .Values.extraVolumes $store.secret $store.caSecret $store.claim }}
       volumes:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
         {{- with $security.brokerSecret }}
         - {name: security, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+        {{- with $store.secret }}
+        - {name: store-credentials, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+        {{- with $store.caSecret }}
+        - {name: store-ca, secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}}
+        {{- end }}
+        {{- with $store.claim }}
+        - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
         {{- with $security.tlsSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
