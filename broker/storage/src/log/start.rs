@@ -17,7 +17,7 @@ use cairn_base::ids::Offset;
 use cairn_disk::DiskResult;
 
 /// Maximum number of producers sent to a follower. The most recent are chosen, which include those with batches in
-/// flight. At about 200 bytes each, they fit in any journal.
+/// flight. At up to 224 bytes each, they fit in any journal.
 pub(super) const PRODUCERS_SENT_MAX: usize = 2048;
 
 impl Log {

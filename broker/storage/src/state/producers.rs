@@ -178,14 +178,16 @@ impl Producers {
     }
 
     /// Returns the state as of log end offset `end`, as far as it is still cached, for the `producers_max` most recent
-    /// producers. It has no transactions: only the batches can undo a marker.
+    /// producers. Of the transactions it has only the markers' numbers: only the batches can undo a marker.
     pub(crate) fn as_of(&self, end: Offset, producers_max: usize) -> Self {
         let known = self.by_id.iter().filter_map(|(id, producer)| Some((*id, producer.as_of(end)?)));
         let mut newest: Vec<(i64, Producer)> = known.collect();
         let forgotten_max = if newest.len() > producers_max { Some(ANY_ID) } else { self.forgotten_max };
         newest.sort_by_key(|(_, producer)| std::cmp::Reverse(producer.end_offset));
         newest.truncate(producers_max);
-        Self { by_id: newest.into_iter().collect(), forgotten_max, ..Self::default() }
+        let mut known = Self { by_id: newest.into_iter().collect(), forgotten_max, ..Self::default() };
+        known.transactions.merge_marked(&self.transactions, end, producers_max);
+        known
     }
 
     /// [`Producers::as_of`] for a replica that will never see the batches before `end`. A producer that wrote there, but
@@ -215,6 +217,7 @@ impl Producers {
     /// Merges in the producers for which `other`, another state of the same log, has newer or more batches. This state
     /// lacks them because those batches were deleted.
     pub(crate) fn merge(&mut self, other: Self) {
+        self.transactions.merge_marked(&other.transactions, Offset(i64::MAX), usize::MAX);
         let weight = |producer: &Producer| (producer.end_offset, producer.batches.len());
         for (id, producer) in other.by_id {
             if self.by_id.get(&id).is_none_or(|known| weight(known) < weight(&producer)) {

@@ -13,6 +13,7 @@ mod tests;
 use cairn_base::ids::{Offset, ProducerId};
 use cairn_record::{BatchHeader, Marker};
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Range,
 };
@@ -174,6 +175,20 @@ impl Transactions {
     /// Forgets the transaction numbers of producers that have expired.
     pub(crate) fn retain_producers(&mut self, is_known: impl Fn(i64) -> bool) {
         self.marked.retain(|producer_id, _| is_known(*producer_id));
+    }
+
+    /// Takes the numbers of the newest `count_max` markers below `end` from another state of the same log. A replica that
+    /// lacks those markers would otherwise append a repeated one, which would end the producer's next transaction.
+    pub(crate) fn merge_marked(&mut self, other: &Self, end: Offset, count_max: usize) {
+        let mut newest: Vec<_> =
+            other.marked.iter().filter(|(_, (_, marker_end))| *marker_end <= end).collect();
+        newest.sort_by_key(|(_, (_, marker_end))| Reverse(*marker_end));
+        for (&producer_id, &(number, marker_end)) in newest.into_iter().take(count_max) {
+            if number > self.marked(producer_id) {
+                self.marked.insert(producer_id, (number, marker_end));
+                self.end = self.end.max(marker_end);
+            }
+        }
     }
 
     /// Returns the aborted transactions that overlap `offsets`, by first offset.

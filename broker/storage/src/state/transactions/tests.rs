@@ -87,3 +87,22 @@ fn lost_batches_make_open_transactions_unknown() {
 fn transactional_attribute_of_an_ordinary_producer_opens_nothing() {
     assert!(state_of(&[(7, None)]).is_empty());
 }
+
+#[test]
+fn new_replica_knows_the_numbers_of_markers_below_its_start() {
+    use crate::state::producers::Producers;
+    let (early, late, start) = (producer(1), producer(2), Offset(2));
+    let mut leader = Producers::default();
+    leader.transactions = state_of(&[(early, None), (early, Some(true)), (early, None), (late, Some(true))]);
+
+    let snapshot = leader.for_replica_starting_at(start, 10).encode_snapshot(start);
+    let mut replica = Producers::decode_snapshot(&snapshot, start).expect("a valid snapshot");
+    record(&mut replica.transactions, 2, (early, None));
+    assert_eq!([early, late].map(|id| replica.transactions.marked(id)), [2, 0]);
+    assert_eq!(replica.transactions.open(early), leader.transactions.open(early));
+
+    // A truncation rebuilds the state from the replica's own batches.
+    let mut rebuilt = Producers::default();
+    rebuilt.merge(replica.as_of(start, usize::MAX));
+    assert_eq!((rebuilt.transactions.marked(early), rebuilt.transactions.open(early)), (2, None));
+}
