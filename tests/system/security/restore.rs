@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use cairn_client::{Acl, AclFilter, AclMode, Operation, Pattern, QuotaEntity, QuotaKey, RestoreOptions};
 use cairn_tests::waiting::eventually;
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_brings_back_users_acls_and_quotas_and_keeps_the_administrator() -> Result<()> {
     let bucket = crate::fixture()?;
     let store = format!("--remote-store=file://{}", bucket.path().display());

@@ -247,6 +247,7 @@ async fn interrupted_restore_resumes_and_completes_transactions_without_markers(
         }
     }
     ensure!(committed_offset(&new.client, "events").await? == 2);
+    ensure!(new.client.admin().tier_status().await?.unknown_prefixes.is_empty());
     ensure!(new.run_json(&format!("cluster restore --from {source}"), 0)? == report);
     Ok(())
 }

@@ -75,6 +75,7 @@ impl Broker {
         let work = self.resolve_backup_request(context, request)?;
         let (audit, mut task) = (work.audit(), JoinSet::new());
         task.spawn_on(async move { work.run(&tier, &|now| _ = progress.send_replace(now)).await }, runtime);
+        let (metadata, mut applied) = (self.metadata().clone(), self.images());
         let call = async move {
             let result = task.join_next().await.and_then(Result::ok).ok_or(AdmissionError::ShuttingDown)?;
             match (audit, &result) {
@@ -88,6 +89,9 @@ impl Broker {
                 (Some(audit), result) => audit.finish(result),
                 (None, _) => {}
             }
+            // The tier reads the newest image, but the caller's next request sees only the applied one.
+            let index = metadata.image().index;
+            applied.wait_for(|image| image.index >= index).await.or(Err(AdmissionError::ShuttingDown))?;
             Ok(result?)
         };
         Ok(call.boxed())
