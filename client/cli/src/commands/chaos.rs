@@ -93,6 +93,9 @@ impl Run<'_> {
         let schedule = Schedule::new(self.args, &brokers, self.seed)?;
 
         let client = &self.client.insert(session::connect(&self.global).await?).clone();
+        if self.args.needs_store() {
+            Box::pin(cold_reads::wait_for_store(client, wait)).await?;
+        }
         let topic = injector.configure_topic(workload::topic(&self.options));
         let replicas = client.admin().create_topic(topic).await?.replication_factor;
         let (recorder, clock) = (Recorder::default(), Stopwatch::start());

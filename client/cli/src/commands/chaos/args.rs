@@ -88,3 +88,10 @@ pub(super) struct RunArgs {
     #[arg(long)]
     pub(super) keep: bool,
 }
+
+impl RunArgs {
+    /// Whether the run includes a fault of the object store.
+    pub(super) fn needs_store(&self) -> bool {
+        self.local && (self.fault.is_empty() || self.fault.iter().any(|fault| fault.of_store().is_some()))
+    }
+}

@@ -5,16 +5,30 @@ use cairn_checker::{
     history::{Reader, Reading, Recorder},
     workload::FINAL_CONSUMER,
 };
-use cairn_client::{Client, StoreCondition, TierPartition, TopicAlteration};
+use cairn_client::{Client, StoreCondition, TierBroker, TierPartition, TopicAlteration};
 use std::{collections::BTreeMap, ops::Range, time::Duration};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const READER: Reader = Reader::Standalone(FINAL_CONSUMER + 1);
 const LOCAL_RETENTION: &str = "local.retention.ms";
+const SEGMENT_AGE: &str = "segment.ms";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The offsets to read in each partition.
 pub(super) type Ranges = BTreeMap<u32, Range<i64>>;
+
+/// Waits until the brokers have reached the store. A new cluster rejects tiered topics before that.
+pub(super) async fn wait_for_store(client: &Client, limit: Duration) -> Result<(), Failure> {
+    let is_ready = |broker: &TierBroker| broker.condition == StoreCondition::Ok;
+    let wait = async {
+        while !client.admin().tier_status().await.is_ok_and(|status| status.brokers.iter().all(is_ready)) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let failure =
+        |_elapsed| Failure::failed(format!("the brokers did not reach the object store within {limit:?}"));
+    timeout(limit, wait).await.map_err(failure)
+}
 
 /// A consumer of the workload's topic.
 pub(super) struct ColdReader<'a> {
@@ -29,7 +43,7 @@ impl ColdReader<'_> {
     pub(super) async fn prepare(&self) -> Result<Ranges, Failure> {
         let (admin, alteration) = (self.client.admin(), || TopicAlteration::of(self.topic));
         let before = self.partitions().await?;
-        admin.alter_topic(alteration().config(LOCAL_RETENTION, "1000")).await?;
+        admin.alter_topic(alteration().config(LOCAL_RETENTION, "1000").config(SEGMENT_AGE, "1000")).await?;
         loop {
             sleep(POLL_INTERVAL).await;
             let ranges = before.iter().zip(self.partitions().await?).map(|(before, now)| {
@@ -38,7 +52,9 @@ impl ColdReader<'_> {
             });
             if let Some(ranges) = ranges.collect::<Option<Ranges>>() {
                 // The `corrupt` fault needs closed segments that stay.
-                admin.alter_topic(alteration().reset_config(LOCAL_RETENTION)).await?;
+                admin
+                    .alter_topic(alteration().reset_config(LOCAL_RETENTION).reset_config(SEGMENT_AGE))
+                    .await?;
                 return Ok(ranges);
             }
         }

@@ -67,8 +67,7 @@ impl LocalCluster {
         let data = DataDirectory::create_new("cairn-chaos")?;
         let may_corrupt = args.fault.is_empty() || args.fault.contains(&Fault::Corrupt);
         let mut flags = if may_corrupt { SCRUB_FLAGS.to_vec() } else { Vec::new() };
-        let needs_store = args.fault.is_empty() || args.fault.iter().any(|fault| fault.of_store().is_some());
-        let store = needs_store.then(|| ObjectServer::start(data.path())).transpose();
+        let store = args.needs_store().then(|| ObjectServer::start(data.path())).transpose();
         let store =
             store.map_err(|error| Failure::failed(format!("cannot start the object store: {error}")))?;
         if let Some(store) = &store {
@@ -98,9 +97,8 @@ impl LocalCluster {
     }
 
     pub(super) fn configure_topic(&self, topic: NewTopic) -> NewTopic {
-        let is_tiered = self.store.is_some();
-        let topic = if is_tiered { topic.config("remote.storage.enable", "true") } else { topic };
-        if self.may_corrupt || is_tiered { topic.config("segment.bytes", SEGMENT_BYTES) } else { topic }
+        let topic = if self.store.is_some() { topic.config("remote.storage.enable", "true") } else { topic };
+        if self.may_corrupt { topic.config("segment.bytes", SEGMENT_BYTES) } else { topic }
     }
 
     /// Chooses the segment for a `corrupt` step, and waits for one if necessary.
