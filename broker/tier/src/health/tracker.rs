@@ -97,6 +97,7 @@ struct Failure {
 #[derive(Default)]
 pub(super) struct Tracker {
     last_id: u64,
+    has_succeeded: bool,
     in_flight: BTreeMap<u64, Request>,
     failures: BTreeMap<Operation, Failure>,
     slow_in_a_row: u32,
@@ -125,6 +126,10 @@ impl Tracker {
             let count = previous.map_or(1, |failure| failure.count.saturating_add(1));
             self.failures.insert(operation, Failure { fault, message: error.to_string(), at: now, count });
             return;
+        }
+        // A broker starts by writing the marker, and never repeats that write once another broker's has succeeded.
+        if !std::mem::replace(&mut self.has_succeeded, true) {
+            self.failures.clear();
         }
         // The end of an outage also applies to the operations that are rarely used.
         let ended = previous.map(|failure| failure.fault);
@@ -204,6 +209,7 @@ mod tests {
     #[test]
     fn outage_needs_two_failures_and_ends_for_all_operations() {
         let mut tracker = Tracker::default();
+        tracker.run(Get, None, 0);
         assert_eq!(tracker.run(List, Some(ErrorKind::Unavailable), 0), None);
         assert_eq!(tracker.run(List, Some(ErrorKind::Unavailable), 0), Some(Fault::Down));
         assert_eq!(tracker.run(Get, Some(ErrorKind::Timeout), 1), Some(Fault::Down));
@@ -213,6 +219,8 @@ mod tests {
     #[test]
     fn reads_do_not_hide_a_full_store_while_writes_are_retried() {
         let mut tracker = Tracker::default();
+        assert_eq!(tracker.run(Put, Some(ErrorKind::Denied), 0), Some(Fault::Denied));
+        assert_eq!(tracker.run(Get, None, 0), None, "the first success ends the failures of startup");
         assert_eq!(tracker.run(Put, Some(ErrorKind::Full), 0), Some(Fault::Full));
         assert_eq!(tracker.run(Get, None, 119), Some(Fault::Full));
         assert_eq!(tracker.run(Get, None, 120), None);
