@@ -66,7 +66,10 @@ fn summary(status: &TierStatus) -> String {
         Some(age) => format!("the metadata backup is {age} old and lacks later changes"),
     });
     let lost = counted(status.lost_offsets(), "offset");
-    lines.push(format!("a restore now would lose {}{lost}", at_least(status.is_complete())));
+    lines.push(match (status.lost_offsets(), status.is_complete()) {
+        (0, false) => "what a restore would lose now is unknown".into(),
+        (_, is_complete) => format!("a restore now would lose {}{lost}", at_least(is_complete)),
+    });
     if status.topics.iter().any(|topic| topic.mode == TierMode::Local && topic.lost_offsets() > 0) {
         lines.push(
             "local topics lose all their records: set remote.storage.enable=true to upload them".into(),
@@ -120,7 +123,10 @@ fn topics(status: &TierStatus) -> String {
     let mut table =
         Table::new(&[("TOPIC", Left), ("MODE", Left), ("IN STORE", Right), ("WOULD LOSE", Right)]);
     for topic in &status.topics {
-        let lost = format!("{}{}", at_least(topic.is_complete()), topic.lost_offsets());
+        let lost = match (topic.lost_offsets(), topic.is_complete()) {
+            (0, false) => UNKNOWN.into(),
+            (lost, is_complete) => format!("{}{lost}", at_least(is_complete)),
+        };
         table.row([topic.name.clone(), topic.mode.name().into(), bytes(topic.remote_bytes()), lost]);
     }
     if status.topics.is_empty() { String::new() } else { table.render() }
