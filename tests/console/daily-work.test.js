@@ -220,7 +220,7 @@ test("without a quorum, every page is marked and missing data is unknown", async
     ["broker", "brokers/2", /unreachable.*broker 2 is down.*Uptime\s+unknown/s],
     ["mirrors", "mirrors", /east\s+(unknown|stale)/],
     ["transactions", "transactions", /coordinators are not available/],
-    ...["events", "reassignments", "users", "acls", "quotas"].map((path) => ["", path, /./]),
+    ...["events", "reassignments", "users", "acls", "quotas", "tiering"].map((path) => ["", path, /./]),
   ]) {
     await open(path);
     await see(STALE);

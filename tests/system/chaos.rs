@@ -165,6 +165,16 @@ fn ensure_nothing_is_left(directory: &Path) -> Result<()> {
 }
 
 #[test]
+fn store_outage_under_cold_reads_loses_no_record() -> Result<()> {
+    let fixture = fixture()?;
+    let report =
+        start_local_chaos(fixture.path(), "--fault store-down --hold 1s")?.wait()?.expect_code(0)?.json()?;
+    let fault = &report["faults"][0];
+    ensure!(report["passed"] == true && fault["fault"] == "store-down" && fault["lost"] == 0, "{report}");
+    ensure_nothing_is_left(fixture.path())
+}
+
+#[test]
 fn local_faults_are_detected_and_lose_no_record() -> Result<()> {
     let fixture = fixture()?;
     let chaos = start_local_chaos(fixture.path(), "--fault kill,isolate --hold 6s --seed 1")?;

@@ -5,7 +5,8 @@ use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_client::{Channel, Client, NewTopic, OffsetReset, Record, Security, Tls};
 use cairn_proto::v1::{
-    AvailabilityRequest, HealthReportRequest, observed_health_client::ObservedHealthClient,
+    AvailabilityRequest, HealthReportRequest, TierReportRequest,
+    observed_health_client::ObservedHealthClient, tiering_client::TieringClient,
 };
 use cairn_tests::{
     doctor::{Doctor, SteadyLoad},
@@ -145,5 +146,8 @@ async fn check_permissions(channel_of: impl Fn(&str) -> Result<Channel>) -> Resu
         seen.contains("keyed") && !seen.contains("producer_byte_rate") && !seen.contains(MISPLACED_PASSWORD),
         "{seen}"
     );
+    let report =
+        TieringClient::new(channel_of("audit")?).get_tier_report(TierReportRequest {}).await?.into_inner();
+    ensure!(report.topics.is_empty() && report.hidden_topics == 2, "{report:?}");
     Ok(())
 }
