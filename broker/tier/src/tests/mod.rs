@@ -6,9 +6,9 @@ use crate::{
     Host, MarkerState,
     format::{Kind, ObjectId, topic_prefix},
 };
-use cairn_base::ids::{ClusterId, LeaderEpoch, Offset};
+use cairn_base::ids::{BrokerId, ClusterId, LeaderEpoch, Offset};
 use cairn_metadata::{
-    Command, LossCause, LossEvent, TieringChange,
+    Command, DiskCondition, LossCause, LossEvent, TieringChange,
     testing::{partition, topic_id, uuid},
 };
 use cairn_objects::{ErrorKind, Store};
@@ -29,6 +29,24 @@ fn one_commit_covers_many_objects_and_superseded_manifests_are_deleted_later() {
     assert!(!node.has_no_garbage() && node.tier.status().pending.is_empty());
     node.run_until(Node::has_no_garbage);
     assert_eq!(node.committed().1, Vec::from_iter(0..60));
+}
+
+#[test]
+fn replica_reported_as_full_hastens_uploads_and_commits() {
+    let mut node = Node::with_options(&[], |options| {
+        (options.upload_interval, options.commit_interval) = (3600 * SECOND, 10 * SECOND);
+    });
+    node.produce(1);
+    node.run(30);
+    assert_eq!(node.range(), 0..0);
+    // The leader's own disk has space, so only the metadata shows the condition.
+    let epoch = node.world.cluster.lock().epoch(1);
+    node.apply(Command::ReportDisk { broker: BrokerId(1), epoch, disk: DiskCondition::Full });
+    node.run(3);
+    assert_eq!(node.range(), 0..1);
+    node.produce(6);
+    node.run(4);
+    assert!(node.range().end > 1, "a full object does not wait for the commit interval");
 }
 
 #[test]

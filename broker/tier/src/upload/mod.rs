@@ -25,7 +25,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
 };
-use cairn_metadata::{ClusterState, Command, TierStart};
+use cairn_metadata::{ClusterState, Command, DiskCondition, PartitionRecord, TierKind, TierStart};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use job::{Done, Shared};
 use limits::Limits;
@@ -61,6 +61,8 @@ struct Uploader {
     last_rewrite: Option<TopicPartition>,
     is_proposing: bool,
     commit_at: Monotonic,
+    /// Whether a replica needs a commit to free disk space, so that `commit_at` does not apply.
+    is_commit_urgent: bool,
     commit_error: Option<String>,
 }
 
@@ -77,6 +79,7 @@ pub(crate) async fn run(context: Arc<Context>, deletions: Arc<Deletions>) {
         last_rewrite: None,
         is_proposing: false,
         commit_at: Monotonic::default(),
+        is_commit_urgent: false,
         commit_error: None,
     };
     uploader.poll();
@@ -95,11 +98,12 @@ impl Uploader {
         let Context { host, options, .. } = &*context;
         self.apply_image(host.image());
         let time = self.time();
+        self.is_commit_urgent = false;
         for id in context.replicas.uploaded_partitions() {
             self.plan(id, &time);
         }
         self.start_jobs();
-        if !self.is_proposing && time.now >= self.commit_at {
+        if !self.is_proposing && (self.is_commit_urgent || time.now >= self.commit_at) {
             self.propose(time.now);
         }
         let (mut budget, mut pending) = (CACHED_ENTRIES_MAX, Vec::new());
@@ -151,7 +155,9 @@ impl Uploader {
             Partition::new(id, record.leader_epoch, settings.policy.kind, image.tier_pointer(id).copied())
         });
         let backlog = replicas.backlog(id, partition.uploaded_end()).ok();
-        let backlog = backlog.filter(|backlog| backlog.leader_epoch == partition.epoch)?;
+        let mut backlog = backlog.filter(|backlog| backlog.leader_epoch == partition.epoch)?;
+        backlog.is_disk_low |= partition.kind == TierKind::Tier && has_full_replica(image, record);
+        self.is_commit_urgent |= backlog.is_disk_low;
         partition.plan(&View { record, settings, backlog, options, time });
         if partition.due.is_some() && !std::mem::replace(&mut partition.is_queued, true) {
             self.queue.push_back(id);
@@ -241,6 +247,12 @@ impl Uploader {
         };
         self.events.push(proposals.boxed());
     }
+}
+
+/// A broker with a full disk gives up its leaderships, so it can free space only if the other brokers upload for it.
+fn has_full_replica(image: &ClusterState, record: &PartitionRecord) -> bool {
+    let mut brokers = record.replicas.iter().filter_map(|id| image.broker(id));
+    brokers.any(|broker| broker.is_live() && broker.disk == DiskCondition::Full)
 }
 
 /// Returns `None` for an untiered topic, and for every topic from a quorum recovery until the adoption.
