@@ -232,14 +232,13 @@ impl Store {
     /// Returns how many bytes must be freed so that appends can continue for a while; 0 unless the disk is nearly full.
     /// Queries the file system.
     pub fn space_shortfall(&self) -> u64 {
-        const HEADROOM_BYTES_MAX: u64 = 4 << 30;
         let (files, options) = (&self.engine.files, &self.engine.options);
         let (Ok(total), Ok(free)) = (files.disk.total_bytes(&files.path), files.disk.free_bytes(&files.path))
         else {
             return 0;
         };
         let headroom_min = 2 * options.allocate_bytes_max + options.reserve_bytes;
-        (total / 10).min(HEADROOM_BYTES_MAX).max(headroom_min).saturating_sub(free)
+        headroom(total).max(headroom_min).saturating_sub(free)
     }
 
     /// Removes the files of deleted segments now, instead of in a later maintenance round. Waits for a journal sync.
@@ -307,5 +306,24 @@ impl Store {
         engine.wait_synced(engine.journal.next_sequence())?;
         engine.write_checkpoint()?;
         engine.journal.close()
+    }
+}
+
+/// Returns the free space below which a disk of this size is nearly full. A tiered topic can hold a disk at that level
+/// indefinitely, so it exceeds the 1 GiB that `cairn cluster health` requires, unless the disk is too small for that.
+fn headroom(total_bytes: u64) -> u64 {
+    const GIB: u64 = 1 << 30;
+    let bytes_min = if total_bytes >= 4 * GIB { 2 * GIB } else { 0 };
+    (total_bytes / 10).clamp(bytes_min, 4 * GIB)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::headroom;
+
+    #[test]
+    fn headroom_keeps_a_small_disk_healthy() {
+        let headroom_mib = [1, 4, 10, 30, 1000].map(|gib: u64| headroom(gib << 30) >> 20);
+        assert_eq!(headroom_mib, [102, 2048, 2048, 3072, 4096]);
     }
 }
