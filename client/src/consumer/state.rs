@@ -10,6 +10,7 @@
 mod assigned;
 mod control;
 mod responses;
+mod stall;
 
 pub(super) use assigned::AssignedPartition;
 pub(super) use responses::FetchAction;

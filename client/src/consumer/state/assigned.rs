@@ -1,5 +1,6 @@
 //! The fetch state of one assigned partition: its position, its source broker and whether it needs a subscription.
 
+use super::stall::Stall;
 use crate::{
     ConsumeError,
     consumer::position::{EpochHistory, LogEnd, Position},
@@ -41,6 +42,7 @@ pub(in crate::consumer) struct AssignedPartition {
     pub(in crate::consumer) removed: bool,
     pub(super) retry_at: Option<Instant>,
     pub(super) backoff: Backoff,
+    pub(super) stall: Stall,
 }
 
 impl AssignedPartition {
@@ -65,6 +67,7 @@ impl AssignedPartition {
             removed: false,
             retry_at: None,
             backoff: Backoff::retrying(),
+            stall: Stall::None,
         }
     }
 
@@ -109,7 +112,16 @@ impl AssignedPartition {
         (self.route, self.source) = (route, source);
         self.retry_at = None;
         self.backoff.reset();
+        self.stall = Stall::None;
         true
+    }
+
+    /// Logs the leader's reason if it has rejected the same offset as unavailable for a while.
+    pub(super) fn log_stall(&mut self, response: &FetchResponse, now: Instant) {
+        let (topic, partition, offset) = (&self.topic, self.partition, self.fetch_offset);
+        if response.error() == ErrorCode::OffsetNotAvailable && self.stall.record(offset, now) {
+            tracing::warn!("waiting for offset {offset} of {topic}/{partition}: {}", response.message);
+        }
     }
 
     pub(super) fn error(&self, code: ErrorCode, response: &FetchResponse) -> ConsumeError {

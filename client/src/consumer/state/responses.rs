@@ -131,6 +131,7 @@ impl State {
             self.mark_stale(index);
             return FetchAction::ReadFromLeader;
         }
+        entry.log_stall(response, now);
         // If the route changed since the subscription, retry at the new leader immediately.
         let is_rerouted = entry.subscribed_route != entry.route;
         match code {
