@@ -22,8 +22,16 @@ const SLOW_RATIO: f64 = 5.0;
 /// A disk is also slow if one write or sync has been running for this long.
 const HUNG_SYNC_MS: u64 = 10_000;
 
-const FREE_SPACE: &str =
-    "Free space on its file system, or lower retention.bytes or retention.ms of the largest topics.";
+/// Lowering `retention.*` of a tiered topic would delete its whole history in the store before it frees any disk space.
+fn space_advice(snapshot: &Snapshot) -> &'static str {
+    if snapshot.health_reports().any(|(_, health)| health.store.as_ref().is_some_and(|store| store.is_needed))
+    {
+        "Free space on its file system, or lower retention.bytes or retention.ms of the largest untiered topics. For tiered \
+         topics, check the uploads with `cairn tier status`, and lower local.retention.bytes."
+    } else {
+        "Free space on its file system, or lower retention.bytes or retention.ms of the largest topics."
+    }
+}
 
 /// The disk's state from the broker's report, or else from its status.
 fn disk_of(broker: &Observation) -> Option<DiskReport> {
@@ -80,7 +88,10 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
                         "it rejects writes and still serves reads; {}",
                         impact_of(snapshot, &[id])
                     ))
-                    .remedy(format!("{FREE_SPACE} Writes resume automatically."), show_space(&disk)),
+                    .remedy(
+                        format!("{} Writes resume automatically.", space_advice(snapshot)),
+                        show_space(&disk),
+                    ),
             );
         }
         if disk.free_bytes < FREE_BYTES_LOW {
@@ -88,7 +99,7 @@ pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
                 about(FindingId::DiskLow, "has less than 1 GiB free")
                     .evidence([usage(&disk)])
                     .impact("the broker rejects writes when the disk is full")
-                    .remedy(FREE_SPACE, show_space(&disk)),
+                    .remedy(space_advice(snapshot), show_space(&disk)),
             );
         }
         findings.extend(corruption(id, &disk));
@@ -199,7 +210,7 @@ pub(super) fn filling(snapshot: &Snapshot) -> Vec<Finding> {
             .brokers([id])
             .evidence([trend, usage(disk)])
             .impact("the broker rejects writes when the disk is full")
-            .remedy(FREE_SPACE, show_space(disk)),
+            .remedy(space_advice(snapshot), show_space(disk)),
         )
     };
     snapshot.reports().filter_map(finding).collect()

@@ -78,3 +78,15 @@ fn only_the_local_retention_of_a_tiered_topic_must_fit_the_disk() {
         assert!(findings.iter().all(|finding| finding.advice.contains("local.retention.bytes")));
     }
 }
+
+#[test]
+fn advice_for_a_low_disk_keeps_tiered_records() {
+    for is_needed in [false, true] {
+        let findings = check(&["disk-low 2"], |cluster| {
+            cluster.report(2).disk.as_mut().unwrap().free_bytes = 1 << 29;
+            cluster.store(2).set_condition(StoreCondition::Ok);
+            cluster.store(2).is_needed = is_needed;
+        });
+        assert_eq!(findings[0].advice.contains("local.retention.bytes"), is_needed);
+    }
+}
