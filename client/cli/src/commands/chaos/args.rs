@@ -39,7 +39,7 @@ pub(super) struct RunArgs {
     /// Start three brokers on this machine and inject the built-in faults; --broker is ignored
     #[arg(long)]
     pub(super) local: bool,
-    /// Comma-separated faults for --local [default: all]
+    /// Comma-separated faults for --local [default: all except those of the store]
     #[arg(long, value_name = "FAULT", value_delimiter = ',', ignore_case = true, conflicts_with = "inject")]
     pub(super) fault: Vec<Fault>,
     /// The broker program for --local [default: cairn-broker next to this program or on the PATH]
@@ -92,6 +92,6 @@ pub(super) struct RunArgs {
 impl RunArgs {
     /// Whether the run includes a fault of the object store.
     pub(super) fn needs_store(&self) -> bool {
-        self.local && (self.fault.is_empty() || self.fault.iter().any(|fault| fault.of_store().is_some()))
+        self.fault.iter().any(|fault| fault.of_store().is_some())
     }
 }

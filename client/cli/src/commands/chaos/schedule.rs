@@ -41,7 +41,9 @@ impl Schedule {
         let first = random.random_range(0..targets.len().max(1));
         targets.rotate_left(first);
         let faults = match (args.local, args.fault.is_empty()) {
-            (true, true) => Fault::value_variants().to_vec(),
+            (true, true) => {
+                Fault::value_variants().iter().copied().filter(|fault| fault.of_store().is_none()).collect()
+            }
             (true, false) => args.fault.clone(),
             (false, _) => vec![Fault::Command; targets.len()],
         };
@@ -127,7 +129,9 @@ mod tests {
         let first = steps("--local --random", 7).unwrap();
         assert_eq!(first, steps("--local --random", 7).unwrap());
         assert_ne!(first, steps("--local --random", 8).unwrap());
-        assert!(Fault::value_variants().iter().all(|fault| first.iter().any(|step| step.fault == *fault)));
+        for fault in Fault::value_variants() {
+            assert_eq!(first.iter().any(|step| step.fault == *fault), fault.of_store().is_none());
+        }
         assert!(first.iter().all(|step| step.hold <= Duration::from_secs(15)));
         assert!(first.iter().all(|step| step.brokers.len() != 2 || step.brokers[0] != step.brokers[1]));
     }
