@@ -77,16 +77,7 @@ class Brokers(Cairn):
         self.start()
 
     def create(self, topic: str, partitions: int, settings: tuple[str, ...]) -> None:
-        def attempt() -> bool:
-            try:
-                self.cairn("topic", "create", topic, f"--partitions={partitions}", *(f"--config={each}" for each in settings))
-            except RuntimeError as error:
-                if "feature level" not in str(error):
-                    raise
-                return False
-            return True
-
-        wait_until(attempt, "the new cluster to raise its feature level")
+        self.cairn("topic", "create", topic, f"--partitions={partitions}", *(f"--config={each}" for each in settings))
 
     def transfer(self, direction: str, records: int, niceness: int = 0) -> float:
         """Produces or consumes records, and returns the MiB per second."""
