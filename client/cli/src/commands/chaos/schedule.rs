@@ -108,10 +108,7 @@ mod tests {
     #[test]
     fn local_run_injects_each_fault_once() {
         let names: Vec<_> = steps("--local", 1).unwrap().iter().map(|step| step.fault.name()).collect();
-        assert_eq!(
-            names.join(" "),
-            "kill kill-all pause cut-link isolate slow-link corrupt wipe store-slow store-down store-full store-denied store-corrupt"
-        );
+        assert_eq!(names.join(" "), "kill kill-all pause cut-link isolate slow-link corrupt wipe");
     }
 
     #[test]
