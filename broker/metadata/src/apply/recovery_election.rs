@@ -72,6 +72,8 @@ pub(super) fn elect_most_recent_log(after: &mut PartitionRecord, context: &Parti
     let Some(best) = after.most_recent_log(is_available).filter(|best| is_available(best.broker)) else {
         return;
     };
+    // An empty log competes with another log's epoch. The adoption of tiered records needs the one that it reported.
+    let best = after.log_ends().find(|end| end.broker == best.broker).unwrap_or(best);
     elect_with_loss(after, best.broker, LossCause::Accepted, context.index);
     // The former candidates may be far behind, and must not count in a later election by log end.
     (after.last_elr, after.suspects) = (BrokerSet::default(), BrokerSet::default());

@@ -4,9 +4,9 @@
 //! the proposer reads the result from the image.
 
 use crate::{
-    AdoptedPointer, ClusterState, ConfigError, LossCause, LossEvent, Outcome, PartitionRecord, Rejection,
-    TierCleanup, TierCommit, TierKind, TierPointer, TierPolicy, TierStart, TieringChange, TieringState,
-    Topic, model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
+    AdoptedPointer, BrokerSet, ClusterState, ConfigError, LossCause, LossEvent, Outcome, PartitionRecord,
+    Rejection, TierCleanup, TierCommit, TierKind, TierPointer, TierPolicy, TierStart, TieringChange,
+    TieringState, Topic, model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
 };
 use cairn_base::ids::{BrokerId, ClusterId, LeaderEpoch, StoreId, TopicId, TopicPartition};
 use std::sync::Arc;
@@ -170,6 +170,8 @@ impl ClusterState {
         if let Some(replica) = record.leader {
             let (index, cause) = (self.index, LossCause::Accepted);
             record.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
+            // The other replicas have the replaced records too, and rejoin once they have dropped them.
+            (record.isr, record.elr) = (BrokerSet::one(replica), BrokerSet::default());
         }
     }
 
