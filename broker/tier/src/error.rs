@@ -1,6 +1,7 @@
 //! The error of the tier's background work.
 
 use crate::format::FormatError;
+use cairn_base::ids::Offset;
 use cairn_objects::ErrorKind;
 use cairn_replication::FetchError;
 
@@ -37,6 +38,12 @@ pub enum TierError {
     /// The local log cannot be used.
     #[error("cannot use the local log: {0}")]
     Log(#[from] FetchError),
+    /// The local log starts after the uploaded records end.
+    #[error(
+        "offsets {0} to {1} (exclusive) are neither local nor in the store, usually because a quorum recovery lost their \
+         deletion: to resume uploads, give up all records before {1} with `cairn topic delete-records`"
+    )]
+    Gap(Offset, Offset),
     /// The data to upload breaks an invariant of the formats.
     #[error("cannot upload inconsistent data ({0}): run `cairn doctor`")]
     Inconsistent(String),

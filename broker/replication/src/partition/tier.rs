@@ -40,7 +40,9 @@ impl TierState {
 
     /// Limits the cleaning floor. A backup that has a value and misses its tombstone would restore the value.
     pub(super) fn limit_floor(&self, floor: Offset) -> Offset {
-        if self.policy.uploads || self.pointer.is_some() { floor.min(self.uploaded_end()) } else { floor }
+        // A recovery may have lost the pointer of a backup that the adoption will continue.
+        let has_backup = self.policy.uploads || self.pointer.is_some() || self.is_recovered;
+        if has_backup { floor.min(self.uploaded_end()) } else { floor }
     }
 }
 
@@ -134,7 +136,8 @@ impl Partition {
             Some(end) if offset < end => FetchError::Tiered,
             Some(end) => FetchError::Remote(format!(
                 "offsets {end} to {local_start} (exclusive) are neither local nor known to be in the remote store: \
-                 retry, and after a quorum recovery run `cairn tier adopt`"
+                 retry, and after a quorum recovery run `cairn tier adopt`. If the gap remains, give up all records \
+                 before {local_start} with `cairn topic delete-records`"
             )),
         }
     }

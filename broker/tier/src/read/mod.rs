@@ -173,11 +173,19 @@ impl Reader {
         epoch: LeaderEpoch,
         local: Option<(LeaderEpoch, Offset)>,
     ) -> Result<Option<(LeaderEpoch, Offset)>> {
-        let last_tiered =
-            self.fetcher.loader.host.image().tier_pointer(partition).and_then(|pointer| pointer.last_epoch);
-        let ends = local.zip(self.replicas.starts(partition));
-        if Some(epoch) >= last_tiered || ends.is_none_or(|((_, end), (_, local_start))| end > local_start) {
+        let Some(((_, end), (start, local_start))) = local.zip(self.replicas.starts(partition)) else {
             return Ok(local);
+        };
+        let image = self.fetcher.loader.host.image();
+        let is_current = image.partition(partition).is_some_and(|record| epoch >= record.leader_epoch);
+        if end > local_start || is_current {
+            return Ok(local);
+        }
+        let pointer = image.tier_pointer(partition);
+        if Some(epoch) >= pointer.and_then(|pointer| pointer.last_epoch) {
+            // Until an adoption, the epoch may end between the pointer's end and the local start.
+            let listed_end = pointer.map_or(start, |pointer| pointer.end.max(start));
+            return if listed_end < local_start { Err(not_listed(listed_end)) } else { Ok(local) };
         }
         let Some(prefix) = self.prefix(partition)? else { return Ok(local) };
         let lookup = move |fetcher: Arc<Fetcher>| async move {

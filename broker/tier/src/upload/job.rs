@@ -167,11 +167,17 @@ impl Job {
     ) -> Result<Vec<LogObject>, TierError> {
         let (context, partition) = (Arc::clone(&self.shared.context), self.partition);
         let ids: Vec<ObjectId> = (0..count).map(|_| self.next_id()).collect();
+        let is_tier = !self.is_backup;
         let read = move || {
             let mut objects = Vec::new();
             for id in ids {
                 let range = match context.replicas.read_upload(partition, id.epoch, from, bytes_max) {
                     Ok(range) if range.end > from => range,
+                    Err(FetchError::OutOfRange { start, .. })
+                        if is_tier && objects.is_empty() && from < start =>
+                    {
+                        return Err(TierError::Gap(from, start));
+                    }
                     Err(error) if objects.is_empty() => return Err(error.into()),
                     _ => break,
                 };
