@@ -4,7 +4,7 @@
 //! `cargo run -p cairn-tests --bin ledger -- nemesis --scene kill-all --cycles N [--brokers 3] [--from SEED]`
 
 use anyhow::{Context, Result, bail};
-use cairn_sim::simulator::{AfterRebuild, LastingFault, Scenario, simulate_all};
+use cairn_sim::simulator::{AfterRebuild, LastingFault, Path as TierPath, Scenario, simulate_all};
 use cairn_tests::{
     fixture::Fixture,
     ledger::{self, Entry},
@@ -111,18 +111,32 @@ fn scenario_named(name: &str) -> Result<Scenario> {
     let plain = Scenario::default();
     let transactions = Scenario { transactions: true, ..plain };
     let lasting = |fault| Scenario { lasting_fault: Some(fault), ..plain };
+    let tiered = |scenario| Scenario { tiering: true, ..scenario };
+    let cut_off = Scenario { stale_resolvers: true, ..transactions };
+    let full_disks = Scenario { full_disks: true, ..transactions };
+    let directories = Scenario { several_directories: true, ..plain };
+    let recovery = Scenario { after_rebuild: Some(AfterRebuild::QuorumRecovery), ..plain };
     let scenarios = [
         ("transactions", transactions),
-        ("cut-off", Scenario { stale_resolvers: true, ..transactions }),
-        ("full-disks", Scenario { full_disks: true, ..transactions }),
-        ("directories", Scenario { several_directories: true, ..plain }),
+        ("cut-off", cut_off),
+        ("full-disks", full_disks),
+        ("directories", directories),
         ("rebalance", Scenario { after_rebuild: Some(AfterRebuild::Rebalance), ..plain }),
-        ("recovery", Scenario { after_rebuild: Some(AfterRebuild::QuorumRecovery), ..plain }),
+        ("recovery", recovery),
         ("no-inbound", lasting(LastingFault::NoInbound)),
         ("no-outbound", lasting(LastingFault::NoOutbound)),
         ("wrong-broker", lasting(LastingFault::WrongBroker)),
         ("cut-link", lasting(LastingFault::CutLink)),
         ("lone-controller", lasting(LastingFault::ControllerWithoutMajority)),
+        ("tiering", tiered(plain)),
+        ("tiering-compacted", tiered(Scenario { only_compacted: true, ..plain })),
+        ("tiering-transactions", tiered(transactions)),
+        ("tiering-cut-off", tiered(cut_off)),
+        ("tiering-full-disks", tiered(full_disks)),
+        ("tiering-directories", tiered(directories)),
+        ("tiering-unclean", tiered(Scenario { unclean_election: true, ..plain })),
+        ("tiering-recovery", tiered(recovery)),
+        ("tiering-sole-survivor", tiered(Scenario { unclean_election: true, ..recovery })),
     ];
     let found = scenarios.iter().find(|(known, _)| *known == name).map(|(_, scenario)| *scenario);
     found.with_context(|| format!("--scenario must be one of {}", scenarios.map(|(name, _)| name).join(", ")))
@@ -134,6 +148,11 @@ fn simulate(first: u64, count: u64, name: Option<&str>) -> Result<()> {
     let outcome = simulate_all(first..first + count, &scenario, 1);
     let failure = outcome.as_ref().err().and_then(|failures| failures.first());
     let result = match (&outcome, failure) {
+        (Ok(report), _) if scenario.tiering => {
+            let [tiers, backups, reads] = [TierPath::Commit, TierPath::Backup, TierPath::RemoteRead]
+                .map(|path| report.tiering.count(path));
+            format!("ok; {} uploads committed; {reads} remote reads", tiers + backups)
+        }
         (Ok(report), _) if scenario.transactions => {
             format!("ok; {} transactions committed", report.transactions)
         }

@@ -50,7 +50,8 @@ impl World {
         message: Message,
     ) -> Result<()> {
         let (Message::Response(number, response), env) = (message, &mut self.env) else { return Ok(()) };
-        match self.clients.get_mut(client).filter(|client| !client.is_orphaned(env)) {
+        match self.clients.get_mut(client).filter(|client| !client.is_orphaned(env) && !env.is_outcome_open())
+        {
             Some(Client::Producer(producer)) if producer.session.uses(connection) => {
                 producer.receive(number, response, env)
             }

@@ -62,7 +62,7 @@ impl Consumer {
         if self.in_flight.is_some_and(|(_, at)| now.saturating_sub(at) > TIMEOUT) {
             self.reconnect(env);
         }
-        if self.in_flight.is_some() || !self.session.connect(image, env) {
+        if self.in_flight.is_some() || env.is_outcome_open() || !self.session.connect(image, env) {
             return;
         }
         let request = self.revisit(env).unwrap_or_else(|| self.next_request(env));

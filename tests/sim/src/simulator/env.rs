@@ -38,6 +38,12 @@ impl Env {
         self.queue.now()
     }
 
+    /// Whether an adoption may still replace the logs, including what they have acknowledged since the recovery. Producers
+    /// write meanwhile, but get no responses. Consumers and the checks of the replicas wait.
+    pub(super) fn is_outcome_open(&self) -> bool {
+        self.settings.unclean_election && self.quorum.latest().tiering.is_recovered
+    }
+
     /// Adds a line to the trace.
     pub(super) fn log(&mut self, text: fmt::Arguments<'_>) {
         let now = self.now();

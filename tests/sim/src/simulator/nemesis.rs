@@ -182,8 +182,13 @@ impl World {
         let broker = BrokerId(self.env.random.random_range(1..=self.env.settings.brokers));
         self.env.log(format_args!("fault: only b{broker} is isolated"));
         self.env.network.restore();
-        self.network_fault(Fault::Isolate, broker);
+        self.isolate(broker);
         self.env.schedule_between(6_000, 10_000, Event::Fault);
+    }
+
+    /// Cuts a broker off from the other brokers.
+    pub(super) fn isolate(&mut self, broker: BrokerId) {
+        self.network_fault(Fault::Isolate, broker);
     }
 
     /// Returns the number of brokers that lost data and have not registered again.

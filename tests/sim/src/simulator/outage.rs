@@ -116,7 +116,9 @@ impl World {
                 self.lose_and_recover_quorum(victim, &script.stale)?;
                 Some(Stage::Returning)
             }
-            (Stage::Returning, AfterRebuild::QuorumRecovery) if is_healthy => Some(Stage::Done),
+            (Stage::Returning, AfterRebuild::QuorumRecovery) if is_healthy && !self.env.is_outcome_open() => {
+                Some(Stage::Done)
+            }
             (Stage::Returning, AfterRebuild::Rebalance) if is_healthy => {
                 self.env.quorum.commit(&Command::StartRebalance { automatic: false })?;
                 Some(Stage::Rebalancing)

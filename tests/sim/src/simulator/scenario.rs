@@ -58,7 +58,8 @@ pub struct Scenario {
     pub stale_resolvers: bool,
     /// Whether topics use a faulty object store. Does not combine with `lasting_fault`.
     pub tiering: bool,
-    /// Whether the run starts with elections that lose committed records. Requires `tiering`.
+    /// Whether the run starts with elections that lose committed records. Requires `tiering`. With `after_rebuild`, they
+    /// follow a quorum recovery from the only broker that is left.
     pub unclean_election: bool,
     /// The planted bugs.
     pub plants: Plants,

@@ -53,6 +53,8 @@ pub(super) struct Settings {
     pub(super) transactions: bool,
     /// See [`Scenario::stale_resolvers`].
     pub(super) stale_resolvers: bool,
+    /// See [`Scenario::unclean_election`].
+    pub(super) unclean_election: bool,
 }
 
 impl Settings {
@@ -112,6 +114,7 @@ impl Settings {
             fences_without_majority: plants.fences_without_majority,
             transactions: scenario.transactions,
             stale_resolvers: scenario.stale_resolvers,
+            unclean_election: scenario.unclean_election,
         }
     }
 }

@@ -101,7 +101,8 @@ impl World {
             served: BTreeSet::new(),
             nemesis: Nemesis::default(),
             script,
-            data_loss: scenario.unclean_election.then_some(DataLoss::Forming),
+            data_loss: (scenario.unclean_election && scenario.after_rebuild.is_none())
+                .then_some(DataLoss::Forming),
             stored_logs: StoredLogs::default(),
             events: 0,
             checked: MetadataIndex(0),
@@ -290,6 +291,10 @@ impl World {
             }
         }
         for id in changed {
+            if self.env.is_outcome_open() {
+                self.env.oracle.partition(id).unchecked_acks.clear();
+                continue;
+            }
             if let Some(mut view) = View::of(id, &self.machines, &mut self.env) {
                 invariants::check(&mut view)?;
             }

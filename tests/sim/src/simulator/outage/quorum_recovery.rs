@@ -1,5 +1,6 @@
 //! Loses the quorum and recovers it from a stale voter, with the real planner. The rewrite of the voter's Raft log is modelled:
-//! the recovered state replaces the quorum's log. Each partition keeps a complete replica, so no record may be lost.
+//! the recovered state replaces the quorum's log. Each partition keeps a complete replica, so no record may be lost,
+//! unless the scenario has an unclean election.
 
 use super::records;
 use crate::simulator::{
@@ -42,8 +43,13 @@ impl World {
         let (state, _) =
             recover(stale, &survivor, &RecoveryOptions { intact, ..RecoveryOptions::default() })?;
         for (id, record) in partitions_of(stale).into_iter().zip(records(stale)) {
-            // The recovery's loss event counts as applied, so it excuses no missing record.
-            self.env.oracle.partition(id).losses = record.loss_events.len() + 1;
+            // A loss event that counts as applied excuses no missing record.
+            self.env.oracle.partition(id).losses =
+                record.loss_events.len() + usize::from(!self.env.settings.unclean_election);
+        }
+        if self.env.settings.unclean_election {
+            // The survivor's log grows before the checks resume.
+            self.env.oracle.snapshots.clear();
         }
         self.env.quorum.restart_from(state);
         Ok(())
@@ -57,7 +63,9 @@ impl World {
         let (mut lost, mut intact) = (Vec::new(), Vec::new());
         for broker in others {
             let remains = |other: BrokerId| other != broker && !lost.contains(&other);
-            if records(&latest).all(|record| record.isr.union(&record.elr).iter().any(remains)) {
+            if self.env.settings.unclean_election
+                || records(&latest).all(|record| record.isr.union(&record.elr).iter().any(remains))
+            {
                 lost.push(broker);
             } else {
                 intact.push(broker);

@@ -210,9 +210,9 @@ impl TierService {
         }
     }
 
-    /// Runs `cairn tier adopt`. No simulated recovery loses a record, so the operator accepts no loss.
-    pub(super) async fn adopt(self) {
-        let result = self.tier.adopt(AdoptOptions::default(), &|_| {}).await;
+    /// Runs `cairn tier adopt`.
+    pub(super) async fn adopt(self, options: AdoptOptions) {
+        let result = self.tier.adopt(options, &|_| {}).await;
         self.host.0.lock().calls.push(Call::Trace(format!("adopts: {result:?}")));
     }
 }

@@ -2,7 +2,7 @@
 //! the second loses its disk, and the third stays down until the operator has elected other leaders. Tiered records must survive.
 
 use crate::simulator::{
-    event::{Endpoint, Event},
+    event::Event,
     machine::Crash,
     view::{Replica, View},
     world::World,
@@ -41,10 +41,7 @@ impl World {
                 if has_topics && self.is_fully_replicated() && self.env.oracle.acknowledgements > 0 =>
             {
                 let stale = BrokerId(self.env.random.random_range(1..=3));
-                for other in others(stale).map(Endpoint::Broker) {
-                    self.env.network.block(Endpoint::Broker(stale), other);
-                    self.env.network.block(other, Endpoint::Broker(stale));
-                }
+                self.isolate(stale);
                 Some(DataLoss::Isolating {
                     stale,
                     until: now + Duration::from_millis(self.env.random.random_range(3_000..9_000)),

@@ -51,6 +51,10 @@ impl World {
     }
 
     fn sample_condition(&mut self) -> Option<Condition> {
+        // An adoption must not take a corrupt response for the absence of records.
+        if self.env.quorum.latest().tiering.is_recovered && self.env.random.random_bool(0.3) {
+            return Some(Condition { fault: StoreFault::Corrupt, fraction: 0.4, broker: None });
+        }
         let random = &mut self.env.random;
         let broker = Some(BrokerId(random.random_range(1..=self.env.settings.brokers)))
             .filter(|_| random.random_bool(0.2));
@@ -83,14 +87,16 @@ impl World {
         !self.nemesis.is_over() && !self.is_scripted() && !self.env.settings.full_disks
     }
 
-    /// Sometimes kills or pauses a broker whose write is about to take effect.
+    /// Sometimes kills, isolates or pauses a broker whose write is about to take effect.
     pub(super) fn interrupt_writer(&mut self, broker: BrokerId) {
         if !self.allows_interference() || !self.env.random.random_bool(0.008) {
             return;
         }
         self.env.log(format_args!("ambush: b{broker} is interrupted during a write to the store"));
-        if self.env.random.random_bool(0.6) {
+        if self.env.random.random_bool(0.5) {
             self.crash(broker, Crash::Kill);
+        } else if self.env.random.random_bool(0.5) {
+            self.isolate(broker);
         } else if let Some(machine) = self.machines.get_mut(&broker) {
             let until = self.env.now() + Duration::from_millis(self.env.random.random_range(1_000..5_000));
             machine.paused_until = machine.paused_until.max(until);
@@ -105,13 +111,13 @@ impl World {
             Command::RaiseTierStarts { starts, .. } => starts.first()?.partition,
             _ => return None,
         };
-        if !self.allows_interference() || !self.env.random.random_bool(0.1) {
+        if !self.allows_interference() || !self.env.random.random_bool(0.15) {
             return None;
         }
         let latest = self.env.quorum.latest();
         let record = latest.partition(partition)?;
-        if self.env.random.random_bool(0.6) {
-            let to = record.isr.as_slice().choose(&mut self.env.random).copied();
+        if self.env.random.random_bool(0.7) {
+            let to = record.isr.iter().find(|broker| Some(*broker) != record.leader);
             self.propose_as_operator(Command::MoveLeader {
                 partition,
                 partition_epoch: record.partition_epoch,

@@ -6,6 +6,7 @@ use crate::simulator::{
 };
 use cairn_base::levels::Feature;
 use cairn_metadata::{ClusterState, Command};
+use cairn_tier::restore::AdoptOptions;
 use rand::{
     Rng,
     seq::{IndexedRandom, IteratorRandom, SliceRandom},
@@ -51,24 +52,52 @@ pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, Strin
 }
 
 impl World {
-    /// Performs at most one action.
+    /// Takes the operator's next step.
     pub(in crate::simulator) fn operate_tiering(&mut self) {
         if self.env.settings.tier.is_none() {
             return;
         }
         let latest = self.env.quorum.latest();
+        if self.script.is_some() && !latest.tiering.is_recovered {
+            self.repeat_lost_deletions(&latest);
+        }
         if latest.tiering.is_recovered {
             // An adoption may begin before the elections, and several may run at once.
             let tiers = self.machines.values().filter_map(|machine| machine.process.as_ref()?.tier.as_ref());
             if let Some(tier) =
                 tiers.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.2))
             {
-                tier.spawn(tier.service.clone().adopt());
+                // After a recovery that has lost no record, the adoption must not need the operator's consent to a loss.
+                let (force, accept_data_loss) =
+                    (self.env.random.random_bool(0.8), self.env.settings.unclean_election);
+                tier.spawn(tier.service.clone().adopt(AdoptOptions {
+                    force,
+                    accept_data_loss,
+                    ..AdoptOptions::default()
+                }));
             }
         } else if self.allows_interference()
             && let Some(command) = self.tiering_change(&latest)
         {
             self.propose_as_operator(command);
+        }
+    }
+
+    /// A deletion that the recovery has forgotten can leave a gap before the local start. The operator repeats it, as the
+    /// brokers' errors advise.
+    fn repeat_lost_deletions(&mut self, latest: &ClusterState) {
+        for (&id, pointer) in &latest.tiering.pointers {
+            let leader =
+                latest.partition(id).and_then(|record| self.machines.get(&record.leader?)?.process.as_ref());
+            let Some((tier, (_, local_start))) =
+                leader.and_then(|leader| leader.tier.as_ref().zip(leader.replicas.starts(id)))
+            else {
+                continue;
+            };
+            if pointer.end < local_start && local_start <= self.env.oracle.partition(id).deleted_to() {
+                let service = tier.service.clone();
+                tier.spawn(async move { drop(service.delete_records(id, Some(local_start)).await) });
+            }
         }
     }
 
@@ -87,7 +116,7 @@ impl World {
             0..3 if is_set(DELETE_ON_DISABLE) => &[(ENABLE, "false")],
             3..5 => &[(COPY_DISABLE, "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")],
             5 if is_last && self.script.is_none() => return Some(Command::DeleteTopic { topic: topic.id }),
-            6..20 if may_reassign && !settings.several_directories => {
+            6..30 if may_reassign && !settings.several_directories => {
                 let mut brokers: Vec<_> = latest.brokers.keys().copied().collect();
                 brokers.shuffle(random);
                 let replicas = brokers.into_iter().take(random.random_range(2..=3)).collect();

@@ -12,7 +12,11 @@ impl Settings {
         self.tier = Some(options(random));
         self.tier_plant = scenario.plants.tier;
         (self.producers, self.consumers, self.batches) = (2, 1, random.random_range(30..=50));
-        self.fault_phase = Duration::from_secs(random.random_range(10..=16));
+        if self.transactions {
+            self.sync_ms_max = 20;
+        } else {
+            self.fault_phase = Duration::from_secs(random.random_range(10..=16));
+        }
         // Frequent deletions would leave few records that only the store has.
         self.delete_probability = if random.random_bool(0.4) { 0.01 } else { 0.0 };
         if !self.several_directories {
@@ -21,7 +25,10 @@ impl Settings {
         if scenario.after_rebuild.is_some() || scenario.unclean_election {
             (self.level_held_until, self.batches) = (Duration::ZERO, 60);
         }
-        if scenario.unclean_election {
+        if scenario.unclean_election && scenario.after_rebuild.is_some() {
+            // The survivor must have a replica of every partition.
+            (self.topics, self.compacted_fraction) = (1, 0.0);
+        } else if scenario.unclean_election {
             self.brokers = 3;
         }
     }

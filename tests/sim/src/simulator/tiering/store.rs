@@ -168,7 +168,9 @@ impl World {
         let has_crashed = process.is_none_or(|process| process.incarnation != incarnation);
         let env = &mut self.env;
         env.tiering.coverage.record(Path::WriteAfterCrash, has_crashed && (is_put || is_delete));
-        let result = execute(broker, operation, fault == Some(StoreFault::Corrupt), env)?;
+        // `--accept-data-loss` also gives up a manifest that is corrupt in every response.
+        let corrupts = fault == Some(StoreFault::Corrupt) && !env.is_outcome_open();
+        let result = execute(broker, operation, corrupts, env)?;
         let Some(responder) = responder else {
             env.tiering.coverage.record(if is_put { Path::LatePut } else { Path::LateDelete }, true);
             env.tiering.bucket.late_writes -= 1;

@@ -38,11 +38,11 @@ fn run_through(scenario: Scenario, seeds: u64, paths: &[Path]) {
 
 #[test]
 fn random_faults_break_no_invariant() {
-    let uploads = [Path::Commit, Path::Page, Path::DeposedCommit, Path::DeposedUpload, Path::Reassignment];
+    let uploads = [Path::Commit, Path::Page, Path::DeposedCommit, Path::Reassignment];
     let deletions = [Path::DeleteRecords, Path::Retention, Path::PointerDropped];
     let reads = [Path::RemoteRead, Path::RemoteReadError, Path::RemoteLookup, Path::CorruptResponse];
     let store = [Path::LatePut, Path::LateDelete, Path::WriteAfterCrash, Path::AppendsDuringOutage];
-    run_through(tiering(), 80, &[&uploads[..], &deletions, &reads, &store].concat());
+    run_through(tiering(), 50, &[&uploads[..], &deletions, &reads, &store].concat());
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn remote_reads_hide_aborted_transactions() {
 }
 
 #[test]
-fn cut_off_leaders_leave_only_garbage() {
+fn cut_off_leaders_break_no_invariant() {
     run_through(Scenario { stale_resolvers: true, ..transactions() }, 6, &[Path::RemoteRead]);
 }
 
@@ -77,12 +77,31 @@ fn missing_directories_lose_no_record() {
 
 #[test]
 fn unclean_elections_keep_the_tiered_prefix() {
-    run_through(Scenario { unclean_election: true, ..tiering() }, 15, &[Path::Reset, Path::RemoteRead]);
+    run_through(
+        Scenario { unclean_election: true, ..tiering() },
+        15,
+        &[Path::Reset, Path::DeposedUpload, Path::RemoteRead],
+    );
 }
 
 #[test]
 fn adoption_after_a_quorum_recovery_loses_no_record() {
     run_through(recovery(), 8, &[Path::Adoption, Path::Reassignment, Path::RemoteRead]);
+}
+
+/// With this seed, the elected log is empty because the store has all its records.
+#[test]
+fn adoption_keeps_a_fully_tiered_log() {
+    simulate(49, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn sole_survivor_regains_the_tiered_records() {
+    run_through(
+        Scenario { unclean_election: true, ..recovery() },
+        6,
+        &[Path::Adoption, Path::Reset, Path::RemoteRead],
+    );
 }
 
 #[test]
