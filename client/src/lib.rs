@@ -74,8 +74,8 @@ pub use admin::{
     TopicDefaultSource, TopicDefaults, TopicDescription, TopicSummary, TransactionDescription, User, Voter,
 };
 pub use admin::{
-    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ReplacedLog, RestoreOptions,
-    RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
+    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ExpiredTopic, ReplacedLog,
+    RestoreOptions, RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
 };
 pub use admin::{
     BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,

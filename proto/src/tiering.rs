@@ -28,7 +28,7 @@ names! {
         Unchecked "unchecked", NoStore "no-store", Ok "ok", Slow "slow", Down "down", Full "full", Denied "denied",
         Corrupt "corrupt", WrongStore "wrong-store"
     }
-    PendingAdoption { None "none", Restored "restored", Recovered "recovered" }
+    PendingAdoption { None "none", Restored "restored", Recovered "recovered", Restoring "restoring" }
     TierMode { Local "local", Tiered "tiered", Backup "backup", Paused "paused" }
 }
 

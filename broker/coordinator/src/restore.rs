@@ -13,11 +13,13 @@ const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 64 << 20 
 /// * Each committed offset is capped at its partition's restored end. Otherwise its group would skip new records.
 /// * Leader epochs are removed, because a restored log can have other epochs.
 /// * Members are dropped, so that no rebalance waits for their sessions.
+/// * Each offset counts as committed at `now_ms`. Otherwise a group could expire before its members rejoin.
 ///
 /// # Errors
 /// The batch is malformed.
 pub fn restored_offsets(
     batch: &Batch,
+    now_ms: i64,
     restored_end: impl Fn(TopicPartition) -> Offset,
 ) -> Result<Option<Batch>, BatchError> {
     let header = batch.header();
@@ -31,7 +33,8 @@ pub fn restored_offsets(
     for record in batch.records(DECOMPRESS_LIMIT)? {
         let record = record?;
         let Some(Ok(Key::Offset { partition, .. })) = record.key.as_ref().map(decode_key) else { continue };
-        let value = record.value.map(|value| capped(&value, partition, &restored_end).unwrap_or(value));
+        let value =
+            record.value.map(|value| capped(&value, partition, now_ms, &restored_end).unwrap_or(value));
         builder.append(record.timestamp_ms, record.key.as_deref(), value.as_deref(), &[])?;
     }
     if builder.is_empty() {
@@ -41,11 +44,17 @@ pub fn restored_offsets(
     Batch::parse(stamped.to_bytes()).map(Some)
 }
 
-fn capped(value: &Bytes, partition: i32, restored_end: impl Fn(TopicPartition) -> Offset) -> Option<Bytes> {
+fn capped(
+    value: &Bytes,
+    partition: i32,
+    now_ms: i64,
+    restored_end: impl Fn(TopicPartition) -> Offset,
+) -> Option<Bytes> {
     let mut committed = decode_offset(value).ok()?;
     let partition = PartitionIndex(u32::try_from(partition).ok()?);
     let end = restored_end(TopicPartition { topic: committed.topic, partition });
     (committed.offset, committed.leader_epoch) = (committed.offset.min(end.get()), None);
+    committed.committed_ms = now_ms;
     Some(encode_offset(&committed))
 }
 
@@ -78,13 +87,21 @@ mod tests {
     }
 
     #[test]
+    fn restore_restarts_the_retention_of_offsets() {
+        let restored =
+            restored_offsets(&batch(&[commit(Some(9), None)]), 77, |_| Offset(10)).unwrap().unwrap();
+        let record = restored.records(DECOMPRESS_LIMIT).unwrap().next().unwrap().unwrap();
+        assert_eq!(decode_offset(&record.value.unwrap()).unwrap().committed_ms, 77);
+    }
+
+    #[test]
     fn restore_caps_offsets_keeps_tombstones_and_drops_members() {
         let members =
             Record { key: encode_key(&Key::Group("g".into())), value: Some(Bytes::from_static(b"x")) };
         let source =
             [commit(Some(9), Some(3)), members.clone(), commit(Some(11), Some(3)), commit(None, None)];
         let expected = [commit(Some(9), None), commit(Some(10), None), commit(None, None)];
-        assert_eq!(restored_offsets(&batch(&source), |_| Offset(10)).unwrap(), Some(batch(&expected)));
-        assert_eq!(restored_offsets(&batch(&[members]), |_| Offset(10)).unwrap(), None);
+        assert_eq!(restored_offsets(&batch(&source), 5, |_| Offset(10)).unwrap(), Some(batch(&expected)));
+        assert_eq!(restored_offsets(&batch(&[members]), 5, |_| Offset(10)).unwrap(), None);
     }
 }

@@ -4,8 +4,8 @@
 mod types;
 
 pub use types::{
-    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ReplacedLog, RestoreOptions,
-    RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
+    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ExpiredTopic, ReplacedLog,
+    RestoreOptions, RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
 };
 
 use super::{Admin, call_error, check_code};
@@ -46,10 +46,14 @@ impl Admin {
         options: RestoreOptions,
         on_progress: impl FnMut(BackupProgress),
     ) -> Result<RestoreReport, AdminError> {
-        let RestoreOptions { dry_run, accept_data_loss } = options;
+        let RestoreOptions { dry_run, accept_data_loss, keep_expired } = options;
         let open = |channel| {
-            let request =
-                v1::RestoreClusterRequest { cluster_id: cluster_id.to_owned(), dry_run, accept_data_loss };
+            let request = v1::RestoreClusterRequest {
+                cluster_id: cluster_id.to_owned(),
+                dry_run,
+                accept_data_loss,
+                keep_expired,
+            };
             async move { client(channel).restore_cluster(request).await }
         };
         self.last_update(open, on_progress).await?.restore.map(types::restore).ok_or_else(no_result)

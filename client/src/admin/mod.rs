@@ -21,8 +21,8 @@ mod transactions;
 mod types;
 
 pub use backups::{
-    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ReplacedLog, RestoreOptions,
-    RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
+    AdoptOptions, AdoptReport, BackupProgress, BackupSummary, DamagedObject, ExpiredTopic, ReplacedLog,
+    RestoreOptions, RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
 };
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use configuration::{Change, ThrottleRates, Validation};

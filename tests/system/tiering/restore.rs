@@ -2,6 +2,7 @@
 
 mod adoption;
 mod damage;
+mod expiry;
 
 use super::{Tiered, expect_records, options, produce, tiered_topic, value};
 use anyhow::{Context as _, Result, ensure};

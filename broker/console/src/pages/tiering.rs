@@ -42,7 +42,9 @@ fn summary(status: &TierStatus) -> Markup {
     let columns = [Text("Broker"), Text("Condition"), Text("Store"), Number("Upload lag")];
     let rows = html! { @for broker in &status.brokers { tr { (broker_row(broker)) } } };
     html! {
-        @if status.pending_adoption != PendingAdoption::None {
+        @if status.pending_adoption == PendingAdoption::Restoring {
+            p.notice.warning { "The restore has not finished. If it was interrupted, repeat " code { "cairn cluster restore" } "." }
+        } @else if status.pending_adoption != PendingAdoption::None {
             p.notice.warning {
                 "This cluster was " (status.pending_adoption.name()) ". Unless it is a test copy, run " code { "cairn tier adopt" } "."
             }

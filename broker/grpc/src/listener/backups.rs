@@ -15,7 +15,7 @@ use cairn_service::{
     Broker, Context,
     restore::{
         AdoptOptions, Adopted, BackupCall, BackupError, BackupRequest, BackupResult, BackupSummary, Damage,
-        PartitionRange, Progress, RestoreError, Restored, Verified,
+        ExpiredTopic, PartitionRange, Progress, RestoreError, Restored, Verified,
     },
 };
 use std::time::Duration;
@@ -69,10 +69,8 @@ impl Services {
         request: Request<v1::RestoreClusterRequest>,
     ) -> Result<Response<Updates>, Status> {
         Ok(self.open_backup_call(request.map(
-            |v1::RestoreClusterRequest { cluster_id, dry_run, accept_data_loss }| BackupRequest::Restore {
-                source: cluster_id,
-                dry_run,
-                accept_data_loss,
+            |v1::RestoreClusterRequest { cluster_id, dry_run, accept_data_loss, keep_expired }| {
+                BackupRequest::Restore { source: cluster_id, dry_run, accept_data_loss, keep_expired }
             },
         )))
     }
@@ -162,16 +160,17 @@ impl Labels<'_> {
         match result {
             BackupResult::List(backups) => update.backups = backups.iter().map(summary).collect(),
             BackupResult::Restore(restored) => update.restore = Some(self.restored(restored)),
-            BackupResult::Adopt(Adopted { applied, partitions, replaced }) => {
-                let log = |PartitionRange { partition, offsets }| v1::ReplacedLog {
-                    topic: label(partition.topic),
+            BackupResult::Adopt(Adopted { applied, partitions, replaced, abandoned }) => {
+                let log = |name: Option<&str>, PartitionRange { partition, offsets }| v1::ReplacedLog {
+                    topic: self.broker.topic_label(self.context, partition.topic, name),
                     partition: partition.partition.get(),
                     end_offset: offsets.end.get(),
                 };
                 update.adopt = Some(v1::AdoptResult {
                     applied,
                     partitions,
-                    replaced: replaced.into_iter().map(log).collect(),
+                    replaced: replaced.into_iter().map(|range| log(None, range)).collect(),
+                    abandoned: abandoned.into_iter().map(|(name, range)| log(Some(&name), range)).collect(),
                 });
             }
             BackupResult::Verify(Verified { partitions, objects, bytes, damaged }) => {
@@ -188,7 +187,7 @@ impl Labels<'_> {
 
     fn restored(
         &self,
-        Restored { applied, backup, topics, partitions, damaged, notes }: Restored,
+        Restored { applied, backup, topics, partitions, damaged, expired, notes }: Restored,
     ) -> v1::RestoreResult {
         let label = |topic| {
             self.broker.topic_label(self.context, topic, topics.get(&topic).map(|(name, _)| name.as_str()))
@@ -201,11 +200,18 @@ impl Labels<'_> {
             internal: topics.get(&partition.topic).is_some_and(|(_, internal)| *internal),
         };
         let partitions = partitions.into_iter().map(partition).collect();
+        let topic = |ExpiredTopic { topic, retention_ms, all_records, kept }| v1::ExpiredTopic {
+            topic: label(topic),
+            retention_ms,
+            all_records,
+            kept,
+        };
         v1::RestoreResult {
             applied,
             backup: Some(summary(&backup)),
             partitions,
             damaged: damaged_objects(damaged, label),
+            expired: expired.into_iter().map(topic).collect(),
             notes,
         }
     }

@@ -79,7 +79,8 @@ impl ClusterState {
         } else if self.tiering.restore.is_some() || self.tiering.is_recovered {
             "this cluster was restored or recovered before: restore into a new one"
         } else if self.topics.values().any(|topic| !topic.internal) {
-            "a restore needs an empty cluster, but this one has topics: delete them, or start a new cluster"
+            "a restore needs an empty cluster, but this one has topics: delete them, or start a new cluster. \
+             If running clients create them, start the brokers with --auto-create-topics false"
         } else {
             return Ok(());
         };

@@ -55,7 +55,9 @@ impl Broker {
     }
 
     fn full_store_report(&self, image: &ClusterState) -> v1::StoreReport {
+        let is_restoring = image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_finished());
         let adoption = match image.tiering.needs_adoption() {
+            true if is_restoring => PendingAdoption::Restoring,
             true if image.tiering.is_recovered => PendingAdoption::Recovered,
             true => PendingAdoption::Restored,
             false => PendingAdoption::None,

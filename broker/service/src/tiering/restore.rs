@@ -11,14 +11,15 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{sync::watch, task::JoinSet};
 
 pub use cairn_tier::restore::{
-    AdoptOptions, Adopted, BackupSummary, Damage, PartitionRange, Progress, RestoreError, Restored, Verified,
+    AdoptOptions, Adopted, BackupSummary, Damage, ExpiredTopic, PartitionRange, Progress, RestoreError,
+    Restored, Verified,
 };
 
 /// An operator's request about the store's contents.
 #[derive(Debug)]
 pub enum BackupRequest {
     List,
-    Restore { source: String, dry_run: bool, accept_data_loss: bool },
+    Restore { source: String, dry_run: bool, accept_data_loss: bool, keep_expired: bool },
     Adopt(AdoptOptions),
     Verify { topics: Vec<String>, quick: bool },
 }
@@ -111,14 +112,14 @@ impl Broker {
         Ok(match request {
             BackupRequest::List => Work::List,
             BackupRequest::Adopt(options) => Work::Adopt(options),
-            BackupRequest::Restore { source, dry_run, accept_data_loss } => {
+            BackupRequest::Restore { source, dry_run, accept_data_loss, keep_expired } => {
                 let invalid = "the source is not a cluster id: list the ids with cairn cluster restore";
                 let source = source.parse().ok().ok_or_else(|| RestoreError::Rejected(invalid.into()))?;
                 let restores_acl_mode =
                     self.security().is_super_user(&image.security, context.principal.name());
                 Work::Restore(
                     ClusterId(source),
-                    RestoreOptions { dry_run, accept_data_loss, restores_acl_mode },
+                    RestoreOptions { dry_run, accept_data_loss, keep_expired, restores_acl_mode },
                 )
             }
             BackupRequest::Verify { topics, quick } => {
@@ -139,10 +140,11 @@ impl Broker {
 impl Work {
     fn audit(&self) -> Option<Audit> {
         match self {
-            Self::Restore(source, RestoreOptions { dry_run: false, accept_data_loss, .. }) => Some(
-                Audit::begin("restore_cluster")
-                    .detail(format!("from={source} accept_data_loss={accept_data_loss}")),
-            ),
+            Self::Restore(source, RestoreOptions { dry_run: false, accept_data_loss, keep_expired, .. }) => {
+                Some(Audit::begin("restore_cluster").detail(format!(
+                    "from={source} accept_data_loss={accept_data_loss} keep_expired={keep_expired}"
+                )))
+            }
             Self::Adopt(AdoptOptions { dry_run: false, force, accept_data_loss }) => Some(
                 Audit::begin("adopt_store")
                     .detail(format!("force={force} accept_data_loss={accept_data_loss}")),

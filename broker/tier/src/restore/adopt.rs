@@ -8,12 +8,17 @@ use super::{
     },
     catalog::{self, Version},
     heartbeat,
+    rebuild::partitions_of,
     search::Search,
 };
-use crate::context::Context;
+use crate::{
+    context::Context,
+    format::{Kind, ObjectName},
+};
 use cairn_base::ids::{ClusterId, LeaderEpoch, TopicPartition};
 use cairn_metadata::{
-    AdoptedPointer, Command, LossEvent, TierCommit, TierKind, TierPointer, TieringChange, TieringState,
+    AdoptedPointer, ClusterState, Command, LossEvent, TierCommit, TierKind, TierPointer, TieringChange,
+    TieringState,
 };
 use futures_util::{StreamExt, stream};
 
@@ -24,7 +29,7 @@ pub struct AdoptOptions {
     pub dry_run: bool,
     /// Skip the checks that no other cluster needs the objects.
     pub force: bool,
-    /// Replace the logs in [`Adopted::replaced`], and adopt although objects are missing.
+    /// Replace the logs in [`Adopted::replaced`], give up [`Adopted::abandoned`], and adopt although objects are missing.
     pub accept_data_loss: bool,
 }
 
@@ -37,6 +42,9 @@ pub struct Adopted {
     pub partitions: u64,
     /// The tiered ranges that replace recovered logs, together with what was written to those since the recovery.
     pub replaced: Vec<PartitionRange>,
+    /// The uploads that only a restore can bring back, with their topics' names: later backups of compacted logs, and
+    /// partitions that the recovered metadata does not know.
+    pub abandoned: Vec<(String, PartitionRange)>,
 }
 
 impl Adopted {
@@ -45,6 +53,18 @@ impl Adopted {
             PartitionRange { partition: commit.partition, offsets: commit.pointer.start..commit.pointer.end };
         self.partitions += 1;
         self.replaced.extend(replaces_log.then_some(range));
+    }
+
+    fn add_later_backups(&mut self, image: &ClusterState, pointers: &[AdoptedPointer]) {
+        for &TierCommit { partition, pointer, .. } in pointers.iter().map(|entry| &entry.commit) {
+            let is_lost = pointer.kind == TierKind::Backup && is_ahead_of_log(image, partition, &pointer);
+            if let Some(topic) = image.topic(partition.topic).filter(|_| is_lost) {
+                let range = PartitionRange { partition, offsets: pointer.start..pointer.end };
+                self.abandoned.push((topic.name.clone(), range));
+            }
+        }
+        self.abandoned.sort_by_cached_key(|(name, range)| (name.clone(), range.partition));
+        self.abandoned.dedup();
     }
 }
 
@@ -70,10 +90,15 @@ pub(crate) async fn adopt(
     if !options.force {
         check_sole_user(context, cluster, &tiering, on_progress).await?;
     }
+    if tiering.is_recovered {
+        adopted.abandoned = forgotten_partitions(context, cluster).await?;
+    }
     // The state machine skips an entry whose partition has changed meanwhile, so search until nothing is left.
     for _ in 0..ATTEMPTS {
         let pointers = newer_pointers(context, cluster, options, on_progress).await?;
-        if options.dry_run || (!options.accept_data_loss && pointers.iter().any(|entry| entry.replaces_log)) {
+        adopted.add_later_backups(&context.host.image(), &pointers);
+        let loses_records = !adopted.abandoned.is_empty() || pointers.iter().any(|entry| entry.replaces_log);
+        if options.dry_run || (loses_records && !options.accept_data_loss) {
             pointers.iter().for_each(|entry| adopted.add(entry));
             return Ok(adopted);
         }
@@ -128,6 +153,26 @@ async fn check_sole_user(
     Ok(())
 }
 
+/// Returns the partitions that have records according to the last backup, and that the recovered metadata lacks.
+async fn forgotten_partitions(
+    context: &Context,
+    cluster: ClusterId,
+) -> Result<Vec<(String, PartitionRange)>, RestoreError> {
+    let Some(stored) = catalog::newest(context, cluster).await?.0 else { return Ok(Vec::new()) };
+    let (image, mut forgotten) = (context.host.image(), Vec::new());
+    let is_deleted = |id| image.topic(id).is_none() && image.tiering.cleanups.contains_key(&id);
+    for topic in stored.backup.topics.iter().filter(|topic| !is_deleted(topic.id)) {
+        for (partition, saved) in partitions_of(topic).into_iter().zip(&topic.partitions) {
+            let pointer =
+                saved.pointer.filter(|pointer| !pointer.is_empty() && image.partition(partition).is_none());
+            let range =
+                pointer.map(|pointer| PartitionRange { partition, offsets: pointer.start..pointer.end });
+            forgotten.extend(range.map(|range| (topic.name.clone(), range)));
+        }
+    }
+    Ok(forgotten)
+}
+
 async fn newer_pointers(
     context: &Context,
     cluster: ClusterId,
@@ -161,6 +206,17 @@ async fn newer_pointer(
     options: AdoptOptions,
 ) -> Result<Option<AdoptedPointer>, RestoreError> {
     let Some(found) = search.run(context).await? else { return Ok(None) };
+    // The store's responses may be corrupt only for now, and the sweep would delete all that a skipped manifest lists.
+    let lists_objects =
+        |name| ObjectName::parse(name).is_some_and(|name| matches!(name.kind, Kind::Manifest | Kind::Page));
+    if let Some(damage) =
+        found.damaged.iter().find(|damage| !damage.is_missing && lists_objects(damage.object.as_str()))
+    {
+        return Err(RestoreError::Rejected(format!(
+            "{} is corrupt: retry, put back an intact copy, or delete it to give up the records that it lists",
+            damage.object
+        )));
+    }
     if let Some(damage) = found.damaged.first().filter(|_| !options.accept_data_loss) {
         return Err(RestoreError::Rejected(format!(
             "{} is missing or corrupt: put it back, or preview an adoption without it with --accept-data-loss --dry-run",
@@ -174,12 +230,7 @@ async fn newer_pointer(
         return Ok(None);
     }
     let pointer = search.pointer_to(&manifest);
-    let replaces_log = pointer.kind == TierKind::Tier
-        && known.is_none_or(|known| known.end < pointer.end)
-        && record
-            .loss_events
-            .iter()
-            .any(|loss| loss.leader_epoch > manifest.id.epoch && may_lack_end(loss, &pointer));
+    let replaces_log = pointer.kind == TierKind::Tier && is_ahead_of_log(&image, partition, &pointer);
     let commit = TierCommit {
         partition,
         leader_epoch: record.leader_epoch,
@@ -187,6 +238,16 @@ async fn newer_pointer(
         pointer,
     };
     Ok(Some(AdoptedPointer { commit, replaces_log }))
+}
+
+/// Whether a pointer that is not committed yet has records that the recovered log may lack.
+fn is_ahead_of_log(image: &ClusterState, partition: TopicPartition, pointer: &TierPointer) -> bool {
+    let Some((record, manifest)) = image.partition(partition).zip(pointer.manifest) else { return false };
+    image.tier_pointer(partition).is_none_or(|known| known.end < pointer.end)
+        && record
+            .loss_events
+            .iter()
+            .any(|loss| loss.leader_epoch > manifest.epoch && may_lack_end(loss, pointer))
 }
 
 /// Whether the log that an election chose may lack the pointer's last record. An empty log has the epoch -1.

@@ -125,6 +125,24 @@ pub(super) async fn newest(
     Ok((None, damaged))
 }
 
+/// Returns the clusters other than `own` that descend from the source and have a later backup.
+pub(super) async fn successors(context: &Context, source: &Stored, own: ClusterId) -> Vec<ClusterId> {
+    let is_successor = |other: &Stored| {
+        other.backup.ancestors.contains(&source.backup.cluster)
+            && other.version.written_ms > source.version.written_ms
+    };
+    let mut successors = Vec::new();
+    // A failure to read other clusters' backups must not prevent a restore.
+    for cluster in clusters(context).await.unwrap_or_default() {
+        if ![own, source.backup.cluster].contains(&cluster)
+            && matches!(newest(context, cluster).await, Ok((Some(other), _)) if is_successor(&other))
+        {
+            successors.push(cluster);
+        }
+    }
+    successors
+}
+
 pub(crate) async fn list_backups(context: &Context) -> Result<Vec<BackupSummary>, RestoreError> {
     let own = check_store(context).await?;
     let mut summaries = Vec::new();

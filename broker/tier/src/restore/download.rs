@@ -169,10 +169,13 @@ impl Download {
         let restored_end = |partition: TopicPartition| {
             self.restore.ranges.get(&partition).map_or(Offset::ZERO, |(_, end)| *end)
         };
-        let mut batches = Vec::new();
+        let (now_ms, mut batches) = (self.context.clock.wall_ms(), Vec::new());
         while let Some(batch) = Batch::split_first(&mut bytes)? {
-            let batch =
-                if self.holds_offsets { restored_offsets(&batch, restored_end)? } else { Some(batch) };
+            let batch = if self.holds_offsets {
+                restored_offsets(&batch, now_ms, restored_end)?
+            } else {
+                Some(batch)
+            };
             let missing = batch.filter(|batch| batch.header().next_offset() > from.get());
             batches.extend(missing.map(|batch| (batch.header().base_offset, batch)));
         }

@@ -7,18 +7,19 @@ use super::{
         check_store, commit, retry,
     },
     catalog::{self, BackupSummary, Stored},
+    expiry::{self, ExpiredTopic},
     search::Search,
     verify::inspect_committed,
 };
 use crate::{
     context::Context,
     error::TierError,
-    format::{Kind, ObjectId},
+    format::{Entry, Kind, ObjectId},
 };
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use cairn_metadata::{
     Backup, ClusterState, Command, Generation, ProposeError, RestoreStep, RestoredTopic, SecurityChange,
-    TierKind, TierPointer, Topic,
+    TierKind, TierPointer, TierPolicy, Topic,
 };
 use futures_util::{StreamExt, stream};
 use std::{collections::BTreeMap, sync::Arc};
@@ -30,6 +31,8 @@ pub struct RestoreOptions {
     pub dry_run: bool,
     /// Restore although objects are missing or corrupt.
     pub accept_data_loss: bool,
+    /// Lift `retention.ms` of the topics in [`Restored::expired`].
+    pub keep_expired: bool,
     /// Whether the caller is a super user, whom a stricter ACL mode cannot lock out.
     pub restores_acl_mode: bool,
 }
@@ -47,12 +50,14 @@ pub struct Restored {
     pub partitions: Vec<PartitionRange>,
     /// The objects whose records cannot be restored.
     pub damaged: Vec<Damage>,
+    /// The topics with records that are older than their `retention.ms`.
+    pub expired: Vec<ExpiredTopic>,
     /// Other differences from the source. They name no topic.
     pub notes: Vec<String>,
 }
 
 /// The pointers of the partitions that do not exist yet. They name the source's manifests.
-type Pointers = BTreeMap<TopicPartition, TierPointer>;
+pub(super) type Pointers = BTreeMap<TopicPartition, TierPointer>;
 
 pub(crate) async fn restore(
     context: &Context,
@@ -61,11 +66,16 @@ pub(crate) async fn restore(
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
     let cluster = check_store(context).await?;
-    let (stored, mut damaged) = choose_backup(context, source).await?;
+    let (mut stored, mut damaged) = choose_backup(context, source).await?;
     let (backup, copy) = (&stored.backup, stored.version.name_of_copy(cluster));
     let begin = backup.begin_command(&copy, options.accept_data_loss);
     context.host.image().check(&begin).map_err(ProposeError::from)?;
     let pointers = plan(context, backup, &mut damaged, on_progress).await?;
+    // The copy of the backup gets the lifted limits, so they also apply if the restore is resumed without the option.
+    let now_ms = context.clock.wall_ms();
+    let expired =
+        expiry::plan(&context.host.image(), &mut stored.backup, &pointers, now_ms, options.keep_expired);
+    let (backup, successors) = (&stored.backup, catalog::successors(context, &stored, cluster).await);
     // An empty listing proves nothing if the store was unmounted meanwhile.
     check_store(context).await?;
     let applied = !options.dry_run && (damaged.is_empty() || options.accept_data_loss);
@@ -99,7 +109,8 @@ pub(crate) async fn restore(
         topics: backup.topics.iter().map(|topic| (topic.id, (topic.name.clone(), topic.internal))).collect(),
         partitions: backup.topics.iter().flat_map(partitions_of).map(range).collect(),
         damaged,
-        notes: notes(&image, backup, &options),
+        expired,
+        notes: notes(&image, backup, &options, &successors),
     })
 }
 
@@ -121,14 +132,18 @@ async fn choose_backup(context: &Context, source: ClusterId) -> Result<(Stored, 
     }
 }
 
-fn partitions_of(topic: &RestoredTopic) -> Vec<TopicPartition> {
+pub(super) fn partitions_of(topic: &RestoredTopic) -> Vec<TopicPartition> {
     let partition = |index| TopicPartition { topic: topic.id, partition: PartitionIndex(index) };
     (0..).map(partition).take(topic.partitions.len()).collect()
 }
 
 /// How the topic used the store. It may have manifests although the backup has no pointer yet.
 pub(super) fn kind_of(image: &ClusterState, backup: &Backup, topic: &RestoredTopic) -> Option<TierKind> {
-    image.tier_kind(&Topic {
+    policy_of(image, backup, topic).map(|policy| policy.kind)
+}
+
+pub(super) fn policy_of(image: &ClusterState, backup: &Backup, topic: &RestoredTopic) -> Option<TierPolicy> {
+    image.tier_policy(&Topic {
         id: topic.id,
         name: topic.name.clone(),
         internal: topic.internal,
@@ -188,6 +203,8 @@ async fn plan_partition(
     if let Some(found) = found.as_mut().filter(|_| will_download) {
         found.read_objects(context, |_| {}).await?;
     }
+    // A manifest has only the newest time of each page, but records expire by object.
+    let oldest_timestamp_ms = found.as_ref().and_then(|found| found.objects.first()).map(Entry::newest_ms);
     let (manifest, damaged) = found.map(|found| (found.manifest, found.damaged)).unwrap_or_default();
     // Without records, the partition still continues after the offsets that it is known to have used.
     let empty = search.known.map(|known| TierPointer {
@@ -195,7 +212,9 @@ async fn plan_partition(
         last_epoch: None,
         ..known.starting_at(known.end)
     });
-    let pointer = manifest.map(|manifest| search.pointer_to(&manifest)).or(empty);
+    let pointer = manifest
+        .map(|manifest| TierPointer { oldest_timestamp_ms, ..search.pointer_to(&manifest) })
+        .or(empty);
     Ok((pointer.filter(|_| !is_created), damaged))
 }
 
@@ -281,7 +300,7 @@ async fn wait_for_downloads(context: &Context, on_progress: OnProgress<'_>) {
     let total = pending();
     while let left @ 1.. = pending() {
         on_progress(Progress {
-            step: "compacted partitions downloaded",
+            step: "compacted partitions downloaded (if this stalls, run cairn doctor)",
             done: total.saturating_sub(left),
             total,
         });
@@ -289,7 +308,12 @@ async fn wait_for_downloads(context: &Context, on_progress: OnProgress<'_>) {
     }
 }
 
-fn notes(image: &ClusterState, backup: &Backup, options: &RestoreOptions) -> Vec<String> {
+fn notes(
+    image: &ClusterState,
+    backup: &Backup,
+    options: &RestoreOptions,
+    successors: &[ClusterId],
+) -> Vec<String> {
     let topics = || backup.topics.iter().filter(|topic| !topic.internal);
     let untiered = topics().filter(|topic| kind_of(image, backup, topic).is_none()).count();
     let brokers = image.brokers.len() as u64;
@@ -305,5 +329,8 @@ fn notes(image: &ClusterState, backup: &Backup, options: &RestoreOptions) -> Vec
         }),
         Some("group offsets are capped at the restored ends; group members and transactional ids are not restored".into()),
     ];
-    notes.into_iter().flatten().collect()
+    let successors = successors.iter().map(|cluster| {
+        format!("cluster {cluster} was restored from this source and has a later backup: unless it was a rehearsal, restore it instead")
+    });
+    notes.into_iter().flatten().chain(successors).collect()
 }

@@ -12,6 +12,8 @@ pub struct RestoreOptions {
     pub dry_run: bool,
     /// Restore although objects are missing or corrupt.
     pub accept_data_loss: bool,
+    /// Set `retention.ms=-1` on the topics in [`RestoreReport::expired`].
+    pub keep_expired: bool,
 }
 
 /// Options of [`Admin::adopt_store`](crate::Admin::adopt_store).
@@ -22,7 +24,7 @@ pub struct AdoptOptions {
     pub dry_run: bool,
     /// Skip the check for another running cluster.
     pub force: bool,
-    /// Replace the logs in [`AdoptReport::replaced`], and adopt although objects are missing.
+    /// Replace the logs in [`AdoptReport::replaced`], give up [`AdoptReport::abandoned`], and adopt although objects are missing.
     pub accept_data_loss: bool,
 }
 
@@ -80,6 +82,22 @@ pub struct RestoreReport {
     pub damaged: Vec<DamagedObject>,
     /// Other differences from the source cluster.
     pub notes: Vec<String>,
+    /// The topics with records that are older than their `retention.ms`.
+    pub expired: Vec<ExpiredTopic>,
+}
+
+/// A restored topic with records that are older than its `retention.ms`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExpiredTopic {
+    /// The topic's name.
+    pub topic: String,
+    /// Its limit in the backup.
+    pub retention_ms: i64,
+    /// Whether all its records are that old.
+    pub all_records: bool,
+    /// Whether the restore lifts the limit. Otherwise retention deletes those records at once.
+    pub kept: bool,
 }
 
 /// The restored part of a partition.
@@ -100,12 +118,15 @@ pub struct RestoredPartition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AdoptReport {
-    /// False after a dry run, and if logs must be replaced and data loss was not accepted.
+    /// False after a dry run, and if logs must be replaced or uploads abandoned, and data loss was not accepted.
     pub applied: bool,
     /// The number of partitions of which the store has a newer manifest than the metadata.
     pub partitions: u64,
     /// The logs that the store's copy replaces. They lose any records written since the recovery.
     pub replaced: Vec<ReplacedLog>,
+    /// The uploads that only a restore can bring back: later backups of compacted logs, and partitions that the recovered
+    /// metadata does not know.
+    pub abandoned: Vec<ReplacedLog>,
 }
 
 /// A recovered log that lacks records of the store's copy.
@@ -116,7 +137,7 @@ pub struct ReplacedLog {
     pub topic: String,
     /// The partition's index.
     pub partition: u32,
-    /// The end of the store's copy, where the log continues.
+    /// The end of the store's copy, where a replaced log continues.
     pub end_offset: i64,
 }
 
@@ -159,18 +180,32 @@ pub(super) fn restore(result: v1::RestoreResult) -> RestoreReport {
     let partition = |v1::RestoredPartition { topic, partition, start_offset, end_offset, internal }| {
         RestoredPartition { topic, partition, offsets: start_offset..end_offset, internal }
     };
+    let topic = |v1::ExpiredTopic { topic, retention_ms, all_records, kept }| ExpiredTopic {
+        topic,
+        retention_ms,
+        all_records,
+        kept,
+    };
     RestoreReport {
         applied: result.applied,
         backup: summary(result.backup.unwrap_or_default()),
         partitions: result.partitions.into_iter().map(partition).collect(),
         damaged: result.damaged.into_iter().map(damaged_object).collect(),
         notes: result.notes,
+        expired: result.expired.into_iter().map(topic).collect(),
     }
 }
 
-pub(super) fn adopt(v1::AdoptResult { applied, partitions, replaced }: v1::AdoptResult) -> AdoptReport {
+pub(super) fn adopt(
+    v1::AdoptResult { applied, partitions, replaced, abandoned }: v1::AdoptResult,
+) -> AdoptReport {
     let log = |v1::ReplacedLog { topic, partition, end_offset }| ReplacedLog { topic, partition, end_offset };
-    AdoptReport { applied, partitions, replaced: replaced.into_iter().map(log).collect() }
+    AdoptReport {
+        applied,
+        partitions,
+        replaced: replaced.into_iter().map(log).collect(),
+        abandoned: abandoned.into_iter().map(log).collect(),
+    }
 }
 
 pub(super) fn verify(

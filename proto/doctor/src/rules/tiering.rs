@@ -130,10 +130,18 @@ pub(super) fn corrupt_objects(snapshot: &Snapshot) -> Vec<Finding> {
     vec![finding]
 }
 
+fn unfinished_restore() -> Finding {
+    Finding::new(FindingId::TierNotAdopted, "the restore of this cluster has not finished")
+        .evidence(["`cairn cluster restore` has topics left to create or to download".to_owned()])
+        .impact("topics and group offsets are missing or unavailable")
+        .remedy("Resolve any other findings. If the restore was interrupted, repeat its command.", STATUS)
+}
+
 pub(super) fn adoption(snapshot: &Snapshot) -> Vec<Finding> {
     let newest = snapshot.newest_report().map(|report| report.broker_id);
     let store = stores(snapshot).max_by_key(|(id, _)| Some(*id) == newest);
     let (origin, severity, impact) = match store.map(|(_, store)| store.adoption()) {
+        Some(PendingAdoption::Restoring) => return vec![unfinished_restore()],
         Some(PendingAdoption::Recovered) => ("recover", Severity::Warning, NO_UPLOADS),
         Some(PendingAdoption::Restored) => (
             "restore",

@@ -1,7 +1,9 @@
 //! Rehearsals, and `cairn tier adopt` after a restore or a recovery.
 
-use super::{FLAGS, Tiered, expect_records, files, produce, restored_range, tiered_topic};
-use anyhow::{Result, ensure};
+use super::{
+    FLAGS, Tiered, compacted_topic, expect_records, files, produce, restored_range, tiered_topic, write_keyed,
+};
+use anyhow::{Context as _, Result, ensure};
 use cairn_tests::waiting::eventually;
 use serde_json::json;
 use std::{fs, process::Command};
@@ -18,7 +20,11 @@ async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
     let (source, rehearsal) = (real.wait_backed_up().await?, real.sibling().await?);
     let (admin, restore) = (rehearsal.client.admin(), format!("cluster restore --from {source}"));
     admin.create_topic(tiered_topic("other")).await?;
-    ensure!(rehearsal.run_line(&restore, 1)?.errors.contains("needs an empty cluster"));
+    let errors = rehearsal.run_line(&restore, 1)?.errors;
+    ensure!(
+        errors.contains("needs an empty cluster") && errors.contains("--auto-create-topics false"),
+        "{errors}"
+    );
     ensure!(rehearsal.run_line("cluster restore --from x", 1)?.errors.contains("not a cluster id"));
     ensure!(real.run_line(&restore, 1)?.errors.contains("comes from this cluster"));
     admin.delete_topic("other").await?;
@@ -51,13 +57,20 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
         tiered.client.admin().create_topic(tiered_topic(topic)).await?;
         produce(&tiered.client, topic, 0, 0..10).await?;
     }
+    tiered.client.admin().create_topic(compacted_topic("table")).await?;
+    write_keyed(&tiered.client, "table", 0).await?;
     let (data, copy) = (tiered.cluster.data(1)?, tiered.fixture.path().join("copy"));
     tiered.wait_backed_up().await?;
     tiered.cluster.stop(1)?;
     ensure!(Command::new("cp").arg("-a").args([&data, &copy]).status()?.success());
     tiered.start_again().await?;
     produce(&tiered.client, "behind", 0, 10..40).await?;
-    tiered.wait_stored("behind", 40).await?;
+    write_keyed(&tiered.client, "table", 1).await?;
+    tiered.client.admin().create_topic(tiered_topic("later")).await?;
+    produce(&tiered.client, "later", 0, 0..2).await?;
+    for (topic, end) in [("behind", 40), ("table", 2), ("later", 2)] {
+        tiered.wait_stored(topic, end).await?;
+    }
     tiered.wait_stored("current", 10).await?;
     let backups = tiered.bucket.join(tiered.wait_backed_up().await?).join("metadata");
     tiered.cluster.kill_all()?;
@@ -80,7 +93,17 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
         rejected["replaced"] == json!([{ "topic": "behind", "partition": 0, "end_offset": 40 }]),
         "{rejected}"
     );
+    let abandoned =
+        ["later", "table"].map(|topic| json!({ "topic": topic, "partition": 0, "end_offset": 2 }));
+    ensure!(rejected["abandoned"] == json!(abandoned), "{rejected}");
     ensure!(files(&backups, "backup")? == before, "a recovered cluster changed the store");
+    let manifest = files(&tiered.folder_of("behind").await?, "manifest")?.pop().context("no manifest")?;
+    let intact = fs::read(&manifest)?;
+    fs::write(&manifest, "corrupt")?;
+    ensure!(
+        tiered.run_line("tier adopt --force --accept-data-loss", 1)?.errors.contains("is corrupt: retry")
+    );
+    fs::write(manifest, intact)?;
     tiered.run_line("tier adopt --accept-data-loss", 0)?;
     eventually("the later records", async || expect_records(&tiered.client, "behind", 0..40).await.map(Some))
         .await?;

@@ -6,8 +6,10 @@ use crate::support::{
     session::Session,
     table::{Align, Table, counted},
 };
-use cairn_client::{AdminError, BackupSummary, RestoreOptions, RestoreReport, RestoredPartition};
-use cairn_values::format::timestamp;
+use cairn_client::{
+    AdminError, BackupSummary, ExpiredTopic, RestoreOptions, RestoreReport, RestoredPartition,
+};
+use cairn_values::format::{duration, timestamp};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -23,6 +25,9 @@ pub(crate) struct RestoreArgs {
     /// Restore although objects are missing or corrupt
     #[arg(long, requires = "from")]
     accept_data_loss: bool,
+    /// Keep records that are older than retention.ms, by setting it to -1 on their topics
+    #[arg(long, requires = "from")]
+    keep_expired: bool,
 }
 
 /// Restores the cluster and prints what was restored.
@@ -30,10 +35,13 @@ pub(super) async fn run(args: &RestoreArgs, session: &Session) -> Result<(), Fai
     let Some(source) = &args.from else { return list(session).await };
     let mut options = RestoreOptions::default();
     (options.dry_run, options.accept_data_loss) = (args.dry_run, args.accept_data_loss);
+    options.keep_expired = args.keep_expired;
     let restored =
         session.client.admin().restore_cluster(source, options, show_progress(session.output)).await;
     let report = restored.map_err(|error| match error {
-        AdminError::OutcomeUnknown { .. } | AdminError::Refused { retryable: true, .. } => {
+        AdminError::OutcomeUnknown { .. }
+        | AdminError::Refused { retryable: true, .. }
+        | AdminError::Refused { code: "STORAGE_FAILED", .. } => {
             Failure::from(error).advise("repeat the command: it resumes the restore")
         }
         error => error.into(),
@@ -83,13 +91,35 @@ fn report_json(report: &RestoreReport) -> Value {
             "internal": restored.internal,
         })
     };
+    let expired = |ExpiredTopic { topic, retention_ms, all_records, kept, .. }: &ExpiredTopic| json!({ "topic": topic, "retention_ms": retention_ms, "all_records": all_records, "kept": kept });
     json!({
         "applied": report.applied,
         "backup": backup_json(&report.backup),
         "partitions": report.partitions.iter().map(partition).collect::<Vec<_>>(),
         "damaged": damaged_json(&report.damaged),
+        "expired": report.expired.iter().map(expired).collect::<Vec<_>>(),
         "notes": report.notes,
     })
+}
+
+fn expiry_lines(report: &RestoreReport) -> impl Iterator<Item = String> {
+    let lines =
+        report.expired.iter().map(|ExpiredTopic { topic, retention_ms, all_records, kept, .. }| {
+            let (which, limit) =
+                (if *all_records { "all" } else { "some" }, duration(retention_ms.unsigned_abs()));
+            let (level, result) = match kept {
+                true => ("note", "the topic gets retention.ms=-1 until you change it"),
+                false => ("warning", "they expire as soon as they are restored"),
+            };
+            format!(
+                "{level}: {which} records of '{topic}' are older than its retention.ms ({limit}), so {result}"
+            )
+        });
+    let advice = match report.applied {
+        true => "to keep the expired records, do not adopt: restore into a new cluster with --keep-expired",
+        false => "to keep the expired records, add --keep-expired",
+    };
+    lines.chain(report.expired.iter().any(|topic| !topic.kept).then(|| advice.to_owned()))
 }
 
 fn report_text(report: &RestoreReport) -> String {
@@ -119,6 +149,7 @@ fn report_text(report: &RestoreReport) -> String {
         false => "nothing was changed",
     };
     let notes = report.notes.iter().map(|note| format!("note: {note}"));
-    let lines: Vec<_> = [summary].into_iter().chain(notes).chain([next.to_owned()]).collect();
+    let lines: Vec<_> =
+        [summary].into_iter().chain(notes).chain(expiry_lines(report)).chain([next.to_owned()]).collect();
     format!("{}\n{}{}\n", table.render(), damaged_text(&report.damaged), lines.join("\n"))
 }

@@ -18,7 +18,7 @@ pub(crate) struct Args {
     /// Skip the check that no other running cluster uses the objects
     #[arg(long)]
     force: bool,
-    /// After a recovery: adopt although objects are missing, or the store's copy replaces a log and any new records in it
+    /// After a recovery: adopt although objects are missing, uploads are abandoned, or the store's copy replaces a log and any new records in it
     #[arg(long)]
     accept_data_loss: bool,
 }
@@ -31,23 +31,43 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let report = session.client.admin().adopt_store(options, show_progress(session.output)).await?;
     let log = |log: &ReplacedLog| json!({ "topic": log.topic, "partition": log.partition, "end_offset": log.end_offset });
     let replaced: Vec<_> = report.replaced.iter().map(log).collect();
-    let value = json!({ "applied": report.applied, "partitions": report.partitions, "replaced": replaced });
+    let abandoned: Vec<_> = report.abandoned.iter().map(log).collect();
+    let value = json!({
+        "applied": report.applied,
+        "partitions": report.partitions,
+        "replaced": replaced,
+        "abandoned": abandoned,
+    });
     session.output.print(&value, || text(&report))?;
     if report.applied || args.dry_run {
         return Ok(());
     }
-    Err(Failure::failed("the store has records that the recovered logs of the listed partitions lack").advise(
-        "adoption brings those records back, and discards any that these partitions accepted since the recovery\n\
-         stop their producers, copy the new records, then run: cairn tier adopt --accept-data-loss",
-    ))
+    let advice = [
+        (!replaced.is_empty()).then_some(
+            "a replaced log gets those records back, and loses any that it accepted since the recovery: \
+             stop its producers, and copy the new records",
+        ),
+        (!abandoned.is_empty()).then_some(
+            "adoption cannot bring an abandoned upload back: to get its records, first run cairn cluster restore on a new cluster",
+        ),
+        Some("then run: cairn tier adopt --accept-data-loss"),
+    ];
+    Err(Failure::failed("the store has records that the recovered logs of the listed partitions lack")
+        .advise(advice.into_iter().flatten().collect::<Vec<_>>().join("\n")))
+}
+
+/// The logs as a table and a blank line, or nothing if there are none.
+fn logs_text(logs: &[ReplacedLog], name: &'static str, end: &'static str) -> String {
+    let mut table = Table::new(&[(name, Align::Left), (end, Align::Right)]);
+    for log in logs {
+        table.row([format!("{}/{}", log.topic, log.partition), log.end_offset.to_string()]);
+    }
+    if logs.is_empty() { String::new() } else { table.render() + "\n" }
 }
 
 fn text(report: &AdoptReport) -> String {
-    let mut table = Table::new(&[("REPLACED LOG", Align::Left), ("CONTINUES AT", Align::Right)]);
-    for log in &report.replaced {
-        table.row([format!("{}/{}", log.topic, log.partition), log.end_offset.to_string()]);
-    }
-    let replaced = if report.replaced.is_empty() { String::new() } else { table.render() + "\n" };
+    let replaced = logs_text(&report.replaced, "REPLACED LOG", "CONTINUES AT");
+    let abandoned = logs_text(&report.abandoned, "ABANDONED UPLOAD", "ENDS AT");
     let found = match report.partitions {
         0 => String::new(),
         count => format!("found later uploads of {}\n", counted(count, "partition")),
@@ -56,5 +76,5 @@ fn text(report: &AdoptReport) -> String {
         true => "this cluster owns its objects in the store: it uploads, and deletes what expires",
         false => "nothing was changed",
     };
-    format!("{replaced}{found}{result}\n")
+    format!("{replaced}{abandoned}{found}{result}\n")
 }

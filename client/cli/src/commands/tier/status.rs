@@ -86,6 +86,9 @@ fn summary(status: &TierStatus) -> String {
         );
     }
     lines.extend(match status.pending_adoption {
+        PendingAdoption::Restoring => Some(
+            "the restore has not finished; if it was interrupted, repeat: cairn cluster restore --from CLUSTER".into(),
+        ),
         PendingAdoption::Recovered => {
             Some("this recovered cluster uploads nothing until you run: cairn tier adopt".into())
         }
