@@ -165,7 +165,7 @@ impl Reason {
                     .into()
             }
             Self::Disk { disk: DiskCondition::Full, broker } => {
-                format!("Free space on broker {broker}, or lower the retention of large topics.")
+                format!("Free space on broker {broker}, or lower the retention of large topics (the local retention if they are tiered).")
             }
             Self::Disk { broker, .. } => format!("Check the disk of broker {broker}, then restart it."),
             Self::NoDrainTarget { .. } => {
