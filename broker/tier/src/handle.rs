@@ -9,11 +9,17 @@ use crate::{
     options::TierOptions,
     read::Reader,
     reset,
-    restore::{self, AdoptOptions, Adopted, BackupStatus, BackupSummary, Backups, OnProgress, RestoreError, RestoreOptions, Restored, Verified, VerifyOptions},
+    restore::{
+        self, AdoptOptions, Adopted, BackupStatus, BackupSummary, Backups, OnProgress, RestoreError,
+        RestoreOptions, Restored, Verified, VerifyOptions,
+    },
     status::TierStatus,
     upload,
 };
-use cairn_base::{clock::SharedClock, ids::{BrokerId, ClusterId}};
+use cairn_base::{
+    clock::SharedClock,
+    ids::{BrokerId, ClusterId, TopicPartition},
+};
 use cairn_objects::Store;
 use cairn_replication::Replicas;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -57,8 +63,16 @@ impl Tier {
         let TierSetup { broker, store, url, host, replicas, clock, options } = setup;
         let health = Health::new(clock.clone());
         let store = health.observe(store);
-        let reader = Reader::new(store.clone(), health.clone(), host.clone(), replicas.clone(), clock.clone(), options.read);
-        let status = TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
+        let reader = Reader::new(
+            store.clone(),
+            health.clone(),
+            host.clone(),
+            replicas.clone(),
+            clock.clone(),
+            options.read,
+        );
+        let status =
+            TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
         let context = Arc::new(Context { broker, store, host, replicas, clock, options, health, status });
         Self { context, reader, backups: Arc::default() }
     }
@@ -104,23 +118,46 @@ impl Tier {
     }
 
     /// Restores the cluster `source` into this empty one, or resumes that restore.
-    pub fn restore<'a>(&'a self, source: ClusterId, options: RestoreOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Restored, RestoreError>> {
+    pub fn restore<'a>(
+        &'a self,
+        source: ClusterId,
+        options: RestoreOptions,
+        on_progress: OnProgress<'a>,
+    ) -> BoxFuture<'a, Result<Restored, RestoreError>> {
         restore::restore(&self.context, source, options, on_progress).boxed()
     }
 
     /// Makes this cluster the owner of its objects, after a restore or a quorum recovery.
-    pub fn adopt<'a>(&'a self, options: AdoptOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Adopted, RestoreError>> {
+    pub fn adopt<'a>(
+        &'a self,
+        options: AdoptOptions,
+        on_progress: OnProgress<'a>,
+    ) -> BoxFuture<'a, Result<Adopted, RestoreError>> {
         restore::adopt(&self.context, options, on_progress).boxed()
     }
 
     /// Checks the objects that this cluster uses.
-    pub fn verify<'a>(&'a self, options: VerifyOptions, on_progress: OnProgress<'a>) -> BoxFuture<'a, Result<Verified, RestoreError>> {
+    pub fn verify<'a>(
+        &'a self,
+        options: VerifyOptions,
+        on_progress: OnProgress<'a>,
+    ) -> BoxFuture<'a, Result<Verified, RestoreError>> {
         restore::verify(&self.context, options, on_progress).boxed()
     }
 
     /// Returns the state of the metadata's backup, which only the controller knows.
     pub fn backup_status(&self) -> BackupStatus {
         self.backups.status(&self.context)
+    }
+
+    /// See [`PendingUpload::is_diverged`](crate::PendingUpload::is_diverged).
+    pub fn has_diverged_backup(&self, partition: TopicPartition) -> bool {
+        self.context
+            .status
+            .lock()
+            .pending
+            .iter()
+            .any(|upload| upload.is_diverged && upload.partition == partition)
     }
 
     /// Returns what the background tasks last reported.

@@ -31,7 +31,12 @@ pub(crate) async fn run(context: Arc<Context>) {
             let Err(error) = result else { continue };
             let since = earlier.get(&partition).copied().unwrap_or(started);
             failing_since.insert(partition, since);
-            resets.push(PendingUpload { partition, due_for: clock.now().since(since), error: Some(error) });
+            resets.push(PendingUpload {
+                partition,
+                due_for: clock.now().since(since),
+                error: Some(error),
+                is_diverged: false,
+            });
         }
         context.status.lock().resets = resets;
         context.host.sleep(options.poll_interval).await;

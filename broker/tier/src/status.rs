@@ -24,6 +24,8 @@ pub struct PendingUpload {
     pub due_for: Duration,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    /// Whether the store has a backup of other records than the log, so that its offsets prove nothing.
+    pub is_diverged: bool,
 }
 
 /// The state of one broker's tier.

@@ -130,13 +130,15 @@ impl Broker {
         record: &PartitionRecord,
     ) -> v1::TierPartitionReport {
         let pointer = image.tier_pointer(id);
+        let is_diverged =
+            !record.loss_events.is_empty() && self.tier().is_some_and(|tier| tier.has_diverged_backup(id));
         // This fails on a follower, and on a new leader whose high watermark may still be too low.
         let latest = self.replicas().list_offset(id, OffsetQuery::Latest, Some(record.leader_epoch));
         let log = latest.ok().and_then(|_| self.replicas().describe(id)).filter(|log| log.leading);
         v1::TierPartitionReport {
             partition: id.partition.get(),
             leader_epoch: record.leader_epoch.get().into(),
-            remote_end: pointer.map(|pointer| pointer.end.get()),
+            remote_end: pointer.filter(|_| !is_diverged).map(|pointer| pointer.end.get()),
             remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
             log: log.map(|log| v1::TierLogReport {
                 start: log.log_start.get(),

@@ -21,7 +21,13 @@ impl Broker {
     /// Creates the tier. Call it once, before the listeners serve, and spawn [`Tier::tasks`] on `runtime`. `url` is
     /// shown to operators, so it must not contain credentials.
     #[doc(hidden)]
-    pub fn start_tier(&self, store: Arc<dyn Store>, url: String, options: TierOptions, runtime: runtime::Handle) -> Tier {
+    pub fn start_tier(
+        &self,
+        store: Arc<dyn Store>,
+        url: String,
+        options: TierOptions,
+        runtime: runtime::Handle,
+    ) -> Tier {
         let host = Arc::new(BrokerHost { metadata: self.metadata().clone(), runtime: runtime.clone() });
         let (replicas, clock) = (self.replicas().clone(), self.clock().clone());
         let setup = TierSetup { broker: self.id(), store, url, host, replicas, clock, options };

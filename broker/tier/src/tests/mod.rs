@@ -206,7 +206,9 @@ fn backup_that_is_longer_than_its_log_is_kept_and_reported_before_its_rewrite() 
     node.run(50);
     assert_eq!(node.pointer(), backup);
     assert!(node.error().contains("has lost records"), "{}", node.error());
+    assert!(node.tier.has_diverged_backup(node.partition));
     node.upload(0);
+    node.run_until(|node| !node.tier.has_diverged_backup(node.partition));
     assert_eq!(node.committed().1, Vec::from_iter(0..5));
 }
 

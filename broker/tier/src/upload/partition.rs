@@ -309,7 +309,8 @@ impl Partition {
         let held = self.held_since.map(|since| now.since(since));
         let held = held.map(|held| (held, held_message(options.diverged_backup_hold.saturating_sub(held))));
         let (blocked_for, error) = failed.or(held).unzip();
-        Some(PendingUpload { partition: self.id, due_for: self.lag.due_for(now).max(blocked_for)?, error })
+        let due_for = self.lag.due_for(now).max(blocked_for)?;
+        Some(PendingUpload { partition: self.id, due_for, error, is_diverged: self.held_since.is_some() })
     }
 }
 
