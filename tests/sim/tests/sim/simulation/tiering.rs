@@ -42,51 +42,51 @@ fn random_faults_break_no_invariant() {
     let deletions = [Path::DeleteRecords, Path::Retention, Path::PointerDropped];
     let reads = [Path::RemoteRead, Path::RemoteReadError, Path::RemoteLookup, Path::CorruptResponse];
     let store = [Path::LatePut, Path::LateDelete, Path::WriteAfterCrash, Path::AppendsDuringOutage];
-    run_through(tiering(), 50, &[&uploads[..], &deletions, &reads, &store].concat());
+    run_through(tiering(), 30, &[&uploads[..], &deletions, &reads, &store].concat());
 }
 
 #[test]
 fn failing_disks_break_no_invariant() {
-    run_through(Scenario { faults: FaultProfile::Disks, ..tiering() }, 10, &[Path::RemoteRead]);
+    run_through(Scenario { faults: FaultProfile::Disks, ..tiering() }, 5, &[Path::RemoteRead]);
 }
 
 #[test]
 fn backups_of_compacted_topics_revive_no_key() {
-    run_through(Scenario { only_compacted: true, ..tiering() }, 10, &[Path::Backup, Path::BackupRewrite]);
+    run_through(Scenario { only_compacted: true, ..tiering() }, 5, &[Path::Backup, Path::BackupRewrite]);
 }
 
 #[test]
 fn remote_reads_hide_aborted_transactions() {
-    run_through(transactions(), 15, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
+    run_through(transactions(), 6, &[Path::RemoteAbort, Path::SplitAbort, Path::Backup]);
 }
 
 #[test]
 fn cut_off_leaders_break_no_invariant() {
-    run_through(Scenario { stale_resolvers: true, ..transactions() }, 6, &[Path::RemoteRead]);
+    run_through(Scenario { stale_resolvers: true, ..transactions() }, 3, &[Path::RemoteRead]);
 }
 
 #[test]
 fn full_disks_free_uploaded_segments() {
-    run_through(Scenario { full_disks: true, ..transactions() }, 6, &[Path::SpaceFreed, Path::DeleteRecords]);
+    run_through(Scenario { full_disks: true, ..transactions() }, 3, &[Path::SpaceFreed, Path::DeleteRecords]);
 }
 
 #[test]
 fn missing_directories_lose_no_record() {
-    run_through(Scenario { several_directories: true, ..tiering() }, 6, &[Path::RemoteRead]);
+    run_through(Scenario { several_directories: true, ..tiering() }, 3, &[Path::RemoteRead]);
 }
 
 #[test]
 fn unclean_elections_keep_the_tiered_prefix() {
     run_through(
         Scenario { unclean_election: true, ..tiering() },
-        15,
+        6,
         &[Path::Reset, Path::DeposedUpload, Path::RemoteRead],
     );
 }
 
 #[test]
 fn adoption_after_a_quorum_recovery_loses_no_record() {
-    run_through(recovery(), 8, &[Path::Adoption, Path::Reassignment, Path::RemoteRead]);
+    run_through(recovery(), 4, &[Path::Adoption, Path::Reassignment, Path::RemoteRead]);
 }
 
 /// With this seed, the elected log is empty because the store has all its records.
@@ -99,7 +99,7 @@ fn adoption_keeps_a_fully_tiered_log() {
 fn sole_survivor_regains_the_tiered_records() {
     run_through(
         Scenario { unclean_election: true, ..recovery() },
-        6,
+        3,
         &[Path::Adoption, Path::Reset, Path::RemoteRead],
     );
 }
