@@ -72,6 +72,18 @@ fn get(bucket: &Bucket, partition: TopicPartition, kind: Kind, id: ObjectId) -> 
     Ok(stored.bytes.clone())
 }
 
+/// Whether a manifest has arrived too late for the sweep that deleted its objects. No broker can distinguish that from a
+/// store that has lost them.
+pub(super) fn has_orphaned_manifest(bucket: &Bucket) -> bool {
+    let late = bucket.objects.values().filter(|stored| stored.is_late).filter_map(|stored| stored.name);
+    late.filter(|name| name.kind == Kind::Manifest).any(|ObjectName { partition, id, .. }| {
+        let exists = |entry: &Entry| {
+            [Kind::Log, Kind::Index].iter().all(|kind| get(bucket, partition, *kind, entry.id).is_ok())
+        };
+        !Contents::load(bucket, partition, id).is_ok_and(|contents| contents.entries.iter().all(exists))
+    })
+}
+
 impl<'a> Contents<'a> {
     pub(super) fn load(bucket: &'a Bucket, partition: TopicPartition, id: ObjectId) -> Result<Self> {
         let (manifest, mut entries) =

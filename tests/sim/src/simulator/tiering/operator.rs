@@ -1,5 +1,6 @@
 //! The operator's use of tiering: topic settings, their changes, deleted topics, and the adoption after a recovery.
 
+use super::objects::has_orphaned_manifest;
 use crate::simulator::{
     env::Env,
     world::{World, partitions_of},
@@ -67,9 +68,10 @@ impl World {
             if let Some(tier) =
                 tiers.choose(&mut self.env.random).filter(|_| self.env.random.random_bool(0.2))
             {
-                // After a recovery that has lost no record, the adoption must not need the operator's consent to a loss.
-                let (force, accept_data_loss) =
-                    (self.env.random.random_bool(0.8), self.env.settings.unclean_election);
+                let force = self.env.random.random_bool(0.8);
+                // In no other case may the adoption need the operator's consent. The checks for lost records still apply.
+                let accept_data_loss =
+                    self.env.settings.unclean_election || has_orphaned_manifest(&self.env.tiering.bucket);
                 tier.spawn(tier.service.clone().adopt(AdoptOptions {
                     force,
                     accept_data_loss,

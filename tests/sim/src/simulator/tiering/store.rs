@@ -76,6 +76,8 @@ pub(in crate::simulator) struct StoreRequest {
 pub(super) struct Stored {
     pub(super) bytes: Bytes,
     pub(super) stored_at: Duration,
+    /// Whether its writer got a timeout.
+    pub(super) is_late: bool,
     /// `None` for the marker and the backups of the metadata.
     pub(super) name: Option<ObjectName>,
 }
@@ -168,9 +170,7 @@ impl World {
         let has_crashed = process.is_none_or(|process| process.incarnation != incarnation);
         let env = &mut self.env;
         env.tiering.coverage.record(Path::WriteAfterCrash, has_crashed && (is_put || is_delete));
-        // `--accept-data-loss` also gives up a manifest that is corrupt in every response.
-        let corrupts = fault == Some(StoreFault::Corrupt) && !env.is_outcome_open();
-        let result = execute(broker, operation, corrupts, env)?;
+        let result = execute(broker, operation, fault, env)?;
         let Some(responder) = responder else {
             env.tiering.coverage.record(if is_put { Path::LatePut } else { Path::LateDelete }, true);
             env.tiering.bucket.late_writes -= 1;
@@ -186,14 +186,15 @@ impl World {
 fn execute(
     broker: BrokerId,
     operation: Operation,
-    corrupts: bool,
+    fault: Option<StoreFault>,
     env: &mut Env,
 ) -> Result<Result<Reply, Error>> {
     let mut reply = Reply::default();
     match operation {
         Operation::Put(name, bytes) => {
             env.log(format_args!("b{broker} puts {}", without_cluster(&name)));
-            let stored = Stored { bytes, stored_at: env.now(), name: ObjectName::parse(&name) };
+            let is_late = fault == Some(StoreFault::Stalled);
+            let stored = Stored { bytes, stored_at: env.now(), is_late, name: ObjectName::parse(&name) };
             env.tiering.bucket.objects.insert(name, stored);
         }
         Operation::Delete(name) => {
@@ -206,7 +207,7 @@ fn execute(
         }
         Operation::List(prefix) => reply.listing = env.tiering.bucket.list(&prefix, &mut env.random),
         Operation::Get(name, range) => match env.tiering.bucket.get(&name, range) {
-            Ok(bytes) if corrupts => {
+            Ok(bytes) if fault == Some(StoreFault::Corrupt) => {
                 env.log(format_args!("b{broker} gets corrupt bytes of {}", without_cluster(&name)));
                 env.tiering.coverage.record(Path::CorruptResponse, true);
                 reply.bytes = corrupt(bytes.to_vec(), &mut env.random);

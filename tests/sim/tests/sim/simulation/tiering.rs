@@ -96,6 +96,11 @@ fn adoption_keeps_a_fully_tiered_log() {
 }
 
 #[test]
+fn adoption_past_an_orphaned_manifest_loses_no_record() {
+    simulate(100_027, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn sole_survivor_regains_the_tiered_records() {
     run_through(
         Scenario { unclean_election: true, ..recovery() },
