@@ -48,7 +48,11 @@ impl World {
         }
         for (id, pointer) in &latest.tiering.pointers {
             let Some(manifest) = pointer.manifest else { continue };
-            if Contents::load(bucket, *id, manifest)?.entries.iter().any(|entry| entry.end <= pointer.start) {
+            let contents = match Contents::load(bucket, *id, manifest) {
+                Err(error) if pointer.is_empty() => return Ok(Some(error.to_string())),
+                loaded => loaded?,
+            };
+            if contents.entries.iter().any(|entry| entry.end <= pointer.start) {
                 return Ok(Some(format!(
                     "R4: the manifest of {id} keeps objects below the start of {pointer:?}"
                 )));

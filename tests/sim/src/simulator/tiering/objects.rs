@@ -152,7 +152,11 @@ pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, en
     let Some((pointer, manifest)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
         return Ok(());
     };
-    let contents = Contents::load(&env.tiering.bucket, id, manifest)?;
+    let contents = match Contents::load(&env.tiering.bucket, id, manifest) {
+        // A recovered pointer can name a deleted manifest. If all its records are deleted too, the leader replaces it later.
+        Err(_) if pointer.is_empty() => return Ok(()),
+        loaded => loaded?,
+    };
     let (mut covered, mut added) = (pointer.start, 0);
     for entry in contents.entries.iter().filter(|entry| entry.end > pointer.start) {
         ensure!(entry.start <= covered, "R1: the manifest lacks offsets {covered} to {}", entry.start);

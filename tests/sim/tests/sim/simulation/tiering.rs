@@ -101,6 +101,11 @@ fn adoption_past_an_orphaned_manifest_loses_no_record() {
 }
 
 #[test]
+fn leader_replaces_the_deleted_manifest_of_an_empty_recovered_pointer() {
+    simulate(100_054, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn sole_survivor_regains_the_tiered_records() {
     run_through(
         Scenario { unclean_election: true, ..recovery() },
