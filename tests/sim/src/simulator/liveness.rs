@@ -57,6 +57,11 @@ impl World {
                 let _ = write!(unmet, "{}: {record:?}; ", topic.name);
             }
         }
+        for id in self.partitions().into_iter().filter(|id| !latest.partition(*id).is_none_or(is_healthy)) {
+            for process in self.machines.values().filter_map(|machine| machine.process.as_ref()) {
+                let _ = write!(unmet, "b{} has {:?}; ", process.id, process.replicas.describe(id));
+            }
+        }
         for (broker, record) in latest.brokers.iter().filter(|(_, record)| record.fenced) {
             let _ = write!(unmet, "b{broker} is fenced: {record:?}; ");
         }
