@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 /// Starts a cluster, and returns a client for each of its brokers.
-async fn start<const N: usize>(
+pub(crate) async fn start<const N: usize>(
     fixture: &Fixture,
     arguments: &[(&str, &str)],
 ) -> Result<(Cluster, [Http; N])> {

@@ -30,6 +30,7 @@ mod plain_records;
 mod profiles;
 mod real_data;
 mod remedies;
+mod schemas;
 mod security;
 mod several_brokers;
 mod several_directories;
