@@ -143,7 +143,23 @@ impl Batch {
         limit: DecompressLimit,
         rules: RecordRules,
     ) -> Result<(), BatchError> {
-        crate::validate::produced(self, limit, rules)
+        crate::validate::produced(self, limit, rules, |_, _, _| ())
+    }
+
+    /// Like [`validate_produced_under`](Self::validate_produced_under), and passes each record to `visit`, so that a
+    /// caller with rules of its own need not decompress the batch again.
+    ///
+    /// # Errors
+    /// Returns the first violation. After a [`ProducedProblem::MaxTimestamp`], `visit` has still seen every record.
+    ///
+    /// [`ProducedProblem::MaxTimestamp`]: crate::ProducedProblem::MaxTimestamp
+    pub fn validate_produced_with(
+        &self,
+        limit: DecompressLimit,
+        rules: RecordRules,
+        visit: &mut crate::RecordVisitor<'_>,
+    ) -> Result<(), BatchError> {
+        crate::validate::produced(self, limit, rules, visit)
     }
 
     /// Returns a copy of this batch with a corrected max timestamp, to repair a [`ProducedProblem::MaxTimestamp`].

@@ -50,7 +50,7 @@ pub use marker::Marker;
 pub use records::{Record, RecordIter};
 pub use retain::{KeyedRecord, Retained};
 pub use stamp::StampedBatch;
-pub use validate::RecordRules;
+pub use validate::{RecordRules, RecordVisitor};
 
 #[cfg(test)]
 mod tests;

@@ -33,7 +33,7 @@ pub(crate) struct RawRecord<'a> {
 impl<'a> RawRecord<'a> {
     /// Reads the next record and validates its framing: every length lies within the record, and no bytes are left
     /// over.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(records: &mut Reader<'a>) -> Result<Self, RecordProblem> {
         let length = records.length()?;
         let start = records.position();

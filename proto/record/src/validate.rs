@@ -27,14 +27,22 @@ impl Default for RecordRules {
     }
 }
 
-/// See [`Batch::validate_produced_under`].
-pub(crate) fn produced(batch: &Batch, limit: DecompressLimit, rules: RecordRules) -> Result<(), BatchError> {
+/// Receives a record's index in its batch, its key and its value.
+pub type RecordVisitor<'a> = dyn FnMut(i32, Option<&[u8]>, Option<&[u8]>) + 'a;
+
+/// See [`Batch::validate_produced_with`].
+pub(crate) fn produced(
+    batch: &Batch,
+    limit: DecompressLimit,
+    rules: RecordRules,
+    visit: impl FnMut(i32, Option<&[u8]>, Option<&[u8]>),
+) -> Result<(), BatchError> {
     batch.check_crc()?;
     let header = batch.header();
     let compression = header.compression()?;
     check_header(header)?;
     let records = compression.decompress_portable(&batch.body(), limit)?;
-    check_records(header, &records, rules)
+    check_records(header, &records, rules, visit)
 }
 
 fn check_header(header: &BatchHeader) -> Result<(), ProducedProblem> {
@@ -78,13 +86,18 @@ fn check_producer(header: &BatchHeader) -> Result<(), ProducedProblem> {
     Ok(())
 }
 
-fn check_records(header: &BatchHeader, records: &[u8], rules: RecordRules) -> Result<(), BatchError> {
+fn check_records(
+    header: &BatchHeader,
+    records: &[u8],
+    rules: RecordRules,
+    mut visit: impl FnMut(i32, Option<&[u8]>, Option<&[u8]>),
+) -> Result<(), BatchError> {
     let mut reader = Reader::new(records, 0);
     let mut actual_ms = i64::MIN;
     let mut keyless = Vec::new();
     for index in 0..header.record_count {
         let position = reader.position();
-        let (timestamp_ms, has_key) = check_record(header, &mut reader, index)
+        let (timestamp_ms, has_key) = check_record(header, &mut reader, index, &mut visit)
             .map_err(|problem| BatchError::Record { index, position, problem })?;
         if timestamp_ms < rules.timestamp_min_ms && timestamp_ms != NO_TIMESTAMP_MS {
             let timestamp_min_ms = rules.timestamp_min_ms;
@@ -115,11 +128,13 @@ fn check_record(
     header: &BatchHeader,
     reader: &mut Reader<'_>,
     index: i32,
+    visit: &mut impl FnMut(i32, Option<&[u8]>, Option<&[u8]>),
 ) -> Result<(i64, bool), RecordProblem> {
     let raw = RawRecord::read(reader)?;
     if raw.offset_delta != index {
         let offset_delta = raw.offset_delta;
         return Err(RecordProblem::OffsetDelta { offset_delta, expected_min: index, expected_max: index });
     }
+    visit(index, raw.key, raw.value);
     Ok((header.record_timestamp(raw.timestamp_delta_ms)?, raw.key.is_some()))
 }
