@@ -29,7 +29,9 @@ fn health_checks(calls: u32) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_without_a_login_share_bounded_memory() -> Result<()> {
     let arguments = [PLAIN_LISTENERS, "--connection-memory-bytes-max=32MiB", "--handshake-timeout-ms=2m"];
-    let secured = Secured::start(&arguments).await?;
+    let mut secured = Secured::start(&arguments).await?;
+    // An evicted connection keeps its memory until its tasks run, so a burst can briefly use up the budget.
+    secured.broker.expect_warning("rejecting connections");
     let (address, before) = (secured.listener("grpc/plain")?, anonymous_bytes(secured.broker.id())?);
     let mut unfinished_frame = [health_checks(1), frame(0, 0, 1, &vec![0; 1 << 20])].concat();
     unfinished_frame.pop();

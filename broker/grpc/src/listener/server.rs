@@ -196,7 +196,9 @@ impl Driver {
         } else {
             *bytes += self.gate.take_bytes_read();
             let used = *bytes + self.calls.len() * LOGIN_CALL_BYTES;
-            self.client.set_login_request_bytes(used);
+            // Each call has also reserved its window, although the server will not read that much.
+            let windows = self.calls.len() * self.server.options.memory.base_window_bytes as usize;
+            self.client.set_login_request_bytes(used + windows);
             (LOGIN_BYTES_MAX + self.client.listener.login_bytes_max())
                 .saturating_sub(used)
                 .min(LOGIN_READ_BYTES)
