@@ -103,9 +103,8 @@ impl Machine {
         self.is_disk_faulty = true;
     }
 
-    /// Clears all faults of this machine.
+    /// Clears the faults of this machine. A pause runs its course, or new messages would overtake the postponed ones.
     pub(super) fn clear_faults(&mut self) {
-        self.paused_until = Duration::ZERO;
         self.clock.clear_faults();
         self.pending_crash = None;
         self.disk.set_observer(None);
