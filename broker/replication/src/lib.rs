@@ -56,8 +56,9 @@ pub mod stream {
     pub use handles::StreamWaker;
 }
 
-pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError};
+pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError, SchemaViolation};
 pub use manager::repair::{RangeRequest, RangeSource};
+pub use manager::schemas::SchemaLookup;
 pub use manager::stats::{FetchMeter, Unread, UnreadQuery};
 pub use manager::{Replicas, feature_level::record_level};
 pub use partition::proof::{OnCutOff, OnProved, QuorumProof};
@@ -68,6 +69,7 @@ pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, Prod
 pub use setup::ReplicationPlant;
 pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
 pub use status::{Backlog, FollowerLag, PartitionStatus, ReplicasStatus};
+pub use stream::tier_schedule::LocalDeletion;
 pub use traffic::Traffic;
 pub use transactions::{
     CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,

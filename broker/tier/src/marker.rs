@@ -9,6 +9,7 @@ use crate::{
 };
 use cairn_base::{ids::StoreId, levels::Feature};
 use cairn_metadata::{Command, TieringChange};
+use cairn_replication::LocalDeletion;
 use std::sync::Arc;
 
 pub(crate) async fn run(context: Arc<Context>) {
@@ -85,8 +86,11 @@ fn record(context: &Context, result: Result<(), TierError>) {
         }
         _ => {}
     }
-    // If the store was emptied, the local segments are the last copy of their records.
-    context.replicas.pause_local_retention(marker == MarkerState::Mismatch);
+    context.replicas.set_local_deletion(match result {
+        Ok(()) => LocalDeletion::ByRetention,
+        Err(_) if marker == MarkerState::Mismatch => LocalDeletion::Never,
+        Err(_) => LocalDeletion::OnFullDisk,
+    });
     let mut status = context.status.lock();
     (status.marker, status.marker_error) = (marker, result.err().map(|error| error.to_string()));
 }

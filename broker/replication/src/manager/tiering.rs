@@ -1,12 +1,13 @@
 //! The calls of [`Replicas`] for tiered storage. They use the policies and pointers of the last applied image.
 
 use super::Replicas;
-use crate::{Backlog, FetchError, ProduceError, partition::read::fetch_error};
+use crate::{
+    Backlog, FetchError, ProduceError, partition::read::fetch_error, stream::tier_schedule::LocalDeletion,
+};
 use bytes::Bytes;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_record::Batch;
 use cairn_storage::{CompactionPause, Log, UploadRange};
-use std::sync::atomic::Ordering;
 
 impl Replicas {
     /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
@@ -47,9 +48,9 @@ impl Replicas {
         Ok(range)
     }
 
-    /// Suspends or resumes `local.retention.*`. Total retention and a nearly full disk still delete segments. Never blocks.
-    pub fn pause_local_retention(&self, is_paused: bool) {
-        self.inner.shared.tiers.is_retention_paused.store(is_paused, Ordering::Relaxed);
+    /// Sets when this broker may delete uploaded segments. Until the first call it keeps them. Never blocks.
+    pub fn set_local_deletion(&self, deletion: LocalDeletion) {
+        *self.inner.shared.tiers.local_deletion.lock() = deletion;
     }
 
     /// Suspends the compaction of this broker's replica. A copy that reaches any later [`Backlog::end`] during the pause has

@@ -10,12 +10,23 @@ use std::{collections::BTreeMap, sync::atomic::AtomicBool, time::Duration};
 /// The time between two checks that no change of a pointer triggers.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// When a broker may delete its copy of uploaded records. Total retention and a leader's local start apply regardless.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LocalDeletion {
+    /// The remote store is unchecked or may have been emptied, so the local copy may be the last.
+    #[default]
+    Never,
+    /// Only to keep accepting writes, because the remote store does not respond.
+    OnFullDisk,
+    /// Also by `local.retention.*`.
+    ByRetention,
+}
+
 /// Empty on a broker without tiered or backed-up partitions.
 pub(crate) struct TierSchedule<P> {
     /// Whether the cluster has a remote store.
     pub(crate) has_store: AtomicBool,
-    /// Whether the local retention limits are suspended.
-    pub(crate) is_retention_paused: AtomicBool,
+    pub(crate) local_deletion: Mutex<LocalDeletion>,
     /// The stores in which a rejected append can free space.
     pub(crate) stores: Mutex<Option<StoreSet>>,
     partitions: Mutex<BTreeMap<LogId, P>>,
@@ -33,7 +44,7 @@ impl<P: PartitionHandle> TierSchedule<P> {
     pub(crate) fn new() -> Self {
         Self {
             has_store: AtomicBool::new(false),
-            is_retention_paused: AtomicBool::new(false),
+            local_deletion: Mutex::default(),
             stores: Mutex::default(),
             partitions: Mutex::default(),
             timers: Mutex::default(),

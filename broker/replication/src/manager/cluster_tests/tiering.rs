@@ -3,7 +3,7 @@
 mod rebuilding;
 
 use super::*;
-use crate::UploadRange;
+use crate::{LocalDeletion, UploadRange};
 use cairn_base::ids::StoreId;
 use cairn_disk::{
     DiskError, DiskErrorKind, OpenMode,
@@ -204,4 +204,25 @@ fn full_disks_free_only_uploaded_segments_before_they_reject_a_batch() {
     cluster.upload(partition);
     cluster.apply_images();
     cluster.write_sequences(partition, 5..6);
+}
+
+#[test]
+fn full_disk_keeps_uploaded_segments_that_may_be_the_last_copy() {
+    for (deletion, local_start) in [(LocalDeletion::Never, 0), (LocalDeletion::OnFullDisk, 2)] {
+        let mut cluster = Cluster::start(0);
+        for broker in [1, 2] {
+            cluster.disk = small_disk();
+            cluster.boot(broker);
+            cluster.member(broker).replicas.set_local_deletion(deletion);
+        }
+        let partition = cluster.create_tiered(("retention.ms", "-1"));
+        cluster.write_sequences(partition, 0..2);
+        cluster.upload(partition);
+        cluster.apply_images();
+        cluster.write_sequences(partition, 2..3);
+        let result = cluster.produce(partition, Acks::All, batch(&["a"]));
+        cluster.run_until_idle();
+        let is_rejected = matches!(result.lock().as_slice(), [Err(ProduceError::StorageFull(_))]);
+        assert_eq!((is_rejected, cluster.starts(1, partition)), (local_start == 0, [0, local_start]));
+    }
 }

@@ -5,14 +5,11 @@ use crate::{
     partition::{Partition, SharedState},
     protocol::tiered_prefix::diverges,
     setup::is_planted,
-    stream::tier_schedule::CHECK_INTERVAL,
+    stream::tier_schedule::{CHECK_INTERVAL, LocalDeletion},
 };
 use cairn_base::ids::Offset;
 use cairn_storage::{DeletionCause, Log, LogOptions, Store, StoreSet};
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 /// Runs the deletions that are due. Returns the longest delay before the next call. Blocking.
 pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Duration> {
@@ -84,7 +81,8 @@ impl Partition {
         let (retention_ms, retention_bytes) = (policy.local_retention_ms, policy.local_retention_bytes);
         let limits = LogOptions { retention_ms, retention_bytes, ..LogOptions::default() };
         let expired = self.locally_deletable().and_then(|(_, bound)| log.expired_below(&limits, bound));
-        let expired = expired.filter(|_| !self.shared.tiers.is_retention_paused.load(Ordering::Relaxed));
+        let expired =
+            expired.filter(|_| *self.shared.tiers.local_deletion.lock() == LocalDeletion::ByRetention);
         let start = leader.start.min(leader.high_watermark).max(expired.unwrap_or_default());
         if start > leader.local_start && log.failure().is_none() {
             self.raise_local_start(log, start);
@@ -93,6 +91,9 @@ impl Partition {
 
     /// Returns the log and the end of the records that it need not keep, if there are any.
     fn locally_deletable(&self) -> Option<(&Log, Offset)> {
+        if *self.shared.tiers.local_deletion.lock() == LocalDeletion::Never {
+            return None;
+        }
         let (log, state) = (self.log.as_ref()?, self.state.lock());
         let pointer = state.tiered().filter(|tier| tier.policy.deletes_locally)?.pointer?;
         let stable = log.stable_offset(state.high_watermark()?);
