@@ -2,7 +2,9 @@
 
 use crate::{
     error::TierError,
-    format::{Entry, FormatError, Index, Kind, Manifest, ObjectId, Page, marker_content, marker_name},
+    format::{
+        Entry, FormatError, Index, Kind, Manifest, ObjectId, ObjectName, Page, marker_content, marker_name,
+    },
     health::Health,
     host::Host,
     options::TierOptions,
@@ -116,13 +118,14 @@ impl Context {
     /// Downloads a manifest.
     pub async fn manifest(&self, partition: TopicPartition, id: ObjectId) -> Result<Manifest, TierError> {
         let is_expected = |manifest: &Manifest| (manifest.partition, manifest.id) == (partition, id);
-        self.load(Kind::Manifest.name(partition, id), Manifest::decode, is_expected).await
+        self.load(ObjectName { partition, id, kind: Kind::Manifest }, Manifest::decode, is_expected).await
     }
 
     /// Downloads the page of one of [`Manifest::pages`], and omits the objects that the manifest has dropped.
     pub async fn page(&self, partition: TopicPartition, entry: &Entry) -> Result<Page, TierError> {
         let is_expected = |page: &Page| page.matches(entry);
-        let mut page = self.load(Kind::Page.name(partition, entry.id), Page::decode, is_expected).await?;
+        let name = ObjectName { partition, id: entry.id, kind: Kind::Page };
+        let mut page = self.load(name, Page::decode, is_expected).await?;
         page.objects.retain(|object| object.start >= entry.start);
         Ok(page)
     }
@@ -132,7 +135,7 @@ impl Context {
         let is_expected = |index: &Index| {
             (index.start, index.end, index.log_bytes()) == (entry.start, entry.end, entry.bytes)
         };
-        self.load(Kind::Index.name(partition, entry.id), Index::decode, is_expected).await
+        self.load(ObjectName { partition, id: entry.id, kind: Kind::Index }, Index::decode, is_expected).await
     }
 
     /// Returns all log objects that a manifest uses, oldest first.
@@ -145,7 +148,22 @@ impl Context {
         Ok(objects)
     }
 
+    /// Downloads an object, or its spare copy if the object is missing or corrupt.
     async fn load<T>(
+        &self,
+        name: ObjectName,
+        decode: fn(&[u8]) -> Result<T, FormatError>,
+        is_expected: impl Fn(&T) -> bool,
+    ) -> Result<T, TierError> {
+        let first = self.load_copy(name.to_string(), decode, &is_expected).await;
+        let (Err(TierError::Corrupt { .. }), Some(spare)) = (&first, name.spare()) else { return first };
+        match self.load_copy(spare.to_string(), decode, is_expected).await {
+            Err(TierError::Corrupt { .. }) => first,
+            second => second,
+        }
+    }
+
+    pub(crate) async fn load_copy<T>(
         &self,
         name: String,
         decode: fn(&[u8]) -> Result<T, FormatError>,

@@ -15,6 +15,8 @@ pub enum Kind {
     Page,
     /// The list of a partition's objects.
     Manifest,
+    /// A second copy of the manifest or page with the same id, whose loss would hide many objects.
+    Spare,
 }
 
 impl Kind {
@@ -29,6 +31,7 @@ impl Kind {
             Self::Index => "index",
             Self::Page => "page",
             Self::Manifest => "manifest",
+            Self::Spare => "spare",
         }
     }
 }
@@ -45,6 +48,11 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
+    /// Returns the name of the object's second copy, if it has one.
+    pub fn spare(self) -> Option<Self> {
+        matches!(self.kind, Kind::Manifest | Kind::Page).then_some(Self { kind: Kind::Spare, ..self })
+    }
+
     /// Parses a full name. Accepts only the spelling that a broker writes.
     pub fn parse(name: &str) -> Option<Self> {
         let mut parts = name.split('/');
@@ -55,7 +63,7 @@ impl ObjectName {
         let (epoch, sequence) = numbers.split_once('-')?;
         let id =
             ObjectId { cluster, epoch: LeaderEpoch(epoch.parse().ok()?), sequence: sequence.parse().ok()? };
-        let kinds = [Kind::Log, Kind::Index, Kind::Page, Kind::Manifest];
+        let kinds = [Kind::Log, Kind::Index, Kind::Page, Kind::Manifest, Kind::Spare];
         let kind = kinds.into_iter().find(|kind| kind.suffix() == suffix)?;
         Some(Self { partition, id, kind }).filter(|parsed| parsed.to_string() == name)
     }

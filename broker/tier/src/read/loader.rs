@@ -253,7 +253,7 @@ impl Loader {
         mut download: Download,
         decode: impl Fn(Bytes) -> Result<T, FormatError>,
     ) -> Result<Counted<T>> {
-        let (name, mut failures) = (download.object.to_string(), 0);
+        let (mut name, mut failures) = (download.object.to_string(), 0);
         loop {
             let mut permit = match download.permit.take() {
                 Some(permit) => permit,
@@ -283,7 +283,9 @@ impl Loader {
             };
             failures += 1;
             if failures == ATTEMPTS_MAX {
-                return Err(self.report_corrupt(prefix, &name, problem));
+                let error = self.report_corrupt(prefix, &name, problem);
+                download.object = download.object.spare().ok_or(error)?;
+                (name, failures) = (download.object.to_string(), 0);
             }
             download.permit = Some(permit);
         }

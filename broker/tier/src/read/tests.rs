@@ -102,7 +102,7 @@ async fn every_fault_is_retriable_and_limits_its_requests() {
         for _ in 0..100 {
             assert!(matches!(fixture.read_at(prefix, 0).await, Err(FetchError::Remote(_))), "{kind}");
         }
-        assert!((1..=2).contains(&fixture.world.requests.swap(0, Relaxed)));
+        assert!((1..=4).contains(&fixture.world.requests.swap(0, Relaxed)));
         sleep(SECOND).await;
     }
     store.fail(None);

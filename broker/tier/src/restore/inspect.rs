@@ -4,7 +4,7 @@ use super::call::{Damage, PartitionRange, if_intact, retry};
 use crate::{
     context::Context,
     error::TierError,
-    format::{Chunk, Entry, Kind, Manifest, ObjectId, ObjectName, partition_prefix},
+    format::{Chunk, Entry, Kind, Manifest, ObjectId, ObjectName, Page, partition_prefix},
 };
 use bytes::Bytes;
 use cairn_base::ids::{ClusterId, Offset, TopicPartition};
@@ -150,6 +150,34 @@ impl Inspection {
             match corrupt {
                 Some(offsets) => self.add_damage(Kind::Log, object.id, offsets, false),
                 None => context.health.record_intact(&name),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the manifest and the pages that are in use and readable.
+    pub(super) fn lists(&self) -> Vec<(Kind, ObjectId)> {
+        let Some(manifest) = &self.manifest else { return Vec::new() };
+        let damaged: BTreeSet<_> = self.damaged_ids().collect();
+        let pages = manifest.pages.iter().filter(|page| page.end > self.start && !damaged.contains(&page.id));
+        pages.map(|page| (Kind::Page, page.id)).chain([(Kind::Manifest, manifest.id)]).collect()
+    }
+
+    /// Checks both copies of each of [`Self::lists`]. One damaged copy makes no offset unreadable.
+    pub(super) async fn check_copies(&mut self, context: &Context) -> Result<(), TierError> {
+        let partition = self.partition;
+        for (kind, id) in self.lists() {
+            let decode_id: fn(&[u8]) -> _ = match kind {
+                Kind::Page => |bytes| Page::decode(bytes).map(|page| page.id),
+                _ => |bytes| Manifest::decode(bytes).map(|manifest| manifest.id),
+            };
+            for copy in [kind, Kind::Spare] {
+                let load =
+                    || context.load_copy(copy.name(partition, id), decode_id, move |found| *found == id);
+                if if_intact(retry(context, load).await)?.is_none() {
+                    let is_missing = !list(context, id.cluster, partition).await?.contains_key(&(id, copy));
+                    self.add_damage(copy, id, self.start..self.start, is_missing);
+                }
             }
         }
         Ok(())

@@ -265,6 +265,7 @@ async fn copy_manifest(
 ) -> Result<(), TierError> {
     let mut manifest = context.manifest(partition, id).await?;
     manifest.id.cluster = cluster;
+    context.put_verified(&Kind::Spare.name(partition, manifest.id), vec![manifest.encode()]).await?;
     context.put_verified(&Kind::Manifest.name(partition, manifest.id), vec![manifest.encode()]).await
 }
 

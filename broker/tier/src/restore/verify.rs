@@ -74,6 +74,7 @@ async fn verify_partition(
     counter: &Counter<'_>,
 ) -> Result<Option<Inspection>, TierError> {
     let Some(mut found) = inspect_committed(context, partition).await? else { return Ok(None) };
+    found.check_copies(context).await?;
     if quick {
         counter.add(found.objects.iter().map(|object| object.bytes).sum());
     } else {
@@ -82,7 +83,8 @@ async fn verify_partition(
     if !found.damaged.is_empty() {
         // The leader may have deleted objects meanwhile. Only those that are still in use count.
         let Some(now) = inspect_committed(context, partition).await? else { return Ok(None) };
-        let used: BTreeSet<_> = now.objects.iter().map(|object| object.id).collect();
+        let lists = now.lists().into_iter().map(|(_, id)| id);
+        let used: BTreeSet<_> = now.objects.iter().map(|object| object.id).chain(lists).collect();
         found.damaged.retain(|damage| {
             ObjectName::parse(&damage.object).is_some_and(|name| used.contains(&name.id))
                 || now.damaged.iter().any(|still| still.object == damage.object)

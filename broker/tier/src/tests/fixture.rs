@@ -278,6 +278,8 @@ impl Node {
         let (mut names, mut offsets) =
             (BTreeSet::from([Kind::Manifest.name(partition, manifest.id)]), Vec::new());
         names.extend(manifest.pages.iter().map(|page| Kind::Page.name(partition, page.id)));
+        let spares = manifest.pages.iter().map(|page| page.id).chain([manifest.id]);
+        names.extend(spares.map(|id| Kind::Spare.name(partition, id)));
         let objects = ready(context.objects(&manifest));
         assert_eq!(manifest.bytes(), objects.iter().map(|object| object.bytes).sum::<u64>());
         for object in objects {

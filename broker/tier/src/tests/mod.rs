@@ -53,7 +53,7 @@ fn replica_reported_as_full_hastens_uploads_and_commits() {
 fn truncated_upload_is_not_committed_and_frees_no_local_data() {
     let mut node = Node::start(&[NO_LOCAL]);
     node.produce(20);
-    for suffix in [".log", ".index", ".page", ".manifest"] {
+    for suffix in [".log", ".index", ".page", ".manifest", ".spare"] {
         *node.store.truncates.lock() = Some(suffix);
         node.run(10);
         assert!(node.error().contains(&format!("{suffix} but does not return")), "{}", node.error());
@@ -91,6 +91,17 @@ fn local_retention_waits_while_the_marker_is_missing() {
     assert_eq!(node.local_start(), 0);
     objects.into_iter().for_each(|(name, bytes)| ready(node.store.put(&name, vec![bytes])));
     node.run_until(|node| node.local_start() == 10);
+}
+
+#[test]
+fn spare_copies_replace_lost_manifests_and_pages() {
+    let mut node = Node::start(&[]);
+    node.upload(30);
+    for suffix in [".manifest", ".page"] {
+        let lost = node.stored().into_iter().filter(|name| name.ends_with(suffix));
+        assert!(lost.inspect(|name| ready(node.store.delete(name))).count() > 0);
+    }
+    assert_eq!(node.committed().1, Vec::from_iter(0..30));
 }
 
 #[test]

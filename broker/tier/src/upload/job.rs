@@ -155,7 +155,7 @@ impl Job {
         for object in objects.into_iter().chain(head.trim(start)) {
             dropped.extend([self.name(Kind::Log, object.id), self.name(Kind::Index, object.id)]);
         }
-        Ok(dropped)
+        Ok(dropped.into_iter().flat_map(|name| std::iter::once(name).chain(name.spare())).collect())
     }
 
     /// Reads up to `count` consecutive objects from the local log.
@@ -203,7 +203,7 @@ impl Job {
             puts.extend([self.put(Kind::Log, entry.id, runs), self.put(Kind::Index, entry.id, vec![index])]);
         }
         while let Some(page) = head.split_page(self.context().options.page_entries, || self.next_id()) {
-            puts.push(self.put(Kind::Page, page.id, vec![page.encode()]));
+            puts.extend([Kind::Page, Kind::Spare].map(|kind| self.put(kind, page.id, vec![page.encode()])));
         }
         self.verify(try_join_all(puts).await?).await
     }
@@ -211,8 +211,10 @@ impl Job {
     async fn finish(&self, mut head: Head, dropped: Vec<ObjectName>) -> Result<Done, TierError> {
         head.manifest.id = self.next_id();
         head.manifest.validate().map_err(inconsistent)?;
-        let receipt = self.put(Kind::Manifest, head.manifest.id, vec![head.manifest.encode()]).await?;
-        self.verify(vec![receipt]).await?;
+        let bytes = head.manifest.encode();
+        let puts =
+            [Kind::Manifest, Kind::Spare].map(|kind| self.put(kind, head.manifest.id, vec![bytes.clone()]));
+        self.verify(try_join_all(puts).await?).await?;
         Ok(Done::Written { head, dropped })
     }
 

@@ -99,11 +99,12 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
     ensure!(files(&backups, "backup")? == before, "a recovered cluster changed the store");
     let manifest = files(&tiered.folder_of("behind").await?, "manifest")?.pop().context("no manifest")?;
     let intact = fs::read(&manifest)?;
-    fs::write(&manifest, "corrupt")?;
+    let copies = [manifest.with_extension("spare"), manifest];
+    copies.iter().try_for_each(|copy| fs::write(copy, "corrupt"))?;
     ensure!(
         tiered.run_line("tier adopt --force --accept-data-loss", 1)?.errors.contains("is corrupt: retry")
     );
-    fs::write(manifest, intact)?;
+    copies.iter().try_for_each(|copy| fs::write(copy, &intact))?;
     tiered.run_line("tier adopt --accept-data-loss", 0)?;
     eventually("the later records", async || expect_records(&tiered.client, "behind", 0..40).await.map(Some))
         .await?;

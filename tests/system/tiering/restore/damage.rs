@@ -25,6 +25,23 @@ fn damaged(report: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_manifest_is_named_and_costs_no_record() -> Result<()> {
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    lost.client.admin().create_topic(tiered_topic("events")).await?;
+    write_keyed(&lost.client, "events", 0).await?;
+    lost.wait_stored("events", 1).await?;
+    let source = lost.wait_backed_up().await?;
+    files(&lost.folder_of("events").await?, "manifest")?.iter().try_for_each(fs::remove_file)?;
+    assert_eq!(damaged(&lost.run_json("tier verify --quick", 1)?), json!([["events", "missing", 0, 0]]));
+    lost.cluster.kill_all()?;
+    let new = lost.sibling().await?;
+    new.run_json(&format!("cluster restore --from {source}"), 0)?;
+    files(&new.folder_of("events").await?, "manifest")?.iter().try_for_each(|path| flip_last_byte(path))?;
+    assert_eq!(damaged(&new.run_json("tier verify", 1)?), json!([["events", "corrupt", 0, 0]]));
+    expect_records(&new.client, "events", 0..1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_objects_are_named_and_restored_only_with_consent() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
     lost.client.admin().create_topic(tiered_topic("events")).await?;

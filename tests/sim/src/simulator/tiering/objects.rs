@@ -106,7 +106,8 @@ impl<'a> Contents<'a> {
             .iter()
             .flat_map(|entry| [Kind::Log, Kind::Index].map(|kind| self.name(kind, entry.id)));
         let pages = self.manifest.pages.iter().map(|page| self.name(Kind::Page, page.id));
-        objects.chain(pages).chain([self.name(Kind::Manifest, self.manifest.id)]).collect()
+        let lists = pages.chain([self.name(Kind::Manifest, self.manifest.id)]);
+        objects.chain(lists.flat_map(|name| [name, self.name(Kind::Spare, name.id)])).collect()
     }
 
     /// Checks a log object, and what a `read_committed` consumer would get from it.
