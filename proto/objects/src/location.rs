@@ -36,6 +36,7 @@ pub(crate) struct Bucket {
     pub(crate) account: Option<String>,
     pub(crate) uses_instance_credentials: bool,
     pub(crate) uses_sha256: bool,
+    read_back: Option<bool>,
 }
 
 impl Location {
@@ -93,16 +94,28 @@ impl Bucket {
         Ok(bucket)
     }
 
+    /// Whether to download each upload again. Some S3 servers ignore checksums, and without TLS only TCP's weak one remains.
+    pub(crate) fn reads_back(&self, endpoint: &str) -> bool {
+        let is_loopback = |host: &str| {
+            host == "localhost"
+                || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+        };
+        let is_exposed = Url::parse(endpoint)
+            .is_ok_and(|url| url.scheme() == "http" && !url.host_str().is_some_and(is_loopback));
+        self.read_back.unwrap_or(self.provider == Provider::S3 && is_exposed)
+    }
+
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match (self.provider, option, value) {
             (_, "endpoint", _) => self.endpoint = Some(endpoint(option, value)?),
             (_, "credentials", "instance") => self.uses_instance_credentials = true,
+            (Provider::S3, "read-back", "true" | "false") => self.read_back = Some(value == "true"),
             (Provider::S3, "region", _) => self.region = Some(identifier(option, value)?),
             (Provider::S3, "checksum", "crc64" | "sha256") => self.uses_sha256 = value == "sha256",
             (Provider::Azure, "account", _) => self.account = Some(identifier(option, value)?),
             (provider, ..) => {
                 let own = match provider {
-                    Provider::S3 => ", region, checksum=sha256",
+                    Provider::S3 => ", region, checksum=sha256, read-back=true",
                     Provider::Gcs => "",
                     Provider::Azure => ", account",
                 };

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use crc_fast::CrcAlgorithm;
+use futures_util::TryStreamExt as _;
 use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use hyper::{Request, http::request};
 use object_store::aws::{AmazonS3Builder, Checksum};
@@ -22,6 +23,7 @@ pub(super) struct Client {
     pub(super) library: Box<dyn ObjectStore>,
     dialect: Dialect,
     secrets: Vec<String>,
+    reads_back: bool,
 }
 
 enum Dialect {
@@ -46,7 +48,8 @@ impl Client {
             format!("{name} does not hold or name a valid key: copy it again from the provider")
         })?;
         let secrets = access.credentials.iter().filter(|(name, _)| !name.ends_with("_FILE"));
-        Ok(Self { library, dialect, secrets: secrets.map(|(_, value)| value.clone()).collect() })
+        let reads_back = bucket.reads_back(&access.endpoint);
+        Ok(Self { library, dialect, reads_back, secrets: secrets.map(|(_, value)| value.clone()).collect() })
     }
 
     pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
@@ -69,7 +72,24 @@ impl Client {
                 return container.send(request, payload).await;
             }
         }
-        self.library.put_opts(path, payload, options).await.map(drop).map_err(of_library)
+        self.library.put_opts(path, payload.clone(), options).await.map_err(of_library)?;
+        if self.reads_back
+            && self.stored_crc(path).await.map_err(of_library)? != crc(CrcAlgorithm::Crc64Nvme, &payload)
+        {
+            return Err(Error::unavailable(
+                "the stored object differs from the upload: check the network and the server",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn stored_crc(&self, path: &Path) -> object_store::Result<u64> {
+        let mut parts = self.library.get(path).await?.into_stream();
+        let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
+        while let Some(part) = parts.try_next().await? {
+            digest.update(&part);
+        }
+        Ok(digest.finalize())
     }
 
     pub(super) async fn delete(&self, path: &Path) -> Result<(), Error> {

@@ -82,6 +82,26 @@ async fn upload_carries_the_checksum_of_its_provider() {
 }
 
 #[tokio::test]
+async fn read_back_fails_an_upload_that_changed_in_transit() {
+    let fixture = Fixture::new(S3, "&read-back=true").await;
+    for stored in ["123", "1x3", "12"] {
+        let server = async {
+            fixture.respond("200 OK", "").await;
+            fixture.respond("200 OK", stored).await
+        };
+        let (result, _) = tokio::join!(fixture.store.put("a", vec!["123".into()]), server);
+        assert_eq!(result.is_ok(), stored == "123", "{result:?}");
+    }
+}
+
+#[test]
+fn read_back_is_the_default_for_plain_http_to_another_host() {
+    let bucket = Bucket::parse(crate::location::Provider::S3, "s3://logs").unwrap();
+    let endpoints = ["http://store.invalid", "https://store.invalid", "http://[::1]:1", "http://localhost"];
+    assert_eq!(endpoints.map(|endpoint| bucket.reads_back(endpoint)), [true, false, false, false]);
+}
+
+#[tokio::test]
 async fn rejections_are_classified_and_quote_no_credentials() {
     for provider in [S3, GCS, AZURE] {
         let fixture = Fixture::new(provider, "").await;
