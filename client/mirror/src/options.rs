@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 pub const STATE_TOPIC_PREFIX: &str = "cairn-mirror-";
 /// Each cluster has its own canary, which must read only its own probes.
 const CANARY_TOPIC: &str = "cairn-canary";
+/// The schema registry's topic: the one internal topic that a mirror can copy, if the options name it.
+pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// What a mirror copies, and how.
 #[derive(Clone, Debug)]
@@ -52,7 +54,8 @@ impl Options {
             |pattern: &Option<Regex>| pattern.as_ref().is_some_and(|pattern| pattern.is_match(name));
         let is_local = name.starts_with(STATE_TOPIC_PREFIX) || name == CANARY_TOPIC;
         let is_matched = matches(&self.include) && !matches(&self.exclude) && !is_local;
-        !topic.internal && (is_matched || self.topics.contains(name))
+        let is_named = self.topics.contains(name);
+        if topic.internal { is_named && name == SCHEMAS_TOPIC } else { is_named || is_matched }
     }
 
     /// Returns a topic's name on the target.
@@ -113,6 +116,9 @@ mod tests {
         };
         assert!(selects("orders", false) && selects("named-tmp", false));
         assert!(!selects("other-tmp", false) && !selects("__consumer_offsets", true));
+        assert!(
+            !selects("named-tmp", true) && !selects(SCHEMAS_TOPIC, true) && selects(SCHEMAS_TOPIC, false)
+        );
         assert!(!selects("cairn-mirror-edge", false) && !selects("cairn-canary", false));
     }
 

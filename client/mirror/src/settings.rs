@@ -10,7 +10,10 @@ pub(crate) type Settings = BTreeMap<String, String>;
 pub(crate) const MESSAGE_BYTES_MAX: &str = "max.message.bytes";
 
 /// These depend on a cluster's brokers or remote store, or could make the target lose records that the mirror has committed.
-const LOCAL: [&str; 13] = [
+/// Schema validation would reject records that are older than the setting, or whose schema is deleted or not copied yet.
+const LOCAL: [&str; 15] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
     "durability",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",

@@ -55,7 +55,7 @@ impl Names {
             return Err(MirrorError::SameCluster.into());
         }
         let listed = source.list_topics().await.on(Source)?;
-        let exists = |name: &String| listed.iter().any(|topic| topic.name == *name && !topic.internal);
+        let exists = |name: &String| listed.iter().any(|topic| topic.name == *name && options.selects(topic));
         if let Some(missing) = options.topics.iter().find(|name| !exists(name)) {
             return Err(MirrorError::UnknownTopic(missing.clone()).into());
         }

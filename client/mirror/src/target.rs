@@ -1,12 +1,13 @@
 //! Creates and alters the target's topics, and inspects target offsets that the mirror did not write.
 
 use crate::{
-    Event, Loss, LossCause,
+    Event, Loss, LossCause, MirrorError,
     Side::{Source, Target},
     checkpoint::Checkpoint,
     context::Context,
     entry::TopicState,
     error::{Interruption, OnSide as _},
+    options::SCHEMAS_TOPIC,
     origin::Route,
     settings,
     source::{CONCURRENT_REQUESTS, SourceTopic, TopicFailures},
@@ -131,6 +132,12 @@ async fn prepare(
             .on(Target)?;
     }
     let mut target = admin.describe_topic(&name).await.on(Target)?;
+    if target.summary.internal && name == SCHEMAS_TOPIC {
+        let reason = format!(
+            "the cluster has its own schema registry: omit {name}, and register the source's schemas in IMPORT mode"
+        );
+        return Err(MirrorError::Rejected { side: Target, reason }.into());
+    }
     check_writable(&target, topic.partitions)?;
     if let Some(known) = known {
         Box::pin(confirm_recreation(context, known, topic, &target)).await?;

@@ -35,7 +35,7 @@ const CLUSTERS: &str = "Clusters";
 pub(crate) struct MirrorArgs {
     #[command(subcommand)]
     pub(super) command: Option<MirrorCommand>,
-    /// Topics to copy
+    /// Topics to copy. Name `_schemas` to copy the schema registry
     #[arg(value_name = "TOPIC", required_unless_present = "regex", value_delimiter = ',')]
     topics: Vec<String>,
     /// Also copy the topics whose whole name matches, including those that are created later
