@@ -71,7 +71,7 @@ const CRATES: &[Layers] = &[
                 "tiering",
                 "transactions",
             ],
-            &["groups", "tasks"],
+            &["groups", "schemas", "tasks"],
             &["offsets_topic"],
             &["admin"],
             &["balancer"],
