@@ -50,16 +50,16 @@ const TOPIC: &str = "present";
 type Needs = Vec<(Operation, Pattern)>;
 
 /// A directory from `cairn security init`.
-struct Directory(PathBuf);
+pub(crate) struct Directory(PathBuf);
 
 impl Directory {
-    fn init(path: PathBuf, arguments: &[&str]) -> Result<Self> {
+    pub(crate) fn init(path: PathBuf, arguments: &[&str]) -> Result<Self> {
         let command = ["security", "init", path.to_str().context("UTF-8")?];
         cairn("").run(command.iter().chain(arguments))?.expect_code(0)?;
         Ok(Self(path))
     }
 
-    fn read(&self, name: impl AsRef<Path>) -> Result<String> {
+    pub(crate) fn read(&self, name: impl AsRef<Path>) -> Result<String> {
         Ok(std::fs::read_to_string(self.0.join(name))?)
     }
 
@@ -67,15 +67,15 @@ impl Directory {
         Ok(Tls::trusting(self.read("clients/ca.pem")?.as_bytes())?)
     }
 
-    fn raw_tls(&self) -> Result<Arc<ClientConfig>> {
+    pub(crate) fn raw_tls(&self) -> Result<Arc<ClientConfig>> {
         Ok(Arc::new(cairn_security::tls::client_config(self.read("clients/ca.pem")?.as_bytes())?))
     }
 
-    fn login(&self, user: &str, password: &str) -> Result<Security> {
+    pub(crate) fn login(&self, user: &str, password: &str) -> Result<Security> {
         Ok(Security::default().tls(self.tls()?).password(user, password))
     }
 
-    fn admin_password(&self) -> Result<String> {
+    pub(crate) fn admin_password(&self) -> Result<String> {
         Ok(self.read("clients/admin.password")?.trim().to_owned())
     }
 
@@ -221,7 +221,7 @@ impl Secured {
     }
 }
 
-fn basic(user: &str, password: &str) -> String {
+pub(crate) fn basic(user: &str, password: &str) -> String {
     use base64::Engine as _;
     format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}")))
 }
