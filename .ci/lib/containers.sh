@@ -9,15 +9,6 @@ export PYTHONDONTWRITEBYTECODE=1
 umask 022
 : >"$work/last-attempt.log" # After a failure, clean_up expects a log.
 
-# conda_packages NAME PACKAGE...: installs packages from conda-forge into $tools/NAME, and adds their programs to PATH.
-conda_packages() {
-  PATH=$tools/$1/bin:$PATH
-  [ ! -e "$tools/$1/installed" ] || return 0
-  command -v micromamba >/dev/null || fail "this check installs ${*:2} with micromamba: install micromamba first"
-  micromamba create -y -q -p "$tools/$1" -c conda-forge "${@:2}"
-  touch "$tools/$1/installed"
-}
-
 # isolate: continues the check in new network, mount and process namespaces, which have a bridge at 10.77.0.1.
 isolate() {
   if [ -z "${IS_ISOLATED:-}" ]; then

@@ -73,6 +73,15 @@ python_packages() {
   touch "$tools/$1/installed"
 }
 
+# conda_packages NAME PACKAGE...: installs packages from conda-forge into $tools/NAME, and adds their programs to PATH.
+conda_packages() {
+  PATH=$tools/$1/bin:$PATH
+  [ ! -e "$tools/$1/installed" ] || return 0
+  command -v micromamba >/dev/null || fail "this check installs ${*:2} with micromamba: install micromamba first"
+  micromamba create -y -q -p "$tools/$1" -c conda-forge "${@:2}"
+  touch "$tools/$1/installed"
+}
+
 # The checks use the ports from $base_port to $base_port + 49, which are below the ephemeral range.
 base_port=$((12000 + RANDOM % 320 * 50))
 grpc_address() { echo "127.0.0.1:$((base_port + $1))"; }
