@@ -1,8 +1,8 @@
 //! One error type for applications that do not need to distinguish the client's operations.
 
 use crate::{
-    AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SecurityError,
-    TransactionError,
+    AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SchemaError,
+    SecurityError, TransactionError,
 };
 
 /// Any error of this crate. Each operation's error converts into it, so `?` works for all of them in one function.
@@ -33,6 +33,9 @@ pub enum Error {
     /// A transaction did not commit, or its outcome is unknown.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
+    /// A request to the schema registry failed.
+    #[error(transparent)]
+    Schema(#[from] SchemaError),
 }
 
 impl Error {
@@ -47,6 +50,7 @@ impl Error {
             Self::Admin(error) => error.retryable(),
             Self::Security(error) => error.retryable(),
             Self::Transaction(error) => error.retryable(),
+            Self::Schema(error) => error.retryable(),
             Self::Payload(_) => false,
         }
     }

@@ -257,6 +257,12 @@ impl Client {
         Admin::new(Arc::clone(&self.handle))
     }
 
+    /// Returns a handle for the schema registry.
+    #[must_use]
+    pub fn schemas(&self) -> crate::SchemaRegistry {
+        crate::SchemaRegistry::new(self.admin())
+    }
+
     /// Stops all tasks and connections of this client and waits for them to end.
     ///
     /// Close producers first: their pending records otherwise fail with

@@ -1,6 +1,6 @@
 //! The Rust client for Cairn. One [`Client`] provides a [`Producer`] that is idempotent by default, a [`Consumer`] that
 //! is a stream, a [`GroupConsumer`] that shares partitions with the other members of its group, and [`Admin`].
-//! A [`TransactionalProducer`] writes records and a group's offsets atomically.
+//! A [`TransactionalProducer`] writes records and a group's offsets atomically, and [`SchemaRegistry`] manages schemas.
 //!
 //! ```no_run
 //! use cairn_client::{Client, NewTopic, Record, StartAt};
@@ -79,6 +79,10 @@ pub use admin::{
 };
 pub use admin::{
     BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,
+};
+pub use admin::{
+    RegisterOptions, Registration, ResolvedSchema, Schema, SchemaError, SchemaReference, SchemaRegistry,
+    SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,
 };
 pub use any_error::Error;
 pub use cairn_access::{

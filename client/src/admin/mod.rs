@@ -13,6 +13,7 @@ mod leaders;
 mod offsets;
 mod reassignments;
 mod routes;
+mod schemas;
 mod security;
 mod telemetry;
 mod tiering;
@@ -32,6 +33,10 @@ pub use lag::GroupLag;
 pub use reassignments::{
     DrainProgress, LossyElection, OngoingReassignment, PartitionOutcome, Placement, PlacementLimits,
     Reassignment,
+};
+pub use schemas::{
+    RegisterOptions, Registration, ResolvedSchema, Schema, SchemaError, SchemaReference, SchemaRegistry,
+    SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,
 };
 pub use security::{AccessChange, AccessOutcome, AclList, Quota, User};
 pub use telemetry::{ClusterEvent, EventBatch, EventReader, LogLevel, LogLevels};

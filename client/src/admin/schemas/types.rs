@@ -1,0 +1,258 @@
+//! The arguments, results and errors of the schema registry's calls. Formats, levels and modes have the registry API's names.
+
+use crate::AdminError;
+use cairn_proto::{
+    schemas::{LATEST, code},
+    v1,
+};
+
+/// A request to the schema registry failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SchemaError {
+    /// The registry rejected the request and changed nothing.
+    #[error("{message}")]
+    Rejected {
+        /// The registry API's `error_code`, such as 40901 for an incompatible schema.
+        code: u32,
+        /// The registry's error message.
+        message: String,
+    },
+    /// The request did not reach the registry, or its outcome is unknown.
+    #[error(transparent)]
+    Request(#[from] AdminError),
+}
+
+impl SchemaError {
+    /// The registry's error code, if it rejected the request.
+    #[must_use]
+    pub fn code(&self) -> Option<u32> {
+        match self {
+            Self::Rejected { code, .. } => Some(*code),
+            Self::Request(_) => None,
+        }
+    }
+
+    /// Whether the subject, version or id does not exist.
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(code::SUBJECT_NOT_FOUND | code::VERSION_NOT_FOUND | code::SCHEMA_NOT_FOUND)
+        )
+    }
+
+    /// Whether the call had no effect and may succeed later.
+    #[must_use]
+    pub fn retryable(&self) -> bool {
+        matches!(self, Self::Request(error) if error.retryable())
+    }
+}
+
+/// A schema's text and references.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Schema {
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    pub format: String,
+    /// The contents of the schema's file.
+    pub text: String,
+    /// The schemas that the text refers to.
+    pub references: Vec<SchemaReference>,
+}
+
+impl Schema {
+    /// Creates a schema without references. The format is `AVRO`, `PROTOBUF` or `JSON`.
+    pub fn new(format: impl Into<String>, text: impl Into<String>) -> Self {
+        Self { format: format.into(), text: text.into(), references: Vec::new() }
+    }
+
+    /// Adds a [reference](SchemaReference).
+    #[must_use]
+    pub fn reference(
+        mut self,
+        name: impl Into<String>,
+        subject: impl Into<String>,
+        version: Option<i32>,
+    ) -> Self {
+        self.references.push(SchemaReference { name: name.into(), subject: subject.into(), version });
+        self
+    }
+
+    pub(super) fn to_wire(&self) -> v1::Schema {
+        let Self { format, text, references } = self.clone();
+        let references = references.into_iter().map(|SchemaReference { name, subject, version }| {
+            v1::SchemaReference { name, subject, version: version.unwrap_or(LATEST) }
+        });
+        v1::Schema { format, text, references: references.collect() }
+    }
+}
+
+/// A registered schema that another one uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaReference {
+    /// The type name, import path or `$ref` in the referring schema.
+    pub name: String,
+    /// The referenced subject.
+    pub subject: String,
+    /// The referenced version. In a request, `None` selects the latest.
+    pub version: Option<i32>,
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaVersion {
+    /// The subject's name.
+    pub subject: String,
+    /// The version's number within the subject.
+    pub version: i32,
+    /// The id that records carry.
+    pub id: i32,
+    /// Whether the version is soft-deleted.
+    pub deleted: bool,
+    /// The schema, as the registry stores it.
+    pub schema: Schema,
+}
+
+/// A schema with everything that a parser needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResolvedSchema {
+    /// The requested schema.
+    pub schema: Schema,
+    /// Each version that it references, directly or not.
+    pub dependencies: Vec<SchemaVersion>,
+}
+
+/// The options of [`SchemaRegistry::register_with`](crate::SchemaRegistry::register_with).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RegisterOptions {
+    /// Sorts the parts of the schema whose order has no meaning.
+    pub normalize: bool,
+    /// In the mode `IMPORT`: the id to keep.
+    pub id: Option<i32>,
+    /// In the mode `IMPORT`: the version number to keep.
+    pub version: Option<i32>,
+}
+
+/// The result of a registration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Registration {
+    /// The id that records carry.
+    pub id: i32,
+    /// The version's number within the subject.
+    pub version: i32,
+    /// False if the subject already had the schema.
+    pub created: bool,
+}
+
+/// A subject in a list. Soft-deleted versions count only if it has no others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubjectSummary {
+    /// The subject's name.
+    pub subject: String,
+    /// The number of versions.
+    pub versions: u32,
+    /// The latest version's number.
+    pub latest_version: i32,
+    /// The latest version's id.
+    pub latest_id: i32,
+    /// The latest version's format.
+    pub format: String,
+    /// The compatibility level in force.
+    pub compatibility: String,
+    /// Whether every version is soft-deleted.
+    pub deleted: bool,
+}
+
+/// The settings in force for a subject or for the whole registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaSettings {
+    /// The compatibility level, such as `BACKWARD`.
+    pub compatibility: String,
+    /// Whether the registry normalizes every schema.
+    pub normalize: bool,
+    /// `READWRITE`, `READONLY` or `IMPORT`.
+    pub mode: String,
+    /// The names of the fields above whose values come from the global settings or the defaults.
+    pub inherited: Vec<&'static str>,
+    /// Whether the registry is read-only because it has not adopted `_schemas`.
+    pub external: bool,
+}
+
+/// A change to [`SchemaSettings`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SchemaSetting {
+    /// Sets the compatibility level.
+    Compatibility(String),
+    /// Turns normalization on or off.
+    Normalize(bool),
+    /// Sets the mode.
+    Mode {
+        /// `READWRITE`, `READONLY` or `IMPORT`.
+        mode: String,
+        /// Enters `IMPORT` even if schemas exist.
+        force: bool,
+    },
+    /// Inherits the compatibility level and normalization again.
+    ResetConfig,
+    /// Inherits the mode again.
+    ResetMode,
+}
+
+impl SchemaSetting {
+    pub(super) fn into_request(self, subject: Option<&str>) -> v1::AlterSchemaSettingsRequest {
+        let mut request =
+            v1::AlterSchemaSettingsRequest { subject: subject.map(str::to_owned), ..Default::default() };
+        let set = request.set.insert(v1::SchemaSettings::default());
+        match self {
+            Self::Compatibility(level) => set.compatibility = Some(level),
+            Self::Normalize(normalize) => set.normalize = Some(normalize),
+            Self::Mode { mode, force } => (set.mode, request.force) = (Some(mode), force),
+            Self::ResetConfig => request.reset_config = true,
+            Self::ResetMode => request.reset_mode = true,
+        }
+        request
+    }
+}
+
+pub(super) fn schema(schema: Option<v1::Schema>) -> Schema {
+    let v1::Schema { format, text, references } = schema.unwrap_or_default();
+    references.into_iter().fold(Schema::new(format, text), |schema, reference| {
+        schema.reference(reference.name, reference.subject, Some(reference.version))
+    })
+}
+
+pub(super) fn version(wire: v1::SchemaVersion) -> SchemaVersion {
+    let v1::SchemaVersion { subject, version, id, deleted, .. } = wire;
+    SchemaVersion { subject, version, id, deleted, schema: schema(wire.schema) }
+}
+
+pub(super) fn summary(wire: v1::SubjectSummary) -> SubjectSummary {
+    let v1::SubjectSummary { subject, versions, latest_version, latest_id, format, compatibility, deleted } =
+        wire;
+    SubjectSummary { subject, versions, latest_version, latest_id, format, compatibility, deleted }
+}
+
+pub(super) fn settings(reply: v1::SchemaSettingsResponse) -> SchemaSettings {
+    let (own, effective) = (reply.own.unwrap_or_default(), reply.effective.unwrap_or_default());
+    let inherited = [
+        own.compatibility.is_none().then_some("compatibility"),
+        own.normalize.is_none().then_some("normalize"),
+        own.mode.is_none().then_some("mode"),
+    ];
+    SchemaSettings {
+        compatibility: effective.compatibility.unwrap_or_default(),
+        normalize: effective.normalize.unwrap_or_default(),
+        mode: effective.mode.unwrap_or_default(),
+        inherited: inherited.into_iter().flatten().collect(),
+        external: reply.external,
+    }
+}
