@@ -21,6 +21,7 @@ pub(crate) mod producer_args;
 pub(crate) mod progress;
 pub(crate) mod prompt;
 pub(crate) mod reassignment;
+pub(crate) mod schemas;
 pub(crate) mod session;
 pub(crate) mod table;
 pub(crate) mod tls_port;

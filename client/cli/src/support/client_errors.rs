@@ -1,7 +1,9 @@
 //! Maps client library errors to an exit code, a message and advice on what to run next.
 
 use crate::support::{exit::Exit, failure::Failure};
-use cairn_client::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SecurityError};
+use cairn_client::{
+    AdminError, ConnectError, ConsumeError, GroupError, ProduceError, SchemaError, SecurityError,
+};
 use cairn_values::text::{operand, operand_with};
 
 /// A running broker names one of these keys when it rejects a connection. A restart would not help it.
@@ -77,6 +79,18 @@ impl From<AdminError> for Failure {
             AdminError::OutcomeUnknown { .. } => Failure::new(Exit::OutcomeUnknown, error.to_string()),
             _ => Failure::failed(error.to_string()),
         }
+    }
+}
+
+impl From<SchemaError> for Failure {
+    fn from(error: SchemaError) -> Self {
+        let failure = match error {
+            SchemaError::Request(error) => return error.into(),
+            _ if error.is_not_found() => Failure::new(Exit::NotFound, error.to_string())
+                .advise("list subjects or versions with: cairn schema list [SUBJECT]"),
+            _ => Failure::failed(error.to_string()),
+        };
+        failure.detail("error_code", error.code())
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) enum Exit {
     Usage,
     /// No broker responded.
     Unreachable,
-    /// The topic, partition, group or transactional id does not exist.
+    /// The topic, partition, group, schema or transactional id does not exist.
     NotFound,
     /// Records may or may not have been written.
     OutcomeUnknown,
@@ -36,7 +36,12 @@ const TABLE: &[Row] = &[
     ),
     (Exit::Usage, 2, "usage", "invalid command line; nothing was attempted"),
     (Exit::Unreachable, 3, "broker-unreachable", "no broker responded at the given addresses"),
-    (Exit::NotFound, 4, "not-found", "the topic, partition, group or transactional id does not exist"),
+    (
+        Exit::NotFound,
+        4,
+        "not-found",
+        "the topic, partition, group, schema or transactional id does not exist",
+    ),
     (Exit::OutcomeUnknown, 5, "outcome-unknown", "some records may or may not have been written"),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
     (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),

@@ -1,0 +1,96 @@
+//! Reads a schema file, and infers its format.
+
+use crate::support::{credentials, failure::Failure};
+use cairn_client::Schema;
+use cairn_schema::{Format, limits::MAX_SCHEMA_BYTES};
+use serde_json::Value;
+use std::path::Path;
+
+/// Reads a file, or standard input for `-`. `option` names the flag or key that sets the format.
+pub(crate) fn read(path: &Path, format: Option<Format>, option: &str) -> Result<Schema, Failure> {
+    let invalid = |problem: String| Failure::usage(format!("invalid schema {}: {problem}", path.display()));
+    let text = text(credentials::read(path)?).map_err(invalid)?;
+    let format = format.map_or_else(|| infer_format(path, &text, option), Ok).map_err(invalid)?;
+    Ok(Schema::new(format.as_str(), text))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, as Windows PowerShell writes it.
+fn text(bytes: Vec<u8>) -> Result<String, String> {
+    if bytes.len() > MAX_SCHEMA_BYTES {
+        return Err(format!("it is larger than {MAX_SCHEMA_BYTES} bytes; move some types into references"));
+    }
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = rest.as_chunks();
+        let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+        text.ok().filter(|_| odd.is_empty()).ok_or("it is not valid UTF-16; save it as UTF-8")
+    };
+    let text = match bytes.as_slice() {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes).map_err(|error| {
+            let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
+            format!(
+                "line {} is not UTF-8; save the file as UTF-8",
+                valid.filter(|byte| **byte == b'\n').count() + 1
+            )
+        })?,
+    };
+    match text.trim_start_matches('\u{feff}') {
+        text if text.contains('\0') => Err("it is not UTF-8 text; save it as UTF-8".into()),
+        text if text.trim().is_empty() => Err("it is empty".into()),
+        text => Ok(text.into()),
+    }
+}
+
+/// Avro schemas are also saved as `.json`, and `{"type": "string"}` is valid in two formats, so only distinctive content counts.
+fn infer_format(path: &Path, text: &str, option: &str) -> Result<Format, String> {
+    let unknown = format!("set {option} to avro, protobuf or json");
+    let is_protobuf =
+        |line: &str| ["syntax", "message "].iter().any(|word| line.trim_start().starts_with(word));
+    match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+        Some("avsc") => return Ok(Format::Avro),
+        Some("proto") => return Ok(Format::Protobuf),
+        Some("avdl") => return Err("Avro IDL is not supported; convert it to an .avsc file".into()),
+        _ if text.lines().any(is_protobuf) => return Ok(Format::Protobuf),
+        _ => {}
+    }
+    let document: Value = serde_json::from_str(text)
+        .map_err(|error| format!("it is not JSON ({error}); correct it, or {unknown}"))?;
+    let has_keyword = ["$schema", "$id", "$ref", "properties"].iter().any(|key| document.get(key).is_some());
+    match document.get("type").and_then(Value::as_str) {
+        Some("record" | "enum" | "fixed") => Ok(Format::Avro),
+        kind if kind == Some("object") || has_keyword => Ok(Format::Json),
+        _ if document.is_array() || document.is_string() => Ok(Format::Avro),
+        _ if document.get("schema").is_some() => {
+            Err("it looks like a message of the registry API; save only the value of its field `schema`"
+                .into())
+        }
+        _ => Err(format!("its format is ambiguous; {unknown}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_mark_selects_the_encoding() {
+        for bytes in [&b"\xef\xbb\xbf\xc3\xa9"[..], b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
+            assert_eq!(text(bytes.into()).unwrap(), "é");
+        }
+        assert!(text(b"{\n\xe9}".into()).unwrap_err().starts_with("line 2 is not UTF-8"));
+        assert!(text(b"\xff\xfea\0b".into()).unwrap_err().contains("UTF-16"));
+        assert!(text(vec![b'a'; MAX_SCHEMA_BYTES + 1]).unwrap_err().contains("larger than"));
+    }
+
+    #[test]
+    fn format_is_inferred_unless_ambiguous() {
+        let infer = |name, text| infer_format(Path::new(name), text, "--type");
+        assert_eq!(infer("A.AVSC", r#"{"type": "string"}"#), Ok(Format::Avro));
+        assert_eq!(infer("a.json", r#"{"type": "record"}"#), Ok(Format::Avro));
+        assert_eq!(infer("a.json", r#"{"type": "object"}"#), Ok(Format::Json));
+        assert_eq!(infer("-", "// a\nmessage A {}"), Ok(Format::Protobuf));
+        assert!(infer("a.json", r#"{"type": "string"}"#).unwrap_err().contains("ambiguous"));
+        assert!(infer("a.json", "{\n,}").unwrap_err().contains("line 2"));
+    }
+}
