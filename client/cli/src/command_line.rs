@@ -15,6 +15,7 @@ use crate::{
         produce::ProduceArgs,
         profile::{self, ProfileCommand},
         quota::{self, QuotaCommand},
+        schema::{self, SchemaCommand},
         security::SecurityCommand,
         tier::TierCommand,
         topic::TopicCommand,
@@ -75,6 +76,9 @@ pub(crate) enum Command {
     /// List, describe and abort transactions, and show which ones hold back consumers
     #[command(subcommand, arg_required_else_help = true, alias = "transactions", after_help = transaction::EXAMPLES)]
     Transaction(TransactionCommand),
+    /// Register, check, list, show and delete Avro, Protobuf and JSON schemas
+    #[command(subcommand, arg_required_else_help = true, alias = "schemas", after_help = schema::EXAMPLES)]
+    Schema(SchemaCommand),
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
@@ -93,7 +97,7 @@ pub(crate) enum Command {
     /// Limit the bytes, request time and connections of clients
     #[command(subcommand, arg_required_else_help = true, alias = "quotas", after_help = quota::EXAMPLES)]
     Quota(QuotaCommand),
-    /// Make topics, users, ACLs and quotas match a file, and show the difference
+    /// Make topics, schemas, users, ACLs and quotas match a file, and show the difference
     #[command(after_help = apply::EXAMPLES)]
     Apply(ApplyArgs),
     /// Print the topics, users, ACLs and quotas as a file for `cairn apply`

@@ -14,6 +14,7 @@ pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
+pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod tier;
 pub(crate) mod topic;

@@ -14,8 +14,8 @@ use command_line::{Command, CommandLine};
 use commands::{
     acl, apply, bench, canary, chaos,
     cluster::{self, ClusterCommand},
-    consume, doctor, group, mirror, produce, profile, quota, security, tier, topic, transaction, user,
-    verify,
+    consume, doctor, group, mirror, produce, profile, quota, schema, security, tier, topic, transaction,
+    user, verify,
 };
 use std::process::ExitCode;
 use support::{
@@ -155,7 +155,7 @@ async fn run_async(line: &CommandLine) -> Result<(), Failure> {
 async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
     match command {
         Command::Topic(command) => session.unless_interrupted(Box::pin(topic::run(command, session))).await,
-        Command::Produce(args) => produce::run(args, session).await,
+        Command::Produce(args) => Box::pin(produce::run(args, session)).await,
         Command::Consume(args) => Box::pin(consume::run(args, session)).await,
         Command::Group(command) => session.unless_interrupted(Box::pin(group::run(command, session))).await,
         Command::Transaction(command) => {
@@ -164,6 +164,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::Cluster(command) => {
             session.unless_interrupted(Box::pin(cluster::run(command, session))).await
         }
+        Command::Schema(command) => session.unless_interrupted(Box::pin(schema::run(command, session))).await,
         Command::Tier(command) => session.unless_interrupted(Box::pin(tier::run(command, session))).await,
         Command::User(command) => session.unless_interrupted(Box::pin(user::run(command, session))).await,
         Command::Acl(command) => session.unless_interrupted(Box::pin(acl::run(command, session))).await,
