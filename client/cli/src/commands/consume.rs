@@ -3,6 +3,7 @@
 
 mod args;
 mod buffer;
+mod decode;
 mod group_end;
 mod grouped;
 mod limit;
@@ -48,7 +49,7 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
             }
         }
     }
-    let renderer = args.renderer(session.output);
+    let renderer = args.renderer(session);
     let mut printer = Printer { consumer, limit, renderer, buffer: Vec::with_capacity(2 * BUFFER_BYTES) };
     let printed = tokio::select! {
         printed = printer.print() => printed,
@@ -176,7 +177,7 @@ impl Printer {
                     self.consumer.next_batch().await
                 }
             };
-            self.print_run(run.ok_or(ConsumeError::Closed)??)?;
+            self.print_run(run.ok_or(ConsumeError::Closed)??).await?;
             if self.buffer.len() >= BUFFER_BYTES {
                 flush(&mut self.buffer)?;
                 // Yield so that Ctrl-C is handled even if records are always ready.
@@ -186,7 +187,7 @@ impl Printer {
         Ok(())
     }
 
-    fn print_run(&mut self, run: RecordRun) -> Result<(), Failure> {
+    async fn print_run(&mut self, run: RecordRun) -> Result<(), Failure> {
         let (partition, next_offset) = ((Arc::clone(run.topic()), run.partition_number()), run.next_offset());
         let end = self.limit.end_of(&partition);
         for record in run {
@@ -194,7 +195,7 @@ impl Printer {
             if record.offset >= end || !self.limit.take_record() {
                 break;
             }
-            self.renderer.render(&record, &mut self.buffer)?;
+            self.renderer.render(&record, &mut self.buffer).await?;
             if self.buffer.len() >= BUFFER_BYTES {
                 flush(&mut self.buffer)?;
             }

@@ -2,6 +2,7 @@
 //! it reports how many lines were acknowledged, failed or have an unknown outcome, and the first lines affected.
 
 mod args;
+mod encode;
 mod input;
 mod json;
 mod offsets;
@@ -49,11 +50,15 @@ const JSON_EXPANSION_MAX: usize = 12;
 /// Sends the input's lines and reports the outcome.
 pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Failure> {
     let started = Stopwatch::start();
+    let registry = session.client.schemas();
+    let encoders =
+        session.unless_interrupted(Box::pin(args.schemas.encoders(&args.topic, &registry))).await?;
     let topic = session.unless_interrupted(Box::pin(describe_or_create(args, session))).await?;
+    let expands = args.input == InputFormat::Json || encoders.value.is_some();
+    let bytes_max = record_bytes_max(&topic).saturating_mul(if expands { JSON_EXPANSION_MAX } else { 1 });
     let framing = match args.input {
-        InputFormat::Lines => Framing::Lines(record_bytes_max(&topic)),
-        InputFormat::Json => Framing::Lines(record_bytes_max(&topic).saturating_mul(JSON_EXPANSION_MAX)),
-        InputFormat::Whole => Framing::Whole(record_bytes_max(&topic)),
+        InputFormat::Lines | InputFormat::Json => Framing::Lines(bytes_max),
+        InputFormat::Whole => Framing::Whole(bytes_max),
     };
     let input = Input::open(args.file.as_deref(), framing)?;
     let mut batching = args.batching;
@@ -67,7 +72,7 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
     tally.offsets = args.print_offsets.then(|| OffsetPrinter::new(session.output));
     let mut run = Run {
         producer,
-        parser: args.parser(),
+        parser: args.parser().encoders(encoders),
         text: (!args.raw).then(TextFilter::default),
         output: session.output,
         in_flight: InFlight::new(),

@@ -1,11 +1,16 @@
 //! The options of `cairn consume`.
 
-use super::render::{EncodingOption, Renderer};
+use super::{
+    decode::{DecodeOption, Decoder},
+    render::{EncodingOption, Renderer},
+};
 use crate::support::{
     failure::Failure,
     format::{self, Template},
     output::Output,
-    position, values,
+    position,
+    session::Session,
+    values,
 };
 use cairn_client::Isolation;
 use cairn_values::Position;
@@ -87,6 +92,9 @@ pub(crate) struct ConsumeArgs {
     /// With --output json: encoding of keys, values and headers [default: base64]
     #[arg(long, value_enum, ignore_case = true)]
     encoding: Option<EncodingOption>,
+    /// Print Avro, Protobuf and JSON Schema records as JSON, using the schema registry
+    #[arg(long, value_enum, ignore_case = true, value_name = "WHAT")]
+    decode: Option<DecodeOption>,
 }
 
 impl ConsumeArgs {
@@ -119,8 +127,9 @@ impl ConsumeArgs {
     }
 
     /// Builds the renderer that these options describe.
-    pub(super) fn renderer(&self, output: Output) -> Renderer {
-        Renderer::new(output, self.format.clone(), self.encoding, std::io::stdout().is_terminal())
+    pub(super) fn renderer(&self, session: &Session) -> Renderer {
+        Renderer::new(session.output, self.format.clone(), self.encoding, std::io::stdout().is_terminal())
+            .decoder(self.decode.map(|option| Decoder::new(session.client.schemas(), option)))
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn run(
     let consumer = session.unless_interrupted(Box::pin(async { Ok(consumer.build().await?) })).await?;
     let mut printer = Printer {
         consumer,
-        renderer: args.renderer(session.output),
+        renderer: args.renderer(session),
         left: args.count,
         end,
         buffer: Vec::with_capacity(2 * BUFFER_BYTES),
@@ -121,7 +121,7 @@ impl Printer<'_> {
                 }
             };
             match event.ok_or(ConsumeError::Closed)?? {
-                GroupEvent::Record(record) => self.print_record(&record)?,
+                GroupEvent::Record(record) => self.print_record(&record).await?,
                 GroupEvent::Revoked(_) => {
                     self.flush()?;
                     self.commit().await?;
@@ -179,12 +179,12 @@ impl Printer<'_> {
         }
     }
 
-    fn print_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
+    async fn print_record(&mut self, record: &ConsumedRecord) -> Result<(), Failure> {
         let partition = (Arc::clone(&record.topic), record.partition);
         if self.end.as_ref().is_some_and(|end| record.offset >= end.offset(&partition)) {
             return Ok(self.consumer.pause(&record.topic, record.partition)?);
         }
-        self.renderer.render(record, &mut self.buffer)?;
+        self.renderer.render(record, &mut self.buffer).await?;
         self.printed.insert(partition, record.offset.saturating_add(1));
         if let Some(left) = &mut self.left {
             *left = left.saturating_sub(1);

@@ -1,5 +1,6 @@
 //! Renders a consumed record with a template, or as one line of JSON.
 
+use super::decode::{Decoded, DecodedRecord, Decoder};
 use crate::support::{
     encoding::Encoding,
     failure::Failure,
@@ -26,6 +27,8 @@ pub(super) enum EncodingOption {
 #[derive(Debug)]
 pub(super) struct Renderer {
     layout: Layout,
+    output: Output,
+    decoder: Option<Decoder>,
     /// Whether control characters in records are replaced. A pipe or a file gets the exact bytes.
     is_terminal: bool,
 }
@@ -51,11 +54,53 @@ impl Renderer {
         } else {
             Layout::Template(template.unwrap_or_else(Template::value_line))
         };
-        Self { layout, is_terminal }
+        Self { layout, output, decoder: None, is_terminal }
     }
 
-    /// Appends the record.
-    pub(super) fn render(&self, record: &ConsumedRecord, into: &mut Vec<u8>) -> Result<(), Failure> {
+    /// Decodes keys and values by their schemas.
+    pub(super) fn decoder(mut self, decoder: Option<Decoder>) -> Self {
+        self.decoder = decoder;
+        self
+    }
+
+    /// Appends the record. Appends nothing if it is cancelled, or if a schema lookup fails.
+    pub(super) async fn render(
+        &mut self,
+        record: &ConsumedRecord,
+        into: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        let decoded = match &mut self.decoder {
+            Some(decoder) => decoder.decode(record).await?,
+            None => DecodedRecord::default(),
+        };
+        self.append(record, decoded, into)
+    }
+
+    /// Returns the JSON of a decoded key or value. Prints a warning if decoding failed.
+    fn json_of<'a>(
+        &self,
+        record: &ConsumedRecord,
+        part: &str,
+        decoded: Option<&'a Decoded>,
+    ) -> Option<&'a [u8]> {
+        match decoded? {
+            Decoded::Json { json, .. } => Some(json.get().as_bytes()),
+            Decoded::Failed { error, .. } => {
+                let ConsumedRecord { topic, partition, offset, .. } = record;
+                self.output.print_note(&format!(
+                    "warning: cannot decode the {part} at offset {offset} of {topic}/{partition}: {error}"
+                ));
+                None
+            }
+        }
+    }
+
+    fn append(
+        &self,
+        record: &ConsumedRecord,
+        decoded: DecodedRecord,
+        into: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
         match &self.layout {
             Layout::Template(template) => {
                 let headers = record.headers.iter().map(|header| (header.key, header.value));
@@ -64,8 +109,8 @@ impl Renderer {
                     partition: record.partition,
                     offset: record.offset,
                     timestamp_ms: record.timestamp_ms,
-                    key: record.key.as_deref(),
-                    value: record.value.as_deref(),
+                    key: self.json_of(record, "key", decoded.key.as_ref()).or(record.key.as_deref()),
+                    value: self.json_of(record, "value", decoded.value.as_ref()).or(record.value.as_deref()),
                     headers,
                 };
                 match self.is_terminal {
@@ -75,11 +120,11 @@ impl Renderer {
                 Ok(())
             }
             Layout::Json(encoding) if self.is_terminal => {
-                into.extend(json_line(&JsonRecord::new(record, *encoding))?);
+                into.extend(json_line(&JsonRecord::new(record, decoded, *encoding))?);
                 Ok(())
             }
             Layout::Json(encoding) => {
-                serde_json::to_writer(&mut *into, &JsonRecord::new(record, *encoding))
+                serde_json::to_writer(&mut *into, &JsonRecord::new(record, decoded, *encoding))
                     .map_err(|error| Failure::failed(format!("cannot write the record as JSON: {error}")))?;
                 into.push(b'\n');
                 Ok(())
@@ -101,10 +146,12 @@ struct JsonRecord<'a> {
     key: Option<Encoded>,
     value: Option<Encoded>,
     headers: Vec<JsonHeader>,
+    #[serde(flatten)]
+    decoded: DecodedRecord,
 }
 
 impl<'a> JsonRecord<'a> {
-    fn new(record: &'a ConsumedRecord, option: Option<EncodingOption>) -> Self {
+    fn new(record: &'a ConsumedRecord, decoded: DecodedRecord, option: Option<EncodingOption>) -> Self {
         let encoding = option.map(|option| match option {
             EncodingOption::Text => Encoding::Text,
             EncodingOption::Auto if is_text(record) => Encoding::Text,
@@ -123,6 +170,7 @@ impl<'a> JsonRecord<'a> {
             headers: headers
                 .map(|header| JsonHeader { key: encode(header.key), value: header.value.map(encode) })
                 .collect(),
+            decoded,
         }
     }
 }
@@ -174,7 +222,7 @@ mod tests {
     fn json_is_a_line_with_base64_and_nulls() {
         let mut line = Vec::new();
         Renderer::new(Output::new(OutputFormat::Json), None, None, false)
-            .render(&record(), &mut line)
+            .append(&record(), DecodedRecord::default(), &mut line)
             .unwrap();
         let expected = r#"{"topic":"t","partition":1,"offset":42,"timestamp":null,"key":null,"value":"/wAK","headers":[]}"#;
         assert_eq!(String::from_utf8(line).unwrap(), format!("{expected}\n"));
@@ -184,7 +232,7 @@ mod tests {
     fn default_output_is_the_raw_value_and_a_newline() {
         let mut line = Vec::new();
         let renderer = Renderer::new(Output::new(OutputFormat::Table), None, None, false);
-        renderer.render(&record(), &mut line).unwrap();
+        renderer.append(&record(), DecodedRecord::default(), &mut line).unwrap();
         assert_eq!(line, b"\xff\0\n\n");
     }
 }

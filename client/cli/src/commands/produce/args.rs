@@ -1,6 +1,6 @@
 //! The options of `cairn produce`.
 
-use super::{json::JsonInput, record::LineParser};
+use super::{encode::SchemaArgs, json::JsonInput, record::LineParser};
 use crate::support::{
     encoding::Encoding,
     escape,
@@ -66,6 +66,8 @@ pub(crate) struct ProduceArgs {
     #[arg(long)]
     pub(super) create: bool,
     #[command(flatten)]
+    pub(super) schemas: SchemaArgs,
+    #[command(flatten)]
     pub(super) sending: SendingArgs,
     #[command(flatten)]
     pub(super) batching: BatchingArgs,
@@ -83,6 +85,12 @@ impl ProduceArgs {
             "--encoding and --keep-partitions need --input json"
         } else if self.input == InputFormat::Whole && self.key_delimiter.is_some() {
             "--input whole does not split the input: use --key instead of --key-delimiter"
+        } else if !is_json
+            && self.schemas.key_schema.is_some()
+            && self.key.is_none()
+            && self.key_delimiter.is_none()
+        {
+            "--key-schema needs keys: add --key, --key-delimiter or --input json"
         } else if self.print_offsets && self.sending.acks == AcksOption::None {
             "--print-offsets needs acknowledgements: use --acks all or --acks leader"
         } else {

@@ -1,26 +1,44 @@
 //! Converts a line of JSON, as `consume --output json` writes it, to a record. Does no I/O.
 
+use super::encode::{Encoder, Encoders};
 use crate::support::encoding::Encoding;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use cairn_client::Record;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::{Deserialize, Deserializer, de::IgnoredAny};
+use serde_json::value::RawValue;
 
 /// Unknown fields are rejected and `value` is required, so that an arbitrary JSON document does not become a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct JsonRecord {
+struct JsonRecord<'a> {
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
     partition: Option<u32>,
     offset: Option<i64>,
     timestamp: Option<i64>,
     encoding: Option<Encoding>,
-    key: Option<String>,
-    #[serde(deserialize_with = "Option::deserialize")]
-    value: Option<String>,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    #[serde(borrow, deserialize_with = "Option::deserialize")]
+    value: Option<&'a RawValue>,
+    decoded_key: Option<Decoded>,
+    decoded_value: Option<Decoded>,
     #[serde(default)]
     headers: Vec<JsonHeader>,
+}
+
+/// What `consume --decode` adds for a key or value.
+#[derive(Deserialize)]
+struct Decoded {
+    /// `None` if decoding failed. A decoded `null` is a value like any other.
+    #[serde(default, deserialize_with = "present")]
+    json: Option<Box<RawValue>>,
+    message: Option<String>,
+}
+
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(deserializer).map(Some)
 }
 
 #[derive(Deserialize)]
@@ -41,33 +59,26 @@ pub(super) struct JsonInput {
 
 impl JsonInput {
     /// Sets the fields of `record` from the line.
-    pub(super) fn fill(self, mut record: Record, line: &[u8]) -> Result<Record, String> {
-        let json: JsonRecord = serde_json::from_slice(line).map_err(|error| {
+    pub(super) fn fill(self, mut record: Record, line: &[u8], encoders: &Encoders) -> Result<Record, String> {
+        let json: JsonRecord<'_> = serde_json::from_slice(line).map_err(|error| {
             let reason = error.to_string().replace(" at line 1 column ", " at column ");
             format!(r#"{reason}; expected an object such as {{"key":"k","value":"v"}}"#)
         })?;
         // Many words are valid base64, so the content cannot decide. A line with an offset comes from `consume`, whose
         // default is base64.
         let encoding = json.encoding.or(self.encoding).or(json.offset.map(|_| Encoding::Base64));
-        let encoding = encoding
-            .ok_or("its strings could be text or base64; add --encoding text or --encoding base64")?;
-        let decode = |field: &str, text: String| match encoding {
-            Encoding::Text => Ok(Bytes::from(text)),
-            Encoding::Base64 => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
-                format!("the {field} is not base64 ({error}); for plain text use --encoding text")
-            }),
-        };
         if let Some(key) = json.key {
-            record = record.key(decode("key", key)?);
+            record = record.key(payload("key", key, json.decoded_key, encoding, encoders.key.as_ref())?);
         }
         if let Some(value) = json.value {
-            record = record.value(decode("value", value)?);
+            record =
+                record.value(payload("value", value, json.decoded_value, encoding, encoders.value.as_ref())?);
         }
         for header in json.headers {
-            let key = String::from_utf8(decode("header key", header.key)?.into())
+            let key = String::from_utf8(decode("header key", header.key, encoding)?.into())
                 .map_err(|error| format!("a header key is not UTF-8: {error}"))?;
             record = match header.value {
-                Some(value) => record.header(key, decode("header value", value)?),
+                Some(value) => record.header(key, decode("header value", value, encoding)?),
                 None => record.null_header(key),
             };
         }
@@ -78,5 +89,36 @@ impl JsonInput {
             record = record.partition(json.partition.ok_or("--keep-partitions needs the field `partition`")?);
         }
         Ok(record)
+    }
+}
+
+/// Returns the bytes of a key or value. An encoder takes the decoded JSON if the line has it, or else the field itself.
+fn payload(
+    field: &str,
+    raw: &RawValue,
+    decoded: Option<Decoded>,
+    encoding: Option<Encoding>,
+    encoder: Option<&Encoder>,
+) -> Result<Bytes, String> {
+    let bytes = || match serde_json::from_str(raw.get()) {
+        Ok(text) => decode(field, text, encoding),
+        Err(_) => Err(format!("the {field} must be a valid string or null, unless a schema encodes it")),
+    };
+    match (encoder, decoded) {
+        (None, _) => bytes(),
+        (Some(encoder), Some(Decoded { json: Some(json), message })) => {
+            encoder.encode(json.get().as_bytes(), message.as_deref())
+        }
+        (Some(encoder), _) if raw.get().starts_with('"') => encoder.encode(&bytes()?, None),
+        (Some(encoder), _) => encoder.encode(raw.get().as_bytes(), None),
+    }
+}
+
+fn decode(field: &str, text: String, encoding: Option<Encoding>) -> Result<Bytes, String> {
+    match encoding.ok_or("its strings could be text or base64; add --encoding text or --encoding base64")? {
+        Encoding::Text => Ok(Bytes::from(text)),
+        Encoding::Base64 => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
+            format!("the {field} is not base64 ({error}); for plain text use --encoding text")
+        }),
     }
 }

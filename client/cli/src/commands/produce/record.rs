@@ -1,6 +1,10 @@
-//! Converts a line to a record: splits off the key and recognizes the null value. Key and value are slices of the input.
+//! Converts a line to a record: splits off the key and recognizes the null value. Without a schema, key and value are
+//! slices of the input.
 
-use super::json::JsonInput;
+use super::{
+    encode::{Encoder, Encoders},
+    json::JsonInput,
+};
 use bytes::Bytes;
 use cairn_client::Record;
 use std::sync::Arc;
@@ -20,6 +24,9 @@ pub(super) enum LineError {
     /// With `--input json`, the line does not describe a record.
     #[error("cannot read the JSON record: {0}")]
     Json(String),
+    /// The key or value does not match its schema.
+    #[error("{0}")]
+    Schema(String),
 }
 
 /// Converts lines to records.
@@ -27,6 +34,7 @@ pub(super) enum LineError {
 pub(super) struct LineParser {
     topic: Arc<str>,
     json: Option<JsonInput>,
+    encoders: Encoders,
     key: Option<Bytes>,
     key_delimiter: Option<Bytes>,
     null_value: Option<Bytes>,
@@ -41,6 +49,7 @@ impl LineParser {
         Self {
             topic,
             json: None,
+            encoders: Encoders::default(),
             key: None,
             key_delimiter: None,
             null_value: None,
@@ -55,6 +64,12 @@ impl LineParser {
         self
     }
 
+    /// Encodes keys and values with schemas.
+    pub(super) fn encoders(mut self, encoders: Encoders) -> Self {
+        self.encoders = encoders;
+        self
+    }
+
     /// Gives this key to every record.
     pub(super) fn key(mut self, key: Option<&str>) -> Self {
         self.key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
@@ -63,7 +78,9 @@ impl LineParser {
 
     /// Returns whether lines have a structure, so that an empty line cannot be a record.
     pub(super) fn is_structured(&self) -> bool {
-        self.json.is_some() || self.key_delimiter.is_some()
+        self.json.is_some()
+            || self.key_delimiter.is_some()
+            || (self.encoders.value.is_some() && self.null_value != Some(Bytes::new()))
     }
 
     /// Uses the bytes before the first delimiter as the key.
@@ -95,14 +112,14 @@ impl LineParser {
     pub(super) fn record(&self, line: Bytes) -> Result<Record, LineError> {
         let mut record = Record::to(Arc::clone(&self.topic));
         if let Some(json) = self.json {
-            record = json.fill(record, &line).map_err(LineError::Json)?;
+            record = json.fill(record, &line, &self.encoders).map_err(LineError::Json)?;
         } else {
             let (key, value) = self.split(line)?;
             if let Some(key) = key {
-                record = record.key(key);
+                record = record.key(encode(self.encoders.key.as_ref(), key)?);
             }
             if self.null_value.as_ref() != Some(&value) {
-                record = record.value(value);
+                record = record.value(encode(self.encoders.value.as_ref(), value)?);
             }
         }
         for (key, value) in &self.headers {
@@ -123,6 +140,13 @@ impl LineParser {
                 Err(LineError::NoDelimiter { delimiter })
             }
         }
+    }
+}
+
+fn encode(encoder: Option<&Encoder>, bytes: Bytes) -> Result<Bytes, LineError> {
+    match encoder {
+        Some(encoder) => encoder.encode(&bytes, None).map_err(LineError::Schema),
+        None => Ok(bytes),
     }
 }
 
