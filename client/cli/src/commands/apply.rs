@@ -1,4 +1,4 @@
-//! `cairn apply` makes topics, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
+//! `cairn apply` makes topics, schemas, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
 
 mod current;
 mod difference;
@@ -6,6 +6,7 @@ mod document;
 mod export;
 mod parse;
 mod plan;
+mod schemas;
 mod state;
 mod unique_keys;
 
@@ -19,7 +20,7 @@ use plan::{Options, Plan, Step};
 use serde_json::json;
 use state::{PasswordSource, Section};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -42,7 +43,7 @@ pub(crate) struct ApplyArgs {
     /// Check and show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// In the sections that the file has, delete what it lacks; deleting a topic needs a confirmation
+    /// In the sections that the file has, delete what it lacks, except schemas; deleting a topic needs a confirmation
     #[arg(long)]
     prune: bool,
     /// Also set the passwords of users that exist
@@ -90,20 +91,21 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
 pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failure> {
     let plan = prepare(args, session).await?;
     validate(&plan, session).await?;
-    let differences: Vec<_> = plan.steps.iter().flat_map(|step| &step.differences).collect();
+    let differences = plan.differences();
     if !session.output.is_json() {
         print_text(&differences.iter().map(ToString::to_string).collect::<String>())?;
     }
     let is_confirmed = plan.data_loss.iter().all(|topic| args.allow_data_loss.contains(topic));
-    let notes = if args.dry_run {
+    let mut notes = if args.dry_run {
         let note = || format!("{}; {}", loss_warning(&plan), loss_advice(&plan));
         BTreeSet::from_iter((!is_confirmed).then(note))
     } else {
         if !is_confirmed {
             confirm_data_loss(&plan).await?;
         }
-        Box::pin(execute(&plan.steps, session)).await?
+        Box::pin(execute(&plan, session)).await?
     };
+    notes.extend(plan.schemas.notes.iter().cloned());
     let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept, "data_loss": plan.data_loss });
     session.output.print_with_notes(value, &notes, || {
         let changes = counted(differences.len() as u64, "change");
@@ -153,13 +155,15 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
     let admin = session.client.admin();
     current::check_view(&admin, args.prune && declared.topics.is_some()).await?;
     let current = current::read(&admin, &declared.sections(), is_declared).await?;
+    let directory = args.file.parent().unwrap_or(Path::new(""));
+    let schemas = schemas::plan(&declared.schemas, directory, &session.client.schemas()).await?;
     let options = Options {
         prune: args.prune,
         update_passwords: args.update_passwords,
         caller: session.global.credentials.username.as_deref(),
         password: &|source| read_password(source, &args.file),
     };
-    Ok(plan::plan(&declared, &current, &options))
+    Ok(Plan { schemas, ..plan::plan(&declared, &current, &options) })
 }
 
 fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, String> {
@@ -181,7 +185,8 @@ async fn validate(plan: &Plan, session: &Session) -> Result<(), Failure> {
     let rejected = rejected.iter().map(|(index, reason)| {
         format!("{}: {reason}", plan.steps.get(*index).map(subject).unwrap_or_default())
     });
-    let problems: Vec<String> = plan.problems.iter().cloned().chain(rejected).collect();
+    let problems: Vec<String> =
+        plan.problems.iter().chain(&plan.schemas.problems).cloned().chain(rejected).collect();
     if problems.is_empty() {
         return Ok(());
     }
@@ -198,21 +203,37 @@ fn subject(step: &Step) -> String {
 }
 
 /// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
-async fn execute(steps: &[Step], session: &Session) -> Result<BTreeSet<String>, Failure> {
-    let (admin, mut notes, mut made) = (session.client.admin(), BTreeSet::new(), 0);
+async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Failure> {
+    let ((before, after), mut made) = (plan.around_schemas(), 0);
+    let mut notes = execute_steps(before, &mut made, session).await?;
+    let (registry, mut registered) = (session.client.schemas(), BTreeMap::new());
+    for step in &plan.schemas.steps {
+        let result = step.execute(&registry, &mut registered).await;
+        result.map_err(|error| stopped(&format!("schema {}", step.difference.name), &error.into(), made))?;
+        made += 1;
+    }
+    notes.extend(execute_steps(after, &mut made, session).await?);
+    Ok(notes)
+}
+
+async fn execute_steps(
+    steps: &[Step],
+    made: &mut u64,
+    session: &Session,
+) -> Result<BTreeSet<String>, Failure> {
+    let (admin, mut notes) = (session.client.admin(), BTreeSet::new());
     for step in steps {
-        notes.extend(Box::pin(admin.make_change(&step.change)).await.map_err(|error| {
-            let cause = Failure::from(error);
-            Failure::new(cause.exit, format!("{}: {}", subject(step), cause.message))
-                .advise(format!(
-                    "stopped after {}; run the command again to make the rest",
-                    counted(made, "change")
-                ))
-                .detail("changes_made", made)
-        })?);
-        made += step.differences.len() as u64;
+        let result = Box::pin(admin.make_change(&step.change)).await;
+        notes.extend(result.map_err(|error| stopped(&subject(step), &error.into(), *made))?);
+        *made += step.differences.len() as u64;
     }
     Ok(notes)
+}
+
+fn stopped(subject: &str, cause: &Failure, made: u64) -> Failure {
+    Failure::new(cause.exit, format!("{subject}: {}", cause.message))
+        .advise(format!("stopped after {}; run the command again to make the rest", counted(made, "change")))
+        .detail("changes_made", made)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The layout of a declaration file, in TOML and JSON. Unknown keys are errors, so that a typo cannot cause a deletion.
 
+use cairn_schema::{Format, Level};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value};
-use std::path::PathBuf;
+use std::{fmt::Display, path::PathBuf, str::FromStr};
 
 /// The first and last lines of an exported TOML file. They reveal a truncation, after which TOML is often still valid.
 pub(super) const EXPORT_START: &str = "# start of cairn export";
@@ -20,6 +21,8 @@ pub(super) struct Document {
     pub(super) acls: Option<Vec<AclEntry>>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) quotas: Option<Vec<QuotaEntry>>,
+    #[serde(skip_serializing)]
+    pub(super) schemas: Option<Vec<SchemaEntry>>,
 }
 
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
@@ -77,6 +80,41 @@ pub(super) struct QuotaEntry {
     #[serde(skip_serializing_if = "is_default")]
     pub(super) ip: Option<String>,
     pub(super) limits: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a schema with a subject and a file")]
+pub(super) struct SchemaEntry {
+    pub(super) subject: String,
+    pub(super) file: PathBuf,
+    #[serde(default, rename = "type", deserialize_with = "named")]
+    pub(super) format: Option<Format>,
+    #[serde(default, deserialize_with = "named")]
+    pub(super) compatibility: Option<Level>,
+    #[serde(default)]
+    pub(super) references: Vec<ReferenceEntry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a reference with a name and a subject")]
+pub(super) struct ReferenceEntry {
+    pub(super) name: String,
+    pub(super) subject: String,
+    /// `None` selects the subject's declared schema, or its latest version if the file does not declare it.
+    #[serde(default, deserialize_with = "version")]
+    pub(super) version: Option<i32>,
+}
+
+fn named<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    Option::<String>::deserialize(deserializer)?
+        .map(|name| name.parse::<T>().map_err(D::Error::custom))
+        .transpose()
+}
+
+fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i32>, D::Error> {
+    count(deserializer)?.map(|version| i32::try_from(version).map_err(D::Error::custom)).transpose()
 }
 
 /// Template engines also write 6 as `"6"` or `6.0`.

@@ -19,6 +19,7 @@ pub(super) fn document(state: State) -> Document {
         users: section(state.users.unwrap_or_default().into_keys().map(user).collect()),
         acls: section(acl_entries(state.acls.unwrap_or_default())),
         quotas: section(state.quotas.into_iter().flatten().map(limits).collect()),
+        schemas: None,
     }
 }
 

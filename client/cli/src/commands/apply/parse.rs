@@ -1,7 +1,9 @@
 //! Parses a declaration file. Does no I/O.
 
 use super::{
-    document::{AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, TopicEntry, UserEntry},
+    document::{
+        AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, SchemaEntry, TopicEntry, UserEntry,
+    },
     state::{PasswordSource, State, Topic, User},
     unique_keys::UniqueKeys,
 };
@@ -18,12 +20,13 @@ use std::{
 
 /// Returns what the file declares, or its first problem.
 pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
-    let Document { topics, users, acls, quotas } = document(bytes)?;
+    let Document { topics, users, acls, quotas, schemas } = document(bytes)?;
     Ok(State {
         topics: topics.map(|entries| section("topics", entries, topic)).transpose()?,
         users: users.map(|entries| section("users", entries, user)).transpose()?,
         acls: acls.map(acl_section).transpose()?,
         quotas: quotas.map(|entries| section("quotas", entries, limits)).transpose()?,
+        schemas: schema_section(schemas.unwrap_or_default())?,
     })
 }
 
@@ -45,17 +48,16 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     }
     let document = toml_document(text)?;
     if !has_start && document == Document::default() {
-        return Err("it declares no topics, users, acls or quotas".into());
+        return Err("it declares no topics, schemas, users, acls or quotas".into());
     }
     Ok(document)
 }
 
 fn toml_document(text: &str) -> Result<Document, String> {
     toml::from_str(text).map_err(|error| {
-        if text
-            .lines()
-            .any(|line| ["---", "topics:", "users:", "acls:", "quotas:"].contains(&line.trim_end()))
-        {
+        if text.lines().any(|line| {
+            ["---", "topics:", "schemas:", "users:", "acls:", "quotas:"].contains(&line.trim_end())
+        }) {
             return "it looks like YAML; write TOML or JSON".into();
         }
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -142,6 +144,23 @@ fn user(entry: UserEntry) -> Result<(String, User), String> {
         (file, variable) => file.map(PasswordSource::File).or(variable.map(PasswordSource::Variable)),
     };
     Ok((entry.name, User { password, is_super_user: false }))
+}
+
+/// Orders the entries so that each follows those whose declared schemas it references.
+fn schema_section(entries: Vec<SchemaEntry>) -> Result<Vec<SchemaEntry>, String> {
+    let mut waiting = section("schemas", entries, |entry| Ok((entry.subject.clone(), entry)))?;
+    let mut ordered = Vec::new();
+    while let Some(first) = waiting.keys().next() {
+        let ready = waiting.values().filter(|entry| {
+            entry.references.iter().all(|to| to.version.is_some() || !waiting.contains_key(&to.subject))
+        });
+        let ready: Vec<String> = ready.map(|entry| entry.subject.clone()).collect();
+        if ready.is_empty() {
+            return Err(format!("the references of schema {first} lead to a cycle"));
+        }
+        ordered.extend(ready.iter().filter_map(|subject| waiting.remove(subject)));
+    }
+    Ok(ordered)
 }
 
 fn acl_section(entries: Vec<AclEntry>) -> Result<BTreeSet<Acl>, String> {

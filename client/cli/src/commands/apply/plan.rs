@@ -5,6 +5,7 @@
 
 use super::{
     difference::{Action, Difference},
+    schemas::SchemaPlan,
     state::{
         PasswordSource, Quotas, State, Topic, Topics, User, Users, is_managed_setting, is_managed_topic,
     },
@@ -47,6 +48,23 @@ pub(super) struct Plan {
     pub(super) data_loss: Vec<String>,
     /// Why the cluster cannot match the file.
     pub(super) problems: Vec<String>,
+    /// The caller adds these, because planning them needs the registry.
+    pub(super) schemas: SchemaPlan,
+}
+
+impl Plan {
+    /// Returns the steps before and after the schemas. New ACLs may permit a registration, and a topic's validation needs it.
+    pub(super) fn around_schemas(&self) -> (&[Step], &[Step]) {
+        let grants = |step: &Step| matches!(step.change, Change::CreateUser(..) | Change::CreateAcls(_));
+        self.steps.split_at(self.steps.partition_point(grants))
+    }
+
+    /// Returns all differences, in the order of execution.
+    pub(super) fn differences(&self) -> Vec<&Difference> {
+        let (before, after) = self.around_schemas();
+        let [before, after] = [before, after].map(|steps| steps.iter().flat_map(|step| &step.differences));
+        before.chain(self.schemas.steps.iter().map(|step| &step.difference)).chain(after).collect()
+    }
 }
 
 /// Plans the sections that both states have.

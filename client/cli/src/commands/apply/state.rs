@@ -1,5 +1,6 @@
 //! The topics, users, ACLs and quotas that a file declares or that a cluster has.
 
+use super::document::SchemaEntry;
 use crate::commands::{canary, topic::throttles};
 use cairn_client::{Acl, Pattern, QuotaEntity, QuotaKey, ResourceType};
 use std::{
@@ -18,6 +19,8 @@ pub(super) struct State {
     pub(super) users: Option<Users>,
     pub(super) acls: Option<BTreeSet<Acl>>,
     pub(super) quotas: Option<Quotas>,
+    /// Only in a file. Each entry follows those that it references.
+    pub(super) schemas: Vec<SchemaEntry>,
 }
 
 /// A count is `None` if the file leaves it open.

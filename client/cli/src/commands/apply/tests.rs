@@ -46,6 +46,8 @@ fn invalid_file_names_its_problem() {
         ("", "declares no"),
         ("\ntopics\u{a0}= []", "line 2: replace the no-break space"),
         ("topics = [{name = 't', partitions = 1.5}]", "count of 1 or more, found 1.5"),
+        ("schemas = [{subject = 's', file = 'f', references = [{name = 'n', subject = 's'}]}]", "cycle"),
+        ("schemas = [{subject = 's', file = 'f', compatibility = 'some'}]", "unknown compatibility level"),
         ("topics:\n- name: t", "YAML"),
         ("[[topics]]\nname = 't'\npartition = 1", "line 3: unknown field"),
         ("topics = [{name = 't'}, {name = 't'}]", "entry 2 of topics: t appears twice"),
