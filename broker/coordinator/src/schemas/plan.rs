@@ -1,0 +1,256 @@
+//! Turns deletions and changes of settings into records. Pure.
+
+use super::{
+    error::{Code, RegistryError},
+    record::Entry,
+    replay::ENTRY_BYTES,
+    snapshot::Snapshot,
+    values::{CONTEXT_PREFIX, Config, Mode, Schema, Version},
+};
+use crate::batch::Record;
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use cairn_metadata::{Command, SCHEMAS_TOPIC};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The size above which the registry accepts no further versions or settings.
+pub(super) const REGISTRY_BYTES_MAX: usize = 256 << 20;
+/// Fits the longest topic name followed by `-value`.
+const SUBJECT_BYTES_MAX: usize = 255;
+
+/// A change that is valid directly after the snapshot that produced it. Its records form one batch.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub(super) entries: Vec<Entry>,
+    pub(super) versions: Vec<Version>,
+    /// Must be committed before the records are written, and returns the new version's id.
+    pub(super) id_command: Option<Command>,
+}
+
+impl Plan {
+    /// Whether the plan writes anything.
+    pub fn is_change(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    /// Returns the versions that the plan registers or deletes. An id of 0 is not allocated yet.
+    pub fn versions(&self) -> &[Version] {
+        &self.versions
+    }
+
+    pub(super) fn set_id(&mut self, id: i32) {
+        if let ([Entry::Version(stored)], [returned]) = (&mut *self.entries, &mut *self.versions) {
+            (stored.id, returned.id) = (id, id);
+        }
+    }
+
+    pub(super) fn records(&self, snapshot: &Snapshot) -> Vec<Record> {
+        let mut records = Vec::new();
+        for entry in &self.entries {
+            let (key, value) = (entry.key(), entry.value());
+            if value.is_none() {
+                let pairs = snapshot.foreign_keys.range((key.clone(), Bytes::new())..);
+                let foreign = pairs.take_while(|(own, _)| *own == key);
+                records.extend(foreign.map(|(_, key)| Record { key: key.clone(), value: None }));
+            }
+            records.push(Record { key, value });
+        }
+        records
+    }
+
+    fn of(entry: Option<Entry>) -> Self {
+        Self { entries: Vec::from_iter(entry), ..Self::default() }
+    }
+}
+
+impl Snapshot {
+    /// Plans the deletion of a version. Only a soft-deleted version can be deleted permanently.
+    ///
+    /// # Errors
+    /// The version is missing, referenced or in the wrong state, or the subject is read-only.
+    pub fn delete_version(
+        &self,
+        subject: &str,
+        version: Option<i32>,
+        permanent: bool,
+    ) -> Result<Plan, RegistryError> {
+        self.check_writable(Some(subject))?;
+        let found = self.version(subject, version, permanent || version.is_some())?;
+        let name = format!("version {} of subject {subject:?}", found.version);
+        match (found.deleted, permanent) {
+            (true, false) => Err(Code::VersionSoftDeleted.error(already_soft_deleted(&name))),
+            (false, true) => Err(Code::VersionNotSoftDeleted.error(not_soft_deleted(&name))),
+            (true, true) => self.delete(&[found], true),
+            (false, false) => {
+                let entries = vec![Entry::Version(Version { deleted: true, ..found.clone() })];
+                Ok(Plan { entries, ..self.delete(&[found], false)? })
+            }
+        }
+    }
+
+    /// Plans the deletion of a subject's versions and settings.
+    ///
+    /// # Errors
+    /// As for [`Snapshot::delete_version`].
+    pub fn delete_subject(&self, subject: &str, permanent: bool) -> Result<Plan, RegistryError> {
+        self.check_writable(Some(subject))?;
+        // This includes soft-deleted versions, because compaction drops the subject's previous deletion.
+        let last = self.version(subject, None, true)?.version;
+        let name = format!("subject {subject:?}");
+        let mut plan = match (self.visible(subject, false).next(), permanent) {
+            (None, false) => return Err(Code::SubjectSoftDeleted.error(already_soft_deleted(&name))),
+            (Some(_), true) => return Err(Code::SubjectNotSoftDeleted.error(not_soft_deleted(&name))),
+            _ => self.delete(&self.versions(subject, permanent)?, permanent)?,
+        };
+        plan.entries.push(Entry::DeleteSubject(subject.into(), (!permanent).then_some(last)));
+        plan.entries
+            .extend(self.stored_config(Some(subject)).map(|_| Entry::Config(Some(subject.into()), None)));
+        plan.entries.extend(self.stored_mode(Some(subject)).map(|_| Entry::Mode(Some(subject.into()), None)));
+        Ok(plan)
+    }
+
+    /// Checks that ascending versions of one subject can be deleted together. The caller adds a soft deletion's record.
+    fn delete(&self, versions: &[&Version], permanent: bool) -> Result<Plan, RegistryError> {
+        let remains = |other: &Version| {
+            let key = (&other.subject, other.version);
+            versions.binary_search_by_key(&key, |version| (&version.subject, version.version)).is_err()
+        };
+        for Version { subject, version, .. } in versions {
+            // A soft-deleted schema is still served by id, so its references must still resolve.
+            let referrers = self.referenced_by(subject, *version).into_iter();
+            let mut blocking = referrers.filter(|other| remains(other) && (permanent || !other.deleted));
+            if let Some(Version { id, .. }) = blocking.next() {
+                let manner = if permanent { " permanently" } else { "" };
+                return Err(Code::Referenced.error(format!(
+                    "version {version} of subject {subject:?} is referenced by schema {id}: first delete the versions with that id{manner}"
+                )));
+            }
+        }
+        let mut entries = Vec::new();
+        if permanent {
+            let mut unused: BTreeMap<_, _> =
+                versions.iter().map(|version| (version.id, &version.schema)).collect();
+            unused.retain(|id, _| !self.uses_of(*id).any(remains));
+            entries.extend(unused.into_iter().map(|(id, schema)| Entry::DeletedId(id, self.digest(schema))));
+            entries.extend(
+                versions.iter().map(|old| Entry::RemoveVersion(Arc::clone(&old.subject), old.version)),
+            );
+        }
+        let versions = versions.iter().map(|version| Version { deleted: true, ..Version::clone(version) });
+        Ok(Plan { entries, versions: versions.collect(), id_command: None })
+    }
+
+    /// Plans a change of the settings that `config` has, or with `None` the removal of all.
+    ///
+    /// # Errors
+    /// The subject is invalid or read-only, or the registry is full.
+    pub fn set_config(&self, subject: Option<&str>, config: Option<Config>) -> Result<Plan, RegistryError> {
+        self.check_writable(subject)?;
+        let scope = subject.map(str::to_owned);
+        let stored = self.configs.get(&scope);
+        let Some(Config { level, normalize }) = config else {
+            return Ok(Plan::of(stored.map(|_| Entry::Config(scope, None))));
+        };
+        if let (Some(subject), None) = (subject, stored) {
+            self.check_addition(subject, ENTRY_BYTES)?;
+        }
+        let (old, unknown) = stored.cloned().unwrap_or_default();
+        let new = Config { level: level.or(old.level), normalize: normalize.or(old.normalize) };
+        Ok(Plan::of((new != old).then_some(Entry::Config(scope, Some((new, unknown))))))
+    }
+
+    /// Plans a change of the mode, or with `None` its removal.
+    ///
+    /// # Errors
+    /// The subject is invalid, the registry is external or full, or an import would begin among live versions without `force`.
+    pub fn set_mode(
+        &self,
+        subject: Option<&str>,
+        mode: Option<Mode>,
+        force: bool,
+    ) -> Result<Plan, RegistryError> {
+        self.check_adopted()?;
+        let stored = self.stored_mode(subject);
+        if let (Some(subject), None, Some(_)) = (subject, stored, mode) {
+            self.check_addition(subject, ENTRY_BYTES)?;
+        }
+        let has_versions = match subject {
+            Some(subject) => self.visible(subject, false).next().is_some(),
+            None => self.subjects(false).next().is_some(),
+        };
+        if mode == Some(Mode::Import) && self.mode(subject) != Mode::Import && has_versions && !force {
+            return Err(Code::NotPermitted.error(format!(
+                "{} already has schemas, and IMPORT mode does not check compatibility with them: use force to set it anyway",
+                describe(subject)
+            )));
+        }
+        Ok(Plan::of((mode != stored).then(|| Entry::Mode(subject.map(str::to_owned), mode))))
+    }
+
+    /// Returns a hash of the schema and of the ids that it references. It is stored, so it must never change.
+    pub(super) fn digest(&self, schema: &Schema) -> String {
+        let references: Vec<_> = (schema.references.iter())
+            .map(|to| {
+                (
+                    &to.name,
+                    &to.subject,
+                    to.version,
+                    self.stored(&to.subject, to.version).map(|found| found.id),
+                )
+            })
+            .collect();
+        let json = serde_json::json!([schema.format, schema.text, references]).to_string();
+        digest(&SHA256, json.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn check_adopted(&self) -> Result<(), RegistryError> {
+        if self.is_external {
+            return Err(Code::NotPermitted.error(format!(
+                "the registry is read-only, because another registry or a mirror owns the topic {SCHEMAS_TOPIC}: \
+                 stop that writer, then run cairn schema adopt"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_writable(&self, subject: Option<&str>) -> Result<(), RegistryError> {
+        self.check_adopted()?;
+        if self.mode(subject) == Mode::ReadOnly {
+            let scope = describe(subject.filter(|_| self.stored_mode(subject).is_some()));
+            return Err(Code::NotPermitted
+                .error(format!("{scope} is in READONLY mode: set its mode to READWRITE first")));
+        }
+        Ok(())
+    }
+
+    /// Checks that `bytes` may be added under this subject. An adopted subject keeps working whatever its name.
+    pub(super) fn check_addition(&self, subject: &str, bytes: usize) -> Result<(), RegistryError> {
+        let is_valid = (1..=SUBJECT_BYTES_MAX).contains(&subject.len())
+            && !subject.contains(char::is_control)
+            && !subject.starts_with(CONTEXT_PREFIX);
+        if !is_valid && !self.subjects.contains_key(subject) {
+            return Err(Code::InvalidSubject.error(format!(
+                "a subject must have 1 to {SUBJECT_BYTES_MAX} bytes, no control characters and no context (the prefix {CONTEXT_PREFIX:?})"
+            )));
+        }
+        if self.bytes + bytes > REGISTRY_BYTES_MAX {
+            return Err(Code::NotPermitted.error(format!(
+                "the registry has reached its limit of {} MiB: permanently delete unused subjects",
+                REGISTRY_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn describe(subject: Option<&str>) -> String {
+    subject.map_or_else(|| "the registry".into(), |subject| format!("subject {subject:?}"))
+}
+
+fn already_soft_deleted(name: &str) -> String {
+    format!("{name} is already soft-deleted: request a permanent deletion to remove it")
+}
+
+fn not_soft_deleted(name: &str) -> String {
+    format!("{name} must be soft-deleted before it can be deleted permanently")
+}
