@@ -1,5 +1,5 @@
 //! The group coordinator and the transaction coordinator. Each keeps its state in the partitions of an internal topic,
-//! through `partitioned`.
+//! through `partitioned`. [`schemas`] stores the schema registry in a third topic.
 //!
 //! [`group`] is the state machine of one classic group and uses no clock or disk. [`groups`] holds all groups with their
 //! offsets, and [`record`] defines how both are stored. [`Coordinator`] is a thin layer on top: it finds the shard, takes
@@ -16,6 +16,7 @@ mod partitioned;
 mod planted;
 pub mod record;
 mod restore;
+pub mod schemas;
 mod shard;
 pub mod subscription;
 pub mod transaction;
