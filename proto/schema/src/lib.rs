@@ -1,1 +1,25 @@
-//! Schemas.
+//! Parses Avro, Protobuf and JSON schemas, checks their compatibility, and converts records to and from JSON.
+//!
+//! The crate does no I/O: a schema can refer only to the [`Dependency`] values that the caller supplies. Schemas
+//! and records are untrusted, so [`limits`] bounds every operation. A large schema still takes too long for an
+//! async worker thread.
+
+mod avro;
+mod compatibility;
+mod document;
+mod error;
+mod format;
+#[doc(hidden)]
+pub mod fuzz;
+mod json;
+pub mod limits;
+mod output;
+mod protobuf;
+mod schema;
+pub mod wire;
+
+pub use compatibility::{Conflict, Direction, Incompatibility, Level};
+pub use document::pretty;
+pub use error::{RecordError, SchemaError, UnknownName};
+pub use format::Format;
+pub use schema::{Dependency, Schema};

@@ -1,0 +1,73 @@
+//! The schema languages, and the interface that each one implements.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::compatibility::Check;
+use crate::output::Output;
+use crate::{Dependency, RecordError, SchemaError, UnknownName};
+
+/// A schema language.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Format {
+    /// Apache Avro. The registry API assumes it when a request names no type.
+    #[default]
+    Avro,
+    /// Protocol Buffers.
+    Protobuf,
+    /// JSON Schema.
+    Json,
+}
+
+impl Format {
+    /// Every format.
+    pub const ALL: [Self; 3] = [Self::Avro, Self::Protobuf, Self::Json];
+
+    /// Returns the registry API's `schemaType`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl FromStr for Format {
+    type Err = UnknownName;
+
+    /// Ignores case.
+    fn from_str(name: &str) -> Result<Self, UnknownName> {
+        let found = Self::ALL.into_iter().find(|format| format.as_str().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| UnknownName::new("schema type", name, &Self::ALL.map(Self::as_str)))
+    }
+}
+
+/// A parsed schema of one format. [`Schema`](crate::Schema) documents the methods that it forwards.
+///
+/// No input may make a method panic or overflow a stack of 2 MiB.
+pub(crate) trait Language: Sized + Send + Sync {
+    /// The caller has checked the sizes, and removed byte order marks and repeated dependencies. The
+    /// implementation limits the nesting.
+    fn parse(text: &str, dependencies: &[Dependency<'_>]) -> Result<Self, SchemaError>;
+
+    fn canonical(&self) -> String;
+
+    fn normalized(&self) -> String;
+
+    /// Reports each reason why a reader with this schema cannot read records written with `writer`.
+    fn check_reads(&self, writer: &Self, check: &mut Check);
+
+    /// Writes the bytes after the schema id as compact JSON.
+    fn decode(&self, body: &[u8], out: &mut Output) -> Result<(), RecordError>;
+
+    /// Appends the bytes after the schema id. The caller has checked the size of `json`, but not its syntax or
+    /// nesting. `message` is `None` except for Protobuf.
+    fn encode(&self, json: &str, message: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError>;
+}

@@ -1,0 +1,193 @@
+//! A parsed schema of any format. Applies the common limits and calls the format's [`Language`].
+
+use std::fmt;
+
+use crate::avro::Avro;
+use crate::compatibility::Check;
+use crate::format::Language;
+use crate::json::JsonSchema;
+use crate::limits::{MAX_JSON_BYTES, MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
+use crate::output::Output;
+use crate::protobuf::Protobuf;
+use crate::{Format, Incompatibility, Level, RecordError, SchemaError, wire};
+
+/// A schema that another one refers to, directly or indirectly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dependency<'a> {
+    /// The reference's name: an Avro type name, a Protobuf import path or a JSON Schema URL.
+    pub name: &'a str,
+    /// The referenced schema.
+    pub text: &'a str,
+}
+
+/// A valid schema with its references resolved.
+pub struct Schema {
+    parsed: Parsed,
+    canonical: String,
+}
+
+enum Parsed {
+    Avro(Box<Avro>),
+    Protobuf(Box<Protobuf>),
+    Json(Box<JsonSchema>),
+}
+
+macro_rules! dispatch {
+    ($parsed:expr, $method:ident($($argument:expr),*)) => {
+        match &$parsed {
+            Parsed::Avro(schema) => schema.$method($($argument),*),
+            Parsed::Protobuf(schema) => schema.$method($($argument),*),
+            Parsed::Json(schema) => schema.$method($($argument),*),
+        }
+    };
+}
+
+impl Schema {
+    /// Parses a schema. A Protobuf schema is either source text or a file descriptor in base64.
+    ///
+    /// `dependencies` lists the direct and indirect references, each after those that it refers to. If a name
+    /// occurs more than once, its first text applies.
+    pub fn parse(format: Format, text: &str, dependencies: &[Dependency<'_>]) -> Result<Self, SchemaError> {
+        let text = prepare(text)?;
+        let dependencies = prepare_dependencies(text.len(), dependencies)?;
+        let parsed = match format {
+            Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, &dependencies)?)),
+            Format::Protobuf => Parsed::Protobuf(Box::new(Protobuf::parse(text, &dependencies)?)),
+            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(text, &dependencies)?)),
+        };
+        let canonical = dispatch!(parsed, canonical());
+        // The registry parses the stored text again, and that text can be longer than the input.
+        prepare_dependencies(prepare(&canonical)?.len(), &dependencies)?;
+        Ok(Self { parsed, canonical })
+    }
+
+    /// Returns the schema's language.
+    pub fn format(&self) -> Format {
+        match self.parsed {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// Returns the text that the registry stores and serves. With the format and the references, it is the
+    /// schema's identity. It does not depend on the input's layout, and parsing it gives the same text again.
+    pub fn canonical(&self) -> &str {
+        &self.canonical
+    }
+
+    /// Returns the canonical text with everything sorted whose order has no meaning.
+    pub fn normalized(&self) -> String {
+        dispatch!(self.parsed, normalized())
+    }
+
+    /// Returns a Protobuf schema's file descriptor in base64, or `None` for the other formats.
+    pub fn serialized(&self) -> Option<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => Some(schema.serialized()),
+            _ => None,
+        }
+    }
+
+    /// Returns the reasons why this schema cannot follow `old`, or nothing if it can. For a
+    /// [transitive](Level::is_transitive) level, the caller repeats the check with every version.
+    pub fn check(&self, old: &Self, level: Level) -> Vec<Incompatibility> {
+        let mut reasons = Vec::new();
+        for &direction in level.directions() {
+            let mut check = Check::new(direction);
+            match check.pick((&self.parsed, &old.parsed), (&old.parsed, &self.parsed)) {
+                (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.check_reads(writer, &mut check),
+                (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+                    reader.check_reads(writer, &mut check)
+                }
+                (Parsed::Json(reader), Parsed::Json(writer)) => reader.check_reads(writer, &mut check),
+                _ => check.report(
+                    "",
+                    format!("the schema type changed from {} to {}", old.format(), self.format()),
+                    "use another subject, or set this subject's compatibility level to NONE",
+                ),
+            }
+            reasons.append(&mut check.finish());
+        }
+        reasons
+    }
+
+    /// Decodes the body that [`wire::split`] returns into one line of JSON, which [`encode`](Self::encode)
+    /// accepts. Fails if the JSON would exceed `max_bytes` or [`MAX_JSON_BYTES`].
+    pub fn decode(&self, body: &[u8], max_bytes: usize) -> Result<String, RecordError> {
+        let mut out = Output::new(max_bytes.min(MAX_JSON_BYTES));
+        dispatch!(self.parsed, decode(body, &mut out))?;
+        out.finish()
+    }
+
+    /// Returns the full name of the message type that a Protobuf body selects. Returns `None` for the other
+    /// formats, and for an invalid body.
+    pub fn message_name(&self, body: &[u8]) -> Option<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.message_name(body),
+            _ => None,
+        }
+    }
+
+    /// Encodes JSON as a key or value, including the header with `id`. `message` selects a Protobuf message type;
+    /// the default is the first one in the file.
+    pub fn encode(&self, id: i32, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordError> {
+        if json.len() > MAX_JSON_BYTES {
+            return Err(RecordError::new(format!("the JSON is larger than {MAX_JSON_BYTES} bytes")));
+        }
+        if message.is_some() && self.format() != Format::Protobuf {
+            return Err(RecordError::new("only Protobuf schemas have message types: omit the message name"));
+        }
+        let mut out = wire::header(id).to_vec();
+        dispatch!(self.parsed, encode(without_bom(json), message, &mut out))?;
+        Ok(out)
+    }
+}
+
+impl fmt::Debug for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Schema").field(&self.format()).field(&self.canonical).finish()
+    }
+}
+
+fn without_bom(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
+}
+
+fn prepare(text: &str) -> Result<&str, SchemaError> {
+    if text.len() > MAX_SCHEMA_BYTES {
+        return Err(SchemaError::new(format!(
+            "the schema has {} bytes, and the limit is {MAX_SCHEMA_BYTES}: move some types into references",
+            text.len()
+        )));
+    }
+    match without_bom(text) {
+        text if text.trim().is_empty() => Err(SchemaError::new("the schema is empty")),
+        text => Ok(text),
+    }
+}
+
+fn prepare_dependencies<'a>(
+    mut bytes: usize,
+    all: &[Dependency<'a>],
+) -> Result<Vec<Dependency<'a>>, SchemaError> {
+    let mut distinct = Vec::<Dependency<'a>>::new();
+    for &Dependency { name, text } in all {
+        if distinct.iter().any(|earlier| earlier.name == name) {
+            continue;
+        }
+        distinct.push(Dependency { name, text: prepare(text).map_err(|error| error.in_reference(name))? });
+        bytes += text.len();
+        if distinct.len() > MAX_REFERENCES {
+            return Err(SchemaError::new(format!(
+                "the schema has more than {MAX_REFERENCES} direct and indirect references"
+            )));
+        }
+        if bytes > MAX_TOTAL_BYTES {
+            return Err(SchemaError::new(format!(
+                "the schema and its references are larger than {MAX_TOTAL_BYTES} bytes together"
+            )));
+        }
+    }
+    Ok(distinct)
+}
