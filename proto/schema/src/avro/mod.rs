@@ -1,0 +1,56 @@
+//! Apache Avro. The compatibility check and both codecs share one model of the schema.
+//!
+//! A record's JSON form is Avro's JSON encoding, with two changes for readability: a union with only one branch
+//! other than `null` is not wrapped in an object, and a decimal is a string of digits.
+
+mod canonical;
+mod compatibility;
+mod decimal;
+mod decode;
+mod encode;
+mod model;
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use self::model::Model;
+use crate::compatibility::Check;
+use crate::format::Language;
+use crate::output::Output;
+use crate::{Dependency, RecordError, SchemaError, document};
+
+pub(crate) struct Avro {
+    model: Model,
+    canonical: String,
+}
+
+impl Language for Avro {
+    fn parse(text: &str, dependencies: &[Dependency<'_>]) -> Result<Self, SchemaError> {
+        let (model, mut root) = parse::parse(text, dependencies)?;
+        canonical::rewrite(&mut root, false);
+        Ok(Self { model, canonical: root.to_string() })
+    }
+
+    fn canonical(&self) -> String {
+        self.canonical.clone()
+    }
+
+    fn normalized(&self) -> String {
+        let Ok(mut root) = document::parse(&self.canonical) else { return self.canonical() };
+        root.sort_keys();
+        canonical::rewrite(&mut root, true);
+        root.to_string()
+    }
+
+    fn check_reads(&self, writer: &Self, check: &mut Check) {
+        compatibility::check_reads(&self.model, &writer.model, check);
+    }
+
+    fn decode(&self, body: &[u8], out: &mut Output) -> Result<(), RecordError> {
+        decode::decode(&self.model, body, out)
+    }
+
+    fn encode(&self, json: &str, _message: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError> {
+        encode::encode(&self.model, json, out)
+    }
+}
