@@ -1,0 +1,196 @@
+//! Decodes Avro's binary encoding to JSON.
+//!
+//! The decoder allocates nothing by a length in the input. Every value adds output, so the output's limit also
+//! ends a huge array of items that occupy no bytes.
+
+use serde::Serialize;
+
+use super::decimal::Decimal;
+use super::model::{Body, Field, Model, Table, Type, is_optional};
+use crate::RecordError;
+use crate::limits::MAX_DEPTH;
+use crate::output::Output;
+
+pub(super) fn decode(model: &Model, body: &[u8], out: &mut Output) -> Result<(), RecordError> {
+    let mut decoder = Decoder { model, input: Input(body), out, depth: 0 };
+    match &model.root {
+        // Confluent's serializers omit the length when the whole schema is `bytes`.
+        Type::Bytes(decimal) => decoder.bytes(body.len(), *decimal)?,
+        root => decoder.value(root)?,
+    }
+    match decoder.input.0.len() {
+        0 => Ok(()),
+        left => Err(RecordError::new(format!(
+            "the value ends after {} of {} bytes",
+            body.len() - left,
+            body.len()
+        ))),
+    }
+}
+
+struct Decoder<'a> {
+    model: &'a Model,
+    input: Input<'a>,
+    out: &'a mut Output,
+    depth: usize,
+}
+
+impl Decoder<'_> {
+    fn value(&mut self, ty: &Type) -> Result<(), RecordError> {
+        match ty {
+            Type::Null => self.out.raw("null"),
+            Type::Boolean => match self.input.array()? {
+                [byte @ (0 | 1)] => self.out.value(&(byte == 1)),
+                [byte] => Err(RecordError::new(format!("{byte} is not a valid boolean"))),
+            },
+            Type::Int => self.out.value(&self.input.number::<i32>("int")?),
+            Type::Long => self.out.value(&self.input.long()?),
+            Type::Float => write_float(self.out, f32::from_le_bytes(self.input.array()?)),
+            Type::Double => write_float(self.out, f64::from_le_bytes(self.input.array()?)),
+            Type::Bytes(decimal) => self.input.number("length").and_then(|size| self.bytes(size, *decimal)),
+            Type::String => self.out.value(self.input.string()?),
+            Type::Array(items) => self.nested("[", "]", |this| {
+                this.blocks(|this, index| this.value(items).map_err(|error| error.in_item(index)))
+            }),
+            Type::Map(values) => self.nested("{", "}", |this| {
+                this.blocks(|this, _| this.input.string().and_then(|key| this.member(key, values)))
+            }),
+            Type::Union(branches) => match self.input.select(branches, "union")? {
+                branch if *branch == Type::Null || is_optional(branches) => self.value(branch),
+                branch => self.nested("{", "}", |this| this.member(this.model.name(branch), branch)),
+            },
+            Type::Named(index) => match &self.model.definition(*index).body {
+                Body::Record(fields) => self.nested("{", "}", |this| this.fields(fields)),
+                Body::Enum { symbols, .. } => {
+                    self.out.value(&self.input.select(symbols.entries(), "enum")?.0)
+                }
+                Body::Fixed { size, decimal } => self.bytes(*size, *decimal),
+            },
+        }
+    }
+
+    fn nested(
+        &mut self,
+        open: &str,
+        close: &str,
+        content: impl FnOnce(&mut Self) -> Result<(), RecordError>,
+    ) -> Result<(), RecordError> {
+        if self.depth == MAX_DEPTH {
+            return Err(RecordError::too_deep());
+        }
+        self.depth += 1;
+        self.out.raw(open)?;
+        content(self)?;
+        self.depth -= 1;
+        self.out.raw(close)
+    }
+
+    fn fields(&mut self, fields: &Table<Field>) -> Result<(), RecordError> {
+        for (index, (name, field)) in fields.entries().iter().enumerate() {
+            if index > 0 {
+                self.out.raw(",")?;
+            }
+            self.member(name, &field.ty)?;
+        }
+        Ok(())
+    }
+
+    fn member(&mut self, key: &str, ty: &Type) -> Result<(), RecordError> {
+        self.out.value(key)?;
+        self.out.raw(":")?;
+        self.value(ty).map_err(|error| error.in_field(key))
+    }
+
+    fn blocks(
+        &mut self,
+        item: impl Fn(&mut Self, usize) -> Result<(), RecordError>,
+    ) -> Result<(), RecordError> {
+        let mut index = 0;
+        loop {
+            let count = self.input.long()?;
+            if count == 0 {
+                return Ok(());
+            }
+            if count < 0 {
+                self.input.number::<usize>("block size")?;
+            }
+            for _ in 0..count.unsigned_abs() {
+                if index > 0 {
+                    self.out.raw(",")?;
+                }
+                item(self, index)?;
+                index += 1;
+            }
+        }
+    }
+
+    /// Writes one character for each byte, and escapes all but printable ASCII.
+    fn bytes(&mut self, size: usize, decimal: Option<Decimal>) -> Result<(), RecordError> {
+        let bytes = self.input.take(size)?;
+        if let Some(decimal) = decimal {
+            return self.out.value(&decimal.to_text(bytes)?);
+        }
+        self.out.raw("\"")?;
+        let hex = |digit: u8| if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
+        for &byte in bytes {
+            match byte {
+                b'"' | b'\\' => self.out.append(&[b'\\', byte])?,
+                b' '..=b'~' => self.out.append(&[byte])?,
+                _ => self.out.append(&[b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 15)])?,
+            }
+        }
+        self.out.raw("\"")
+    }
+}
+
+fn write_float<T: Serialize + Into<f64> + Copy>(out: &mut Output, value: T) -> Result<(), RecordError> {
+    match value.into() {
+        f64::INFINITY => out.value("Infinity"),
+        f64::NEG_INFINITY => out.value("-Infinity"),
+        wide if wide.is_nan() => out.value("NaN"),
+        _ => out.value(&value),
+    }
+}
+
+/// The bytes that are not yet decoded.
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, size: usize) -> Result<&'a [u8], RecordError> {
+        self.0.split_off(..size).ok_or_else(|| RecordError::new("the data ends before the value does"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
+        let mut bytes = [0; N];
+        bytes.copy_from_slice(self.take(N)?);
+        Ok(bytes)
+    }
+
+    /// Reads a zigzag varint.
+    fn long(&mut self) -> Result<i64, RecordError> {
+        let mut bits = 0;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.array()?;
+            bits |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 && (shift < 63 || byte < 2) {
+                return Ok((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed());
+            }
+        }
+        Err(RecordError::new("a number has more than 64 bits"))
+    }
+
+    fn number<T: TryFrom<i64>>(&mut self, kind: &str) -> Result<T, RecordError> {
+        let value = self.long()?;
+        T::try_from(value).ok().ok_or_else(|| RecordError::new(format!("{value} is not a valid {kind}")))
+    }
+
+    fn string(&mut self) -> Result<&'a str, RecordError> {
+        let size = self.number("length")?;
+        str::from_utf8(self.take(size)?).map_err(|error| RecordError::new(format!("invalid string: {error}")))
+    }
+
+    fn select<'t, T>(&mut self, choices: &'t [T], kind: &str) -> Result<&'t T, RecordError> {
+        let index: usize = self.number("index")?;
+        choices.get(index).ok_or_else(|| RecordError::new(format!("the {kind} has no index {index}")))
+    }
+}

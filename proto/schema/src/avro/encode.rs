@@ -1,0 +1,279 @@
+//! Encodes JSON in Avro's binary encoding.
+//!
+//! Trying a union's branches and filling in nested defaults can both take exponential time, so the encoder has a
+//! step budget that grows with the size of its input.
+
+use std::str::FromStr;
+use std::{iter, mem};
+
+use super::decimal::{self, Decimal};
+use super::model::{Body, Field, Model, Table, Type, is_optional, list};
+use crate::RecordError;
+use crate::document::{self, Member, Node, Value};
+use crate::limits::{MAX_DEPTH, MAX_JSON_BYTES, MAX_STEPS};
+
+/// The amount of text or output that counts as one step.
+const BYTES_PER_STEP: usize = 8;
+/// The cost of the error from a union branch that does not match.
+const STEPS_PER_MISMATCH: usize = 8;
+
+pub(super) fn encode(model: &Model, json: &str, out: &mut Vec<u8>) -> Result<(), RecordError> {
+    let node = document::parse(json).map_err(|error| RecordError::new(error.to_string()))?;
+    let mut encoder = Encoder { model, out, steps: MAX_STEPS + 4 * json.len(), in_default: false };
+    match &model.root {
+        // Confluent's deserializers expect no length when the whole schema is `bytes`.
+        Type::Bytes(decimal) => encoder.bytes(&node, *decimal).map(|bytes| encoder.out.extend(bytes)),
+        root => encoder.value(root, &node, 0),
+    }
+}
+
+/// Checks that a default is a value of its type. Also returns the number of steps used.
+pub(super) fn check_default(model: &Model, ty: &Type, default: &Node) -> (Result<(), RecordError>, usize) {
+    let mut encoder = Encoder { model, out: &mut Vec::new(), steps: MAX_STEPS, in_default: true };
+    (encoder.value(ty, default, 0), MAX_STEPS - encoder.steps)
+}
+
+struct Encoder<'a> {
+    model: &'a Model,
+    out: &'a mut Vec<u8>,
+    steps: usize,
+    /// In a schema's default, a union is never wrapped, a decimal is raw bytes, and unknown fields are ignored.
+    in_default: bool,
+}
+
+impl Encoder<'_> {
+    /// `depth` counts the brackets around the value in the decoder's output, so that it can read what we write.
+    fn value(&mut self, ty: &Type, node: &Node, depth: usize) -> Result<(), RecordError> {
+        match &node.value {
+            Value::String(text) | Value::Number(text) => self.spend_bytes(text.len())?,
+            Value::Array(_) | Value::Object(_) if depth >= MAX_DEPTH => return Err(RecordError::too_deep()),
+            _ => self.spend(1)?,
+        }
+        let model = self.model;
+        let mismatch = || expected(&model.describe(ty), node);
+        match (ty, &node.value) {
+            (Type::Null, Value::Null) => {}
+            (Type::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
+            (Type::Int, Value::Number(_)) => self.long(integer::<i32>(node)?.into()),
+            (Type::Long, Value::Number(_)) => self.long(integer(node)?),
+            (Type::Float, _) => self.out.extend(float::<f32>(node).ok_or_else(mismatch)?.to_le_bytes()),
+            (Type::Double, _) => self.out.extend(float::<f64>(node).ok_or_else(mismatch)?.to_le_bytes()),
+            (Type::Bytes(decimal), _) => self.bytes(node, *decimal).map(|bytes| self.with_length(&bytes))?,
+            (Type::String, Value::String(text)) => self.with_length(text.as_bytes()),
+            (Type::Array(ty), Value::Array(items)) => self.block(items, |this, index, item| {
+                this.value(ty, item, depth + 1).map_err(|error| error.in_item(index))
+            })?,
+            (Type::Map(ty), Value::Object(members)) => self.block(members, |this, _, (key, value)| {
+                this.spend_bytes(key.len())?;
+                this.with_length(key.as_bytes());
+                this.value(ty, value, depth + 1).map_err(|error| error.in_field(key))
+            })?,
+            (Type::Union(branches), _) => self.union(ty, branches, node, depth)?,
+            (Type::Named(index), value) => match (&model.definition(*index).body, value) {
+                (Body::Record(fields), Value::Object(members)) => self.record(fields, members, depth + 1)?,
+                (Body::Enum { symbols, .. }, _) => {
+                    match node.as_str().and_then(|name| symbols.position(name)) {
+                        Some(position) => self.count(position),
+                        None => return Err(expected(&format!("one of {}", list(symbols.names())), node)),
+                    }
+                }
+                (Body::Fixed { size, decimal }, _) => self.fixed(node, *size, *decimal)?,
+                _ => return Err(mismatch()),
+            },
+            _ => return Err(mismatch()),
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, fields: &Table<Field>, members: &[Member], depth: usize) -> Result<(), RecordError> {
+        self.spend_bytes(fields.entries().len())?;
+        let mut values = vec![None; fields.entries().len()];
+        for (key, node) in members {
+            self.spend_bytes(key.len())?;
+            let problem = match fields.position(key).and_then(|position| values.get_mut(position)) {
+                Some(slot @ None) => {
+                    *slot = Some(node);
+                    continue;
+                }
+                _ if self.in_default => continue,
+                Some(_) => "the field occurs twice".to_owned(),
+                None => format!("the schema has no such field; its fields are [{}]", list(fields.names())),
+            };
+            return Err(RecordError::new(problem).in_field(key));
+        }
+        for ((name, field), value) in fields.entries().iter().zip(values) {
+            let result = match (value, &field.default) {
+                (Some(node), _) => self.value(&field.ty, node, depth),
+                (None, Some(default)) => self.default(&field.ty, default, depth),
+                (None, None) => Err(RecordError::new("the field is missing and has no default")),
+            };
+            result.map_err(|error| error.in_field(name))?;
+        }
+        Ok(())
+    }
+
+    fn default(&mut self, ty: &Type, default: &Node, depth: usize) -> Result<(), RecordError> {
+        if mem::replace(&mut self.in_default, true) {
+            return self.value(ty, default, depth);
+        }
+        let result = self.value(ty, default, depth);
+        self.in_default = false;
+        result.map_err(|error| {
+            RecordError::new(format!("the field is missing and its default is unusable: {error}"))
+        })
+    }
+
+    /// Accepts both `{"branch": value}` and a bare value, which selects the first branch that it matches. If the
+    /// JSON can be read either way, the form that the decoder writes takes precedence.
+    fn union(
+        &mut self,
+        union: &Type,
+        branches: &[Type],
+        node: &Node,
+        depth: usize,
+    ) -> Result<(), RecordError> {
+        self.spend_bytes(branches.len())?;
+        let model = self.model;
+        let indexed = || branches.iter().enumerate();
+        let wrapped = if let Value::Object(members) = &node.value
+            && let [(name, inner)] = &**members
+            && !self.in_default
+        {
+            indexed().find(|(_, ty)| model.name(ty) == &**name).map(|branch| (branch, inner))
+        } else {
+            None
+        };
+        let tries_bare = wrapped.is_none() || is_optional(branches);
+        let bare = indexed().filter(|(_, ty)| tries_bare && has_json_type(model, ty, node));
+        let start = self.out.len();
+        let (mut attempts, mut last_error) = (0, None);
+        for ((index, ty), value) in bare.map(|branch| (branch, node)).chain(wrapped) {
+            let depth = depth + usize::from(*ty != Type::Null && !is_optional(branches));
+            if depth > MAX_DEPTH {
+                return Err(RecordError::too_deep());
+            }
+            self.count(index);
+            let Err(error) = self.value(ty, value, depth) else { return Ok(()) };
+            self.spend(STEPS_PER_MISMATCH + (error.path.len() + error.message.len()) / BYTES_PER_STEP)?;
+            self.out.truncate(start);
+            (attempts, last_error) = (attempts + 1, Some(error));
+        }
+        Err(match last_error {
+            Some(error) if attempts == 1 || wrapped.is_some() => error,
+            Some(_) if !self.in_default => RecordError::new(format!(
+                "{} matches none of {}; write {{\"TYPE\": VALUE}} to select one",
+                node.summary(),
+                model.describe(union)
+            )),
+            _ => expected(&format!("one of {}", model.describe(union)), node),
+        })
+    }
+
+    fn block<T>(
+        &mut self,
+        items: &[T],
+        encode: impl Fn(&mut Self, usize, &T) -> Result<(), RecordError>,
+    ) -> Result<(), RecordError> {
+        if !items.is_empty() {
+            self.count(items.len());
+        }
+        items.iter().enumerate().try_for_each(|(index, item)| encode(self, index, item))?;
+        self.count(0);
+        Ok(())
+    }
+
+    fn fixed(&mut self, node: &Node, size: usize, decimal: Option<Decimal>) -> Result<(), RecordError> {
+        let bytes = self.bytes(node, decimal)?;
+        if decimal.is_some() && !self.in_default && bytes.len() < size {
+            self.spend_bytes(size)?;
+            let sign = if decimal::is_negative(&bytes) { 0xff } else { 0 };
+            self.out.extend(iter::repeat_n(sign, size - bytes.len()));
+        } else if bytes.len() != size {
+            return Err(RecordError::new(format!("expected {size} bytes, found {}", bytes.len())));
+        }
+        self.out.extend(bytes);
+        Ok(())
+    }
+
+    fn bytes(&mut self, node: &Node, decimal: Option<Decimal>) -> Result<Vec<u8>, RecordError> {
+        match (decimal.filter(|_| !self.in_default), &node.value) {
+            (Some(decimal), Value::String(text) | Value::Number(text)) => {
+                let bytes = decimal.to_bytes(text)?;
+                self.spend(bytes.len()).map(|()| bytes)
+            }
+            (Some(decimal), _) => Err(expected(&decimal.to_string(), node)),
+            (None, _) => node
+                .as_str()
+                .and_then(|text| text.chars().map(|c| u8::try_from(c).ok()).collect())
+                .ok_or_else(|| expected("bytes as a string of the characters \\u0000 to \\u00ff", node)),
+        }
+    }
+
+    fn with_length(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn count(&mut self, count: usize) {
+        self.long(count as i64);
+    }
+
+    /// Writes a zigzag varint.
+    fn long(&mut self, value: i64) {
+        prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), self.out);
+    }
+
+    /// Charges for reading or writing `bytes`, and limits the size of the output.
+    fn spend_bytes(&mut self, bytes: usize) -> Result<(), RecordError> {
+        let fits = self.out.len() + bytes <= MAX_JSON_BYTES;
+        self.spend(if fits { 1 + bytes / BYTES_PER_STEP } else { usize::MAX })
+    }
+
+    /// Fails on every call once the budget is exhausted, so no other union branch is tried.
+    fn spend(&mut self, steps: usize) -> Result<(), RecordError> {
+        self.steps = self.steps.saturating_sub(steps);
+        match self.steps {
+            0 => Err(RecordError::new("the record is too large or too complex to encode")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns whether some values of `ty` have the JSON type of `node`.
+fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
+    match (ty, &node.value) {
+        (Type::Float | Type::Double, Value::String(text)) => is_non_finite(text),
+        (Type::Named(index), value) => matches!(
+            (&model.definition(*index).body, value),
+            (Body::Record(_), Value::Object(_))
+                | (Body::Enum { .. } | Body::Fixed { .. }, Value::String(_))
+                | (Body::Fixed { decimal: Some(_), .. }, Value::Number(_))
+        ),
+        (Type::Null, Value::Null)
+        | (Type::Boolean, Value::Bool(_))
+        | (Type::Int | Type::Long | Type::Float | Type::Double | Type::Bytes(Some(_)), Value::Number(_))
+        | (Type::String | Type::Bytes(_), Value::String(_))
+        | (Type::Array(_), Value::Array(_))
+        | (Type::Map(_), Value::Object(_)) => true,
+        _ => false,
+    }
+}
+
+fn integer<T: FromStr>(node: &Node) -> Result<T, RecordError> {
+    node.as_number().ok_or_else(|| expected(&format!("a {}-bit integer", 8 * size_of::<T>()), node))
+}
+
+fn float<T: FromStr + Into<f64> + Copy>(node: &Node) -> Option<T> {
+    match node.as_str() {
+        Some(text) if is_non_finite(text) => text.parse().ok(),
+        _ => node.as_number().filter(|&value: &T| value.into().is_finite()),
+    }
+}
+
+fn is_non_finite(text: &str) -> bool {
+    matches!(text, "NaN" | "Infinity" | "-Infinity")
+}
+
+fn expected(wanted: &str, node: &Node) -> RecordError {
+    RecordError::new(format!("expected {wanted}, found {}", node.summary()))
+}
