@@ -1,0 +1,125 @@
+//! The schema in a request, and its comparison with stored versions. Everything here may block.
+
+use super::{
+    Result,
+    leader::Leader,
+    references::{Dependencies, invalid, parse_stored, too_many, unresolved},
+    rejected, selected,
+};
+use cairn_coordinator::schemas::{Checker, Level, Reference, Schema, Snapshot, Version};
+use cairn_proto::{schemas::code, v1};
+use cairn_schema::{
+    Conflict, Format,
+    limits::{MAX_REASONS, MAX_REFERENCES},
+};
+use std::collections::BTreeSet;
+
+impl Leader {
+    /// Converts a request's schema without parsing it. A reference to the latest version gets that version's number.
+    pub(super) fn submitted(&self, snapshot: &Snapshot, schema: Option<v1::Schema>) -> Result<Schema> {
+        let v1::Schema { format, text, references } = schema.unwrap_or_default();
+        let format = if format.is_empty() { Format::default() } else { format.parse().map_err(invalid)? };
+        if references.len() > MAX_REFERENCES {
+            return Err(too_many());
+        }
+        let resolve = |v1::SchemaReference { name, subject, version }| {
+            self.broker.authorize_subject(&self.principal, &subject)?;
+            let version = match selected(version) {
+                Some(version) => version,
+                None => snapshot.version(&subject, None, false).map_err(unresolved)?.version,
+            };
+            Ok(Reference { name, subject, version })
+        };
+        let references = references.into_iter().map(resolve).collect::<Result<_>>()?;
+        Ok(Schema { format: format.as_str().into(), text, references })
+    }
+}
+
+/// A valid schema from a request.
+pub(super) struct Candidate<'a> {
+    leader: &'a Leader,
+    snapshot: &'a Snapshot,
+    parsed: cairn_schema::Schema,
+    normalizes: bool,
+    /// The form in which the registry stores it.
+    pub(super) schema: Schema,
+}
+
+impl<'a> Candidate<'a> {
+    pub(super) fn parse(
+        leader: &'a Leader,
+        snapshot: &'a Snapshot,
+        subject: &str,
+        mut schema: Schema,
+        normalize: bool,
+    ) -> Result<Self> {
+        let normalizes = normalize || snapshot.normalizes(Some(subject));
+        if normalizes {
+            schema.references.sort_unstable();
+            schema.references.dedup();
+        }
+        let authorize = |subject: &str| leader.broker.authorize_subject(&leader.principal, subject);
+        let parsed = Dependencies::authorized(snapshot, &schema, &authorize)?.parse(&schema)?;
+        schema.text = if normalizes { parsed.normalized() } else { parsed.canonical().to_owned() };
+        Ok(Self { leader, snapshot, parsed, normalizes, schema })
+    }
+
+    /// Whether a stored version is this schema in another spelling. After the deadline the result is always `false`, so the
+    /// caller must check the deadline before relying on it.
+    pub(super) fn matches(&self, stored: &Version) -> bool {
+        let (own, stored) = (&self.schema, &stored.schema);
+        own.format == stored.format
+            && BTreeSet::from_iter(&own.references) == BTreeSet::from_iter(&stored.references)
+            && self.leader.check_deadline().is_ok()
+            && parse_stored(self.snapshot, stored).is_ok_and(|parsed| match self.normalizes {
+                true => parsed.normalized() == own.text,
+                false => parsed.canonical() == own.text,
+            })
+    }
+
+    /// Describes the first conflicts with `earlier`.
+    pub(super) fn conflicts(&self, level: Level, earlier: &[&Version]) -> Result<Vec<String>> {
+        let level = match level {
+            Level::Full | Level::FullTransitive => cairn_schema::Level::Full,
+            Level::Backward | Level::BackwardTransitive => cairn_schema::Level::Backward,
+            Level::Forward | Level::ForwardTransitive => cairn_schema::Level::Forward,
+            Level::None => return Ok(Vec::new()),
+        };
+        let mut conflicts = Vec::new();
+        for stored in earlier {
+            self.leader.check_deadline()?;
+            let version = stored.version;
+            match parse_stored(self.snapshot, &stored.schema) {
+                Ok(old) => {
+                    let reasons = self.parsed.check(&old, level).into_iter();
+                    conflicts.extend(reasons.map(|reason| Conflict { version, reason }.to_string()));
+                }
+                Err(error) => conflicts.push(format!(
+                    "version {version} cannot be compared ({error}); delete it, or set the subject's compatibility level to NONE"
+                )),
+            }
+            if conflicts.len() >= MAX_REASONS {
+                break;
+            }
+        }
+        Ok(conflicts)
+    }
+}
+
+impl Checker for Candidate<'_> {
+    fn is_same(&mut self, stored: &Version) -> bool {
+        self.matches(stored)
+    }
+
+    fn check(&mut self, level: Level, earlier: &[&Version]) -> Result<()> {
+        let conflicts = self.conflicts(level, earlier)?;
+        let Some(Version { subject, .. }) = earlier.first().filter(|_| !conflicts.is_empty()) else {
+            return Ok(());
+        };
+        let (level, conflicts) = (level.name(), conflicts.join(". Also, "));
+        Err(rejected(
+            code::INCOMPATIBLE,
+            format!("the schema is incompatible with subject {subject:?} at level {level}: {conflicts}"),
+        ))
+    }
+}
