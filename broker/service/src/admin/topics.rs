@@ -322,7 +322,7 @@ impl Broker {
     }
 
     /// Proposes a command and waits until this broker has applied it.
-    pub(super) async fn commit(&self, command: Command) -> Result<Outcome, TopicError> {
+    pub(crate) async fn commit(&self, command: Command) -> Result<Outcome, TopicError> {
         let audit = Audit::of_command(&command, &self.image());
         let committed = self.metadata().propose(command).await;
         if let Some(audit) = audit {

@@ -180,9 +180,10 @@ impl Trial {
 
     fn topic(&self, name: &str) -> Result<&Arc<Topic>, TopicError> {
         reject_internal(name)?;
-        self.image
-            .topic_by_name(name)
-            .ok_or_else(|| TopicError::Unknown { name: name.chars().take(260).collect() })
+        match self.image.topic_by_name(name) {
+            Some(topic) if topic.internal => Err(TopicError::Internal { name: name.to_owned() }),
+            topic => topic.ok_or_else(|| TopicError::Unknown { name: name.chars().take(260).collect() }),
+        }
     }
 }
 

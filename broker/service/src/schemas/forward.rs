@@ -1,0 +1,189 @@
+//! Sends a request to the registry's leader, which may be this broker, and follows changes of leadership.
+
+use super::{Result, leader::Leader, rejected};
+use crate::{Broker, Principal, Session, with_timeout};
+use bytes::Bytes;
+use cairn_base::{
+    ids::{BrokerId, PartitionIndex},
+    levels::Feature,
+};
+use cairn_coordinator::schemas::RegistryError;
+use cairn_metadata::{ClusterState, SCHEMAS_TOPIC};
+use cairn_proto::{
+    internal_v1::{SchemaCall, SchemaMethod, SchemaResult},
+    schemas::code,
+};
+use cairn_quorum::{PeerAddress, TransportError};
+use futures_util::future::BoxFuture;
+use std::{sync::Arc, time::Duration};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// Carries the registry's requests to other brokers.
+pub trait SchemaPeers: Send + Sync {
+    /// Sends one request. The caller applies the timeout.
+    fn forward(
+        &self,
+        peer: PeerAddress,
+        call: SchemaCall,
+    ) -> BoxFuture<'_, Result<SchemaResult, TransportError>>;
+}
+
+impl Broker {
+    /// Returns the leader's encoded response. The error has the code `TIMED_OUT` if any attempt may have changed the registry.
+    pub(super) fn call_registry<'a>(
+        &'a self,
+        principal: &'a Principal,
+        method: SchemaMethod,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Bytes>> {
+        let deadline = self.clock().now().0 + timeout;
+        Box::pin(Forwarding { broker: self, principal, method, request, deadline }.run())
+    }
+
+    /// Serves a request that another broker has admitted. Never forwards it again.
+    #[doc(hidden)]
+    pub async fn serve_schema_call(&self, call: SchemaCall) -> SchemaResult {
+        let (method, timeout) = (call.method(), Duration::from_millis(call.timeout_ms.into()));
+        let principal = call.client_address.parse().map_or(Principal::Anonymous, |address| {
+            Principal::Session(Arc::new(Session::delegated(
+                &call.principal,
+                call.groups,
+                call.listener,
+                address,
+            )))
+        });
+        let leader = Leader { broker: self.clone(), principal, deadline: self.clock().now().0 + timeout };
+        let served = with_timeout(timeout, leader.serve(method, call.request)).await;
+        match served.unwrap_or_else(|| Err(no_response(self.id()))) {
+            Ok(response) => SchemaResult { response, ..SchemaResult::default() },
+            Err(error) => {
+                SchemaResult { response: Bytes::new(), error_code: error.code(), message: error.to_string() }
+            }
+        }
+    }
+
+    /// The broker that serves the registry. Without the topic or the feature, each broker responds by itself.
+    pub(super) fn registry_leader(&self, image: &ClusterState) -> Option<BrokerId> {
+        match image.topic_by_name(SCHEMAS_TOPIC).filter(|_| image.feature_level.allows(Feature::Schemas)) {
+            Some(topic) => topic.partition(PartitionIndex(0))?.leader,
+            None => Some(self.id()),
+        }
+    }
+}
+
+struct Forwarding<'a> {
+    broker: &'a Broker,
+    principal: &'a Principal,
+    method: SchemaMethod,
+    request: Bytes,
+    deadline: Duration,
+}
+
+impl Forwarding<'_> {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_sub(self.broker.clock().now().0)
+    }
+
+    async fn run(self) -> Result<Bytes> {
+        // A repeat could delete a second version, or report the new settings as the previous ones.
+        let is_repeatable = !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings);
+        let (broker, mut backoff, mut unknown_outcome) = (self.broker, BACKOFF_MIN, None);
+        loop {
+            let leader = broker.registry_leader(&broker.metadata().image());
+            let result = match leader {
+                Some(id) => tokio::select! {
+                    biased;
+                    result = self.attempt(id) => result,
+                    () = self.leader_replaced(leader), if is_repeatable => Err(no_response(id)),
+                    () = tokio::time::sleep(self.time_left()) => Err(no_response(id)),
+                },
+                None => Err(unreachable(&format!("the topic {SCHEMAS_TOPIC} has no leader"))),
+            };
+            let error = match result {
+                Err(error) if error.code() >= code::STORE_FAILED => error,
+                result => return result,
+            };
+            let is_unknown = error.code() == code::TIMED_OUT;
+            if is_unknown {
+                unknown_outcome = Some(error.clone());
+            }
+            let may_retry = error.code() == code::FORWARDING_FAILED || (is_unknown && is_repeatable);
+            // Without the quorum, this broker cannot learn of another leader.
+            let is_futile = broker.is_metadata_stale() || broker.admission().draining().is_cancelled();
+            if !may_retry || is_futile || self.time_left() <= backoff * 2 {
+                return Err(unknown_outcome.unwrap_or(error));
+            }
+            with_timeout(backoff, self.leader_replaced(leader)).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+
+    async fn leader_replaced(&self, leader: Option<BrokerId>) {
+        let mut images = self.broker.metadata().watch();
+        // The sender lives as long as the broker.
+        let _ = images.wait_for(|image| self.broker.registry_leader(image) != leader).await;
+    }
+
+    async fn attempt(&self, leader: BrokerId) -> Result<Bytes> {
+        let result = if leader == self.broker.id() {
+            let local = Leader {
+                broker: self.broker.clone(),
+                principal: self.principal.clone(),
+                deadline: self.deadline,
+            };
+            local.serve(self.method, self.request.clone()).await
+        } else {
+            self.send_to(leader).await
+        };
+        result.map_err(|error| match error {
+            RegistryError::NotLeader => unreachable(&format!(
+                "broker {leader} cannot confirm that it leads the topic {SCHEMAS_TOPIC}"
+            )),
+            other => other,
+        })
+    }
+
+    async fn send_to(&self, leader: BrokerId) -> Result<Bytes> {
+        let peer = PeerAddress::of(&self.broker.metadata().image(), leader)
+            .ok_or_else(|| unreachable(&format!("its leader, broker {leader}, has no internal listener")))?;
+        let call = SchemaCall {
+            method: self.method.into(),
+            request: self.request.clone(),
+            timeout_ms: u32::try_from(self.time_left().as_millis()).unwrap_or(u32::MAX),
+            principal: self.principal.name().to_owned(),
+            groups: self.principal.groups().to_vec(),
+            client_address: self.principal.address().map(|address| address.to_string()).unwrap_or_default(),
+            listener: self.principal.listener_name().to_owned(),
+        };
+        match self.broker.inner.parts.schema_peers.forward(peer, call).await {
+            Ok(SchemaResult { error_code: 0, response, .. }) => Ok(response),
+            Ok(SchemaResult { error_code: code::FORWARDING_FAILED, .. }) => Err(RegistryError::NotLeader),
+            Ok(SchemaResult { error_code, message, .. }) => Err(rejected(error_code, message)),
+            Err(TransportError::NoResponse { .. }) => Err(no_response(leader)),
+            Err(_) => Err(unreachable(&format!(
+                "broker {} cannot connect to its leader, broker {leader}",
+                self.broker.id()
+            ))),
+        }
+    }
+}
+
+/// An error for a request that had no effect, and that may succeed after a change of the metadata.
+pub(super) fn unreachable(reason: &str) -> RegistryError {
+    rejected(
+        code::FORWARDING_FAILED,
+        format!("the schema registry is unavailable: {reason}. Retry, or run `cairn doctor`"),
+    )
+}
+
+fn no_response(leader: BrokerId) -> RegistryError {
+    rejected(
+        code::TIMED_OUT,
+        format!(
+            "the schema registry on broker {leader} did not respond in time, and a change may still take effect. Retry, or run `cairn doctor`"
+        ),
+    )
+}

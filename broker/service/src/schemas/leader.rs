@@ -1,0 +1,174 @@
+//! Runs one request on the registry's leader. Every read sees a state that is proved to be current.
+
+use super::{Result, decode, forward::unreachable, not_admitted, rejected};
+use crate::{AdmissionError, Broker, Principal, TopicError, with_timeout};
+use bytes::Bytes;
+use cairn_base::levels::Feature;
+use cairn_coordinator::schemas::{Plan, RegistryError, SchemaRegistry, Snapshot, Written};
+use cairn_metadata::{ClusterState, SCHEMAS_TOPIC, schemas_topic_configs};
+use cairn_proto::{internal_v1::SchemaMethod, schemas::code, v1};
+use futures_util::future::BoxFuture;
+use prost::Message;
+use std::{sync::Arc, time::Duration};
+
+/// How long a change waits for the feature level, because a new cluster is ready just before it raises its level.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+const NEEDS_LEVEL: &str = "the schema registry needs feature level 3: finish the upgrade of all brokers";
+
+/// One request's access to the registry on this broker.
+#[derive(Clone)]
+pub(super) struct Leader {
+    pub(super) broker: Broker,
+    pub(super) principal: Principal,
+    /// On the broker's monotonic clock.
+    pub(super) deadline: Duration,
+}
+
+impl Leader {
+    /// Returns the encoded response. The caller applies the timeout.
+    pub(super) fn serve(&self, method: SchemaMethod, request: Bytes) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(self.dispatch(method, request))
+    }
+
+    async fn dispatch(&self, method: SchemaMethod, request: Bytes) -> Result<Bytes> {
+        let (parses, query) = match method {
+            SchemaMethod::Register => return self.register(decode(request)?).await.map(encode),
+            SchemaMethod::Delete => return self.delete(decode(request)?).await.map(encode),
+            SchemaMethod::AlterSettings => return self.alter_settings(decode(request)?).await.map(encode),
+            SchemaMethod::Adopt => return self.adopt().await.map(encode),
+            SchemaMethod::Find => (true, query(request, Self::find)),
+            SchemaMethod::Check => (true, query(request, Self::check)),
+            SchemaMethod::GetById => {
+                (decode::<v1::GetSchemaRequest>(request.clone())?.serialized, query(request, Self::by_id))
+            }
+            SchemaMethod::GetVersion => (
+                decode::<v1::GetSchemaVersionRequest>(request.clone())?.serialized,
+                query(request, Self::version),
+            ),
+            SchemaMethod::ListSubjects => (false, query(request, Self::subjects)),
+            SchemaMethod::ListVersions => (false, query(request, Self::versions)),
+            SchemaMethod::GetSettings => (false, query(request, Self::settings)),
+            SchemaMethod::SubjectIds => (false, query(request, Self::subject_ids)),
+            SchemaMethod::Unknown => {
+                return Err(rejected(
+                    code::STORE_FAILED,
+                    "the schema registry's leader does not support this request: finish the upgrade",
+                ));
+            }
+        };
+        let snapshot =
+            if self.has_topic().await? { self.registry().read().await? } else { Snapshot::default() };
+        self.run_blocking(parses, move |leader| query(leader, &snapshot)).await
+    }
+
+    fn registry(&self) -> &SchemaRegistry {
+        &self.broker.inner.parts.schema_registry
+    }
+
+    /// Whether `_schemas` exists. Returns `false` only with proof that this broker's metadata is current.
+    pub(super) async fn has_topic(&self) -> Result<bool> {
+        let facts = |image: &ClusterState| {
+            (image.names.contains_key(SCHEMAS_TOPIC), image.feature_level.allows(Feature::Schemas))
+        };
+        let metadata = self.broker.metadata();
+        if facts(&metadata.image()) == (true, true) {
+            return Ok(true);
+        }
+        let no_quorum =
+            |_| unreachable(&format!("broker {} cannot reach the metadata quorum", self.broker.id()));
+        metadata.prove_current().await.map_err(no_quorum)?;
+        let image = metadata.image();
+        match facts(&image) {
+            (false, _) if image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_created) => {
+                Err(RegistryError::Unavailable("the cluster is being restored, retry later".into()))
+            }
+            (true, false) => Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)),
+            (exists, _) => Ok(exists),
+        }
+    }
+
+    /// Like [`Self::has_topic`], but fails if the feature level does not allow changes.
+    pub(super) async fn prepare_change(&self) -> Result<bool> {
+        let mut images = self.broker.metadata().watch();
+        let may_rise = self.broker.level_limit().allows(Feature::Schemas);
+        if may_rise {
+            let _ = with_timeout(
+                LEVEL_TIMEOUT,
+                images.wait_for(|image| image.feature_level.allows(Feature::Schemas)),
+            )
+            .await;
+        }
+        let has_topic = self.has_topic().await?;
+        let is_allowed = images.borrow().feature_level.allows(Feature::Schemas);
+        let code = if may_rise { code::STORE_FAILED } else { code::NOT_PERMITTED };
+        if is_allowed { Ok(has_topic) } else { Err(rejected(code, NEEDS_LEVEL)) }
+    }
+
+    /// Applies a change. The first valid change creates the topic and fails with `NotLeader`, so the caller routes it again.
+    pub(super) async fn write(
+        &self,
+        plan: impl FnOnce(&Self, &Snapshot) -> Result<Plan> + Send + 'static,
+    ) -> Result<Written> {
+        if self.prepare_change().await? {
+            let leader = self.clone();
+            return self.registry().write(move |snapshot| plan(&leader, snapshot)).await;
+        }
+        if !self.run_blocking(true, move |leader| plan(leader, &Snapshot::default())).await?.is_change() {
+            let (before, after) = Default::default();
+            return Ok(Written { versions: Vec::new(), is_changed: false, before, after });
+        }
+        let created =
+            self.broker.ensure_internal_topic(SCHEMAS_TOPIC, 1, schemas_topic_configs(), self.time_left());
+        created.await.map_err(|error| self.topic_error("create", error))?;
+        Err(RegistryError::NotLeader)
+    }
+
+    pub(super) fn topic_error(&self, action: &str, error: TopicError) -> RegistryError {
+        let error = error.redacted(&self.broker.security().permissions(&self.principal));
+        let reason = format!("cannot {action} the topic {SCHEMAS_TOPIC}: {error}");
+        if error.retryable() { unreachable(&reason) } else { rejected(code::STORE_FAILED, reason) }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_sub(self.broker.clock().now().0)
+    }
+
+    /// Fails after the deadline. Work on a blocking thread calls this between schemas, because nothing else can cancel it.
+    pub(super) fn check_deadline(&self) -> Result<()> {
+        match self.time_left().is_zero() {
+            true => Err(rejected(
+                code::TIMED_OUT,
+                "the comparison with the subject's versions timed out: retry, or delete old versions",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        parses: bool,
+        work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (leader, shared) = (self.clone(), &self.broker.inner.schemas);
+        let permit = Arc::clone(if parses { &shared.parses } else { &shared.queries }).acquire_owned().await;
+        let done = tokio::task::spawn_blocking(move || {
+            // The thread keeps the permit, because it continues if the caller cancels.
+            let _permit = permit;
+            work(&leader)
+        });
+        done.await.map_err(|_cancelled| not_admitted(AdmissionError::ShuttingDown))?
+    }
+}
+
+type Query = Box<dyn FnOnce(&Leader, &Snapshot) -> Result<Bytes> + Send>;
+
+fn query<Q: Message + Default + 'static, R: Message + 'static>(
+    request: Bytes,
+    run: fn(&Leader, &Snapshot, Q) -> Result<R>,
+) -> Query {
+    Box::new(move |leader, snapshot| run(leader, snapshot, decode(request)?).map(encode))
+}
+
+fn encode(message: impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
