@@ -22,6 +22,7 @@ mod produce;
 pub mod re2;
 #[doc(hidden)]
 pub mod response_memory;
+mod schemas;
 #[doc(hidden)]
 pub mod security;
 pub mod socket;
@@ -53,6 +54,7 @@ pub use produce::BatchPermits;
 pub use produce::once::PendingBatches;
 pub use produce::producer_ids::{InitProducerError, ProducerIdentity};
 pub use produce::{ProduceSession, ReplySlot};
+pub use schemas::{SCHEMA_RESPONSE_BYTES_MAX, SchemaPeers};
 pub use security::{
     Access, AuthMethods, Certificates, Context, Denial, ListenerKind, ListenerPolicy, Principal, Security,
     Session,
@@ -82,7 +84,7 @@ use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::BrokerId,
 };
-use cairn_coordinator::{Coordinator, transaction::TransactionCoordinator};
+use cairn_coordinator::{Coordinator, schemas::SchemaRegistry, transaction::TransactionCoordinator};
 use cairn_quorum::{Handle, Heartbeats};
 use cairn_replication::Replicas;
 use cairn_telemetry::{
@@ -118,6 +120,10 @@ pub struct BrokerParts {
     pub coordinator: Coordinator,
     /// The transaction coordinator.
     pub transactions: TransactionCoordinator,
+    /// The schema registry, which this broker serves while it leads `_schemas`.
+    pub schema_registry: SchemaRegistry,
+    /// Forwards requests to the schema registry's leader.
+    pub schema_peers: Box<dyn SchemaPeers>,
     /// This broker's partition replicas.
     pub replicas: Replicas,
     /// Admission control and its limits.
@@ -170,6 +176,7 @@ struct Inner {
     balancer: Arc<Balancer>,
     partition_summary: ImageCache<PartitionSummary>,
     producer_ids: ProducerIds,
+    schemas: schemas::Schemas,
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
     config_changes: RwLock<()>,
@@ -198,6 +205,7 @@ impl Broker {
                 lag: LagTracker::default(),
                 revocations: Semaphore::new(1),
                 tiering: OnceLock::new(),
+                schemas: schemas::Schemas::default(),
                 balancer: Arc::new(Balancer::new(&parts, started)),
                 partition_summary: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),

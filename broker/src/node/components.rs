@@ -5,6 +5,7 @@ use crate::config::Config;
 use cairn_base::{clock::SharedClock, ids::DirectoryId};
 use cairn_coordinator::{
     Coordinator, CoordinatorParts, GroupOptions, Worker,
+    schemas::{Propose, SchemaRegistry},
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
 };
 use cairn_disk::{DataDirectory, SharedDisk, dir::ExtraDirectory};
@@ -40,10 +41,11 @@ pub(super) struct BrokerSetup<'a> {
     pub(super) metrics: Metrics,
 }
 
-/// The background work of both coordinators.
+/// The background work of the coordinators.
 pub(super) struct CoordinatorTasks {
     groups: Worker,
     transactions: TransactionWorker,
+    schemas: SchemaRegistry,
     calls: mpsc::UnboundedReceiver<Outgoing>,
 }
 
@@ -58,6 +60,7 @@ impl CoordinatorTasks {
     ) {
         tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
+        tasks.spawn(self.schemas.run(stop.clone()));
         // A transport of its own, so that transactions share no connection with the quorum.
         let peers = GrpcTransport::new(broker.security().certificates().clone());
         tasks.spawn(broker.clone().send_transaction_calls(self.calls, peers, stop.clone()));
@@ -72,6 +75,7 @@ pub(super) fn broker(
     let maintenance = Maintenance::default();
     let parts = coordinator_parts(&setup, &maintenance);
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
+    let schemas = SchemaRegistry::new(&parts, proposer(setup.metadata.clone()));
     let (coordinator, groups) = Coordinator::new(parts);
     let (replicas, waker) = (setup.replicas.clone(), maintenance.clone());
     replicas.set_maintenance_waker(move || waker.wake());
@@ -95,6 +99,8 @@ pub(super) fn broker(
         heartbeats: setup.heartbeats,
         coordinator,
         transactions,
+        schema_registry: schemas.clone(),
+        schema_peers: Box::new(queries.clone()),
         replicas: setup.replicas,
         maintenance,
         readiness: setup.readiness,
@@ -105,7 +111,14 @@ pub(super) fn broker(
         directories: setup.directories,
         settings: broker_settings::from_config(setup.config),
     });
-    Ok((broker, thread, CoordinatorTasks { groups, transactions: transaction_worker, calls }))
+    Ok((broker, thread, CoordinatorTasks { groups, transactions: transaction_worker, schemas, calls }))
+}
+
+fn proposer(metadata: Handle) -> Propose {
+    Arc::new(move |command| {
+        let metadata = metadata.clone();
+        Box::pin(async move { Ok(metadata.propose(command).await?.outcome) })
+    })
 }
 
 /// Builds the part of the broker that is available before registration.

@@ -1,0 +1,74 @@
+//! The schema registry's calls. The broker that receives one checks the permission for its subject, writes the audit log
+//! and sends the request to the leader of `_schemas`. The leader checks the permissions that depend on the registry's
+//! contents: those for references and for the entries of lists.
+//!
+//! Requests and responses are the messages of `schemas.proto`, because they also travel between brokers.
+
+mod cache;
+mod calls;
+mod candidate;
+mod changes;
+mod forward;
+mod health;
+mod leader;
+mod queries;
+mod references;
+mod validation;
+
+pub use forward::SchemaPeers;
+
+use cache::SchemaCache;
+use cairn_coordinator::schemas::RegistryError;
+use cairn_proto::schemas::{LATEST, code};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The size limit of a response, which only a list can reach.
+pub const SCHEMA_RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// A parsed schema is many times larger than its text. The registry's one writer parses in addition to these.
+const CONCURRENT_PARSES_MAX: usize = 2;
+const CONCURRENT_QUERIES_MAX: usize = 2;
+
+type Result<T, E = RegistryError> = std::result::Result<T, E>;
+
+/// The state that the calls on one broker share.
+pub(crate) struct Schemas {
+    cache: Mutex<SchemaCache>,
+    parses: Arc<Semaphore>,
+    /// For reads that parse nothing, so that a slow compatibility check does not delay them.
+    queries: Arc<Semaphore>,
+}
+
+impl Default for Schemas {
+    fn default() -> Self {
+        Self {
+            cache: Mutex::default(),
+            parses: Arc::new(Semaphore::new(CONCURRENT_PARSES_MAX)),
+            queries: Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX)),
+        }
+    }
+}
+
+fn rejected(code: u32, message: impl ToString) -> RegistryError {
+    RegistryError::Rejected { code, message: message.to_string() }
+}
+
+fn not_admitted(error: crate::AdmissionError) -> RegistryError {
+    match error {
+        crate::AdmissionError::Denied(denial) => rejected(code::DENIED, denial),
+        other if other.retryable() => RegistryError::Unavailable(other.to_string()),
+        other => rejected(code::NOT_PERMITTED, other),
+    }
+}
+
+/// Converts a request's version number. `None` selects the latest version.
+fn selected(version: i32) -> Option<i32> {
+    (version != LATEST).then_some(version)
+}
+
+fn decode<M: prost::Message + Default>(bytes: bytes::Bytes) -> Result<M> {
+    M::decode(bytes).map_err(|error| {
+        rejected(code::STORE_FAILED, format!("invalid message from another broker: {error}"))
+    })
+}
