@@ -286,6 +286,52 @@ fn cluster_rules() -> Vec<Rule> {
     rules
 }
 
+fn schema_rules() -> Vec<Rule> {
+    let (topic, cluster, subject) = (&Pattern::topic(TOPIC), &Pattern::cluster(), &format!("{TOPIC}-value"));
+    let schema = m!(Schema { text: r#""long""# });
+    let filter = v1::list_schema_versions_request::Filter::Subject(subject.clone());
+    let version = m!(GetSchemaVersionRequest { subject: subject });
+    let deletion = m!(DeleteSchemaVersionsRequest { subject: subject });
+    let import = m!(SchemaSettings { mode: "IMPORT".to_owned() });
+    vec![
+        rule(
+            "Schemas/RegisterSchema",
+            m!(RegisterSchemaRequest { subject: subject, schema: schema }),
+            [(Write, topic)],
+        ),
+        rule("Schemas/FindSchema", m!(FindSchemaRequest { subject: subject }), [(Describe, topic)]),
+        rule("Schemas/CheckSchema", m!(CheckSchemaRequest { subject: subject }), [(Describe, topic)]),
+        rule("Schemas/GetSchema", m!(GetSchemaRequest { id: 1 }), [(Describe, topic)]),
+        rule("Schemas/GetSchemaVersion", version, [(Describe, topic)]),
+        // `schemas::access` checks that the lists are filtered.
+        rule("Schemas/ListSubjects", (), []),
+        rule(
+            "Schemas/ListSchemaVersions",
+            m!(ListSchemaVersionsRequest { filter: filter }),
+            [(Describe, topic)],
+        ),
+        rule("Schemas/DeleteSchemaVersions", deletion, [(Delete, topic)]),
+        rule("Schemas/GetSchemaSettings", (), []),
+        rule(
+            "Schemas/GetSchemaSettings",
+            m!(GetSchemaSettingsRequest { subject: subject.clone() }),
+            [(Describe, topic)],
+        ),
+        rule("Schemas/AlterSchemaSettings", (), [(AlterConfigs, cluster)]),
+        rule(
+            "Schemas/AlterSchemaSettings",
+            m!(AlterSchemaSettingsRequest { subject: subject.clone() }),
+            [(AlterConfigs, topic)],
+        ),
+        rule(
+            "Schemas/AlterSchemaSettings",
+            m!(AlterSchemaSettingsRequest { subject: subject.clone(), set: import }),
+            [(AlterConfigs, topic), (AlterConfigs, cluster)],
+        ),
+        rule("Schemas/AdoptSchemas", (), [(Alter, cluster)]),
+    ]
+}
+
 fn declared_methods() -> Result<BTreeSet<String>> {
     let files = prost_types::FileDescriptorSet::decode(cairn_proto::FILE_DESCRIPTOR_SET)?.file;
     let services = files.iter().filter(|file| file.package() == "cairn.v1").flat_map(|file| &file.service);
@@ -303,7 +349,8 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
     secured.admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
     let id = Bytes::copy_from_slice(id.as_bytes());
-    let rules = [topic_rules(&id)?, group_rules(), transaction_rules(), cluster_rules()].concat();
+    let rules =
+        [topic_rules(&id)?, group_rules(), transaction_rules(), cluster_rules(), schema_rules()].concat();
     assert_eq!(rules.iter().map(|(method, ..)| method.clone()).collect::<BTreeSet<_>>(), declared_methods()?);
     let anonymous =
         Security::default().tls(secured.files.tls()?).channel(secured.broker.grpc_address(), "test")?;

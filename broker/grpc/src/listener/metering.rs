@@ -15,12 +15,17 @@ use std::cell::Cell;
 use tonic::{Code, Status, service::Routes};
 
 tokio::task_local! {
-    static FIRST_ERROR: Cell<Option<ErrorCode>>;
+    static FIRST_ERROR: Cell<Option<&'static str>>;
 }
 
 /// Records that the current call's response carries `code`. Does nothing in the task of a stream.
 pub(super) fn record_error(code: ErrorCode) {
-    let _ = FIRST_ERROR.try_with(|first| first.set(first.get().or(Some(code))));
+    record_error_name(code.as_str_name());
+}
+
+/// Like [`record_error`], for an error that has no [`ErrorCode`].
+pub(super) fn record_error_name(name: &'static str) {
+    let _ = FIRST_ERROR.try_with(|first| first.set(first.get().or(Some(name))));
 }
 
 /// Adds metering to all services of `routes`.
@@ -40,7 +45,7 @@ async fn meter_call(State(broker): State<Broker>, request: Request, next: Next) 
     let error = match Status::from_header_map(response.headers()).map(|status| status.code()) {
         // The client chose this method name, so it must not become a label.
         Some(Code::Unimplemented) => return response,
-        Some(Code::Ok) | None => error.map(|code| code.as_str_name()),
+        Some(Code::Ok) | None => error,
         Some(code) => Some(status_name(code)),
     };
     broker.requests().grpc.meter(method).record(broker.clock().now().since(started), error);

@@ -24,6 +24,7 @@ mod observed_health;
 mod produce;
 mod push_body;
 mod records;
+mod schemas;
 mod security;
 mod server;
 mod service_macro;
@@ -135,6 +136,7 @@ impl ClientServices {
             .add_service(
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(schemas::server(&services))
             .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
@@ -211,6 +213,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::tiering_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
+        cairn_proto::v1::schemas_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

@@ -4,6 +4,7 @@
 mod balancing;
 mod lag;
 mod probe;
+mod schemas;
 mod transactions;
 
 use super::{

@@ -8,6 +8,7 @@ mod delegation_service;
 mod forwarded_log;
 mod lag_service;
 mod replica_service;
+mod schema_service;
 mod transaction_service;
 
 pub use forwarded_log::ForwardedLog;
@@ -26,6 +27,7 @@ use cairn_proto::internal_v1::{
     delegation_server::DelegationServer,
     lag_server::LagServer,
     peer_server::{Peer, PeerServer},
+    schema_leader_server::SchemaLeaderServer,
     transaction_peer_server::TransactionPeerServer,
 };
 use cairn_quorum::{BoxStream, Handle};
@@ -130,6 +132,7 @@ async fn run_server(
     let routes = Routes::new(peer)
         .add_service(services.forwarded.clone())
         .add_service(DelegationServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(SchemaLeaderServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(BalancingServer::new(services.clone()))
         .add_service(LagServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(
