@@ -8,8 +8,11 @@ use std::cmp::Reverse;
 
 const TOPICS_NAMED_MAX: usize = 3;
 /// Users know the internal topics by what depends on them.
-const INTERNAL_TOPICS: [(&str, &str); 2] =
-    [("__consumer_offsets", "consumer groups"), ("__transaction_state", "transactions")];
+const INTERNAL_TOPICS: [(&str, &str); 3] = [
+    ("__consumer_offsets", "consumer groups"),
+    ("__transaction_state", "transactions"),
+    (cairn_proto::schemas::TOPIC, "the schema registry"),
+];
 
 /// The effect of all faults on clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

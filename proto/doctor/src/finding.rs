@@ -77,6 +77,7 @@ finding_ids! {
     LinkSlow "link-slow" Warning,
     ClockSkew "clock-skew" Warning,
     PartitionsOffline "partitions-offline" Critical,
+    RegistryUnavailable "registry-unavailable" Critical,
     TierWrongStore "tier-wrong-store" Critical,
     TierCorrupt "tier-corrupt" Critical,
     TierStalled "tier-stalled" Warning,

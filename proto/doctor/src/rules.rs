@@ -12,6 +12,7 @@ mod network;
 mod order;
 mod partitions;
 mod quorum_flag;
+mod schemas;
 mod security;
 mod tiering;
 mod traffic;
@@ -44,6 +45,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     tiering::conditions,
     tiering::corrupt_objects,
     tiering::adoption,
+    schemas::unavailable,
     transactions::long_running,
     groups::rebalance_storms,
     groups::stalled,

@@ -87,6 +87,7 @@ impl HealthService {
             foreign_voters,
             store: Some(report.store),
             local_retention: report.local_retention,
+            schema_registry: report.schema_registry,
         }))
     }
 

@@ -112,6 +112,7 @@ pub struct HealthReport {
     pub store: StoreReport,
     /// By the name of each tiered topic.
     pub local_retention: HashMap<String, LocalRetention>,
+    pub schema_registry: Option<cairn_proto::v1::RegistryProblem>,
 }
 
 impl Monitor {
@@ -201,7 +202,8 @@ impl Monitor {
     pub async fn health(&self, context: &Context) -> Result<HealthReport, AdmissionError> {
         let (image, broker, security) = (self.image(context)?, self.broker.clone(), self.broker.security());
         let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || broker.directories().missing()));
-        let (missing, availability) = tokio::join!(missing, self.broker.check_availability());
+        let (missing, availability, schema_registry) =
+            tokio::join!(missing, self.broker.check_availability(), self.broker.registry_problem());
         let mut clients = security.client_problems();
         if !security.permissions(&context.principal).allows(Access::cluster(Operation::DescribeConfigs)) {
             clients.retain(|(_, problem, _)| !matches!(problem, ClientProblem::Throttled { .. }));
@@ -209,6 +211,7 @@ impl Monitor {
         Ok(HealthReport {
             store: self.broker.store_report(context, &image),
             local_retention: local_retention(&image),
+            schema_registry,
             image,
             availability: availability?,
             missing_directories: missing.and_then(Result::ok).unwrap_or_default(),

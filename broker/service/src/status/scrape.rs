@@ -119,6 +119,7 @@ impl Broker {
             groups: Limited::new(groups.into_iter().map(group_values).collect(), |group| group.members),
             lags: Limited::new(lags, |lag: &LagValues| lag.records),
             transactions: self.transaction_values(),
+            schemas: self.inner.parts.schema_registry.loaded().map(|snapshot| snapshot.counts()),
             tier: self.tier_values(&image),
             certificates: self.security().certificates().expiries(),
             process: ProcessUsage::read(),

@@ -25,6 +25,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     topics(out, &snapshot.topics.kept)?;
     groups(out, &snapshot.groups.kept, &snapshot.lags.kept)?;
     transactions(out, &snapshot.transactions)?;
+    schemas(out, snapshot)?;
     security(out, metrics, snapshot)?;
     process(out, snapshot)?;
     partitions(out, if snapshot.omit_partitions { &[] } else { &snapshot.scrape.partitions })
@@ -207,6 +208,16 @@ fn groups(out: &mut Writer<'_>, groups: &[GroupValues], lags: &[LagValues]) -> f
     out.family("cairn_group_members", "Members of the group", ["group"], members)?;
     let rebalances = groups.iter().map(|group| ([Text(&group.group)], Counter(group.rebalances)));
     out.family("cairn_group_rebalances_total", "Rebalances since this broker became the group's coordinator", ["group"], rebalances)
+}
+
+#[rustfmt::skip]
+fn schemas(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
+    let counts = snapshot.schemas.as_ref();
+    out.section("Schema registry", "Only the registry's leader reports these, once it has loaded `_schemas`. Requests count as gRPC requests on the broker that receives them.")?;
+    out.optional("cairn_schema_registry_subjects", "Subjects with a version that is not deleted", counts.map(|counts| Gauge(counts.subjects)))?;
+    out.optional("cairn_schema_registry_versions", "Versions of all subjects, including soft-deleted ones", counts.map(|counts| Gauge(counts.versions)))?;
+    out.optional("cairn_schema_registry_schemas", "Distinct schema ids", counts.map(|counts| Gauge(counts.schemas)))?;
+    out.optional("cairn_schema_registry_size_bytes", "Estimated memory of the registry's state, which its size limit applies to", counts.map(|counts| Gauge(counts.bytes)))
 }
 
 #[rustfmt::skip]

@@ -112,6 +112,8 @@ pub struct Snapshot {
     pub is_controller: bool,
     pub leader_partitions: usize,
     pub transactions: TransactionValues,
+    /// `None` unless this broker leads the schema registry and has loaded it.
+    pub schemas: Option<cairn_coordinator::schemas::Counts>,
     pub tier: TierValues,
     pub changes: PartitionChanges,
     pub followers: BTreeMap<BrokerId, FollowerLag>,

@@ -137,3 +137,14 @@ fn denial_must_repeat_and_its_command_grants_only_one_name() {
     assert_eq!(command("-a; b"), "cairn acl allow User:app --operation read --group='-a; b'");
     assert_eq!(command("*"), "cairn acl list");
 }
+
+#[test]
+fn unavailable_registry_is_critical_unless_its_topic_is_external() {
+    for (external, severity) in [(false, Severity::Critical), (true, Severity::Info)] {
+        let findings = check(&["registry-unavailable 2"], |cluster| {
+            cluster.health(2).schema_registry =
+                Some(v1::RegistryProblem { reason: "corrupt".into(), external });
+        });
+        assert_eq!((findings[0].severity, findings[0].evidence[0].as_str()), (severity, "corrupt"));
+    }
+}
