@@ -56,6 +56,8 @@ pub enum Feature {
     MutationQuota,
     /// Tiered storage: `remote.storage.enable=true`, and pointers and restores in commands and snapshots.
     Tiering,
+    /// The schema registry: its internal topic, its ids in commands and snapshots, and the validation settings.
+    Schemas,
 }
 
 impl Feature {
@@ -80,6 +82,7 @@ impl Feature {
             | Self::GroupPrincipals
             | Self::MutationQuota
             | Self::Tiering
+            | Self::Schemas
             | Self::StreamKeepalives => 3,
         })
     }

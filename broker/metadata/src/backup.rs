@@ -9,8 +9,8 @@
 //! Numbers are big-endian. A backup holds password verifiers, and nothing about brokers or replicas.
 
 use crate::{
-    ClusterState, Command, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic, SecurityChange,
-    SecurityState, TierCleanup, Topic,
+    ClusterState, Command, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic, SchemaIds,
+    SecurityChange, SecurityState, TierCleanup, Topic,
     topic_config::{SETTINGS, TopicDefaults, Values},
 };
 use cairn_base::ids::{ClusterId, ProducerId, TopicId, TopicPartition};
@@ -44,6 +44,9 @@ pub struct Backup {
     pub security: SecurityState,
     /// The next producer id.
     pub next_producer: ProducerId,
+    /// The allocator of schema ids.
+    #[serde(default, skip_serializing_if = "SchemaIds::is_unused")]
+    pub schema_ids: SchemaIds,
 }
 
 /// Why a backup cannot be read.
@@ -79,6 +82,7 @@ impl Backup {
             group_configs: state.group_configs.clone().into_iter().collect(),
             security: SecurityState::clone(&state.security),
             next_producer: state.next_producer,
+            schema_ids: state.schema_ids,
         })
     }
 
@@ -118,6 +122,7 @@ impl Backup {
             accept_loss,
             ancestors: self.ancestors.clone(),
             next_producer: self.next_producer,
+            schema_ids: self.schema_ids,
             super_users: self.security.super_users.clone(),
             cleanups: self.cleanups.clone(),
         }))

@@ -12,8 +12,8 @@
 //! level 3 format 4.
 
 use crate::{
-    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SecurityState, TieringState,
-    Topic, group_config,
+    BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SchemaIds, SecurityState,
+    TieringState, Topic, group_config,
     model::{command::format_at, generation::EPOCH_MAX, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values, check_defaults},
@@ -62,6 +62,8 @@ struct SnapshotRef<'a, P> {
     decommissioned: BTreeMap<BrokerId, &'a Vec<DirectoryId>>,
     #[serde(skip_serializing_if = "TieringState::is_unused")]
     tiering: &'a TieringState,
+    #[serde(skip_serializing_if = "SchemaIds::is_unused")]
+    schema_ids: SchemaIds,
     #[serde(skip_serializing_if = "Option::is_none")]
     log: Option<&'a P>,
 }
@@ -93,6 +95,8 @@ struct SnapshotBody<P> {
     decommissioned: BTreeMap<BrokerId, Vec<DirectoryId>>,
     #[serde(default)]
     tiering: TieringState,
+    #[serde(default)]
+    schema_ids: SchemaIds,
     log: Option<P>,
 }
 
@@ -129,6 +133,7 @@ pub fn encode<P: StoredPosition>(state: &ClusterState, log: Option<&P>) -> Vec<u
         balancer: state.balancer,
         decommissioned: state.decommissioned.iter().map(|(id, directories)| (*id, directories)).collect(),
         tiering: &state.tiering,
+        schema_ids: state.schema_ids,
         log,
     };
     let mut json = Vec::new();
@@ -227,6 +232,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         balancer,
         decommissioned,
         tiering,
+        schema_ids,
         log: _,
     } = body;
     if next_log.get() > NUMBER_MAX || index.get() > NUMBER_MAX || next_producer.get() < 0 {
@@ -256,6 +262,7 @@ fn build<P>(body: SnapshotBody<P>) -> Result<ClusterState, String> {
         balancer,
         decommissioned: decommissioned.into_iter().collect(),
         tiering: Arc::new(tiering),
+        schema_ids,
         ..ClusterState::new()
     };
     for mut topic in topics {

@@ -117,7 +117,9 @@ fn describe(before: &ClusterState, command: &Command, after: &ClusterState) -> O
                 ..Change::of_topic("topic_created", topic, "topic created")
             })
         }
-        Command::AlterTopic { topic, .. } => topic_altered(*topic, before, after),
+        Command::AlterTopic { topic, .. } | Command::AdoptSchemas { topic } => {
+            topic_altered(*topic, before, after)
+        }
         Command::DeleteTopic { topic } => {
             Some(Change::of_topic("topic_deleted", before.topic(*topic)?, "topic deleted"))
         }

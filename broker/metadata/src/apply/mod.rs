@@ -12,6 +12,7 @@ pub(crate) mod reassignment;
 pub(crate) mod reconcile;
 mod recovery_election;
 mod restore;
+mod schemas;
 mod security;
 pub(crate) mod state;
 mod throttles;

@@ -4,7 +4,8 @@
 use super::{placement::ReplicaPlacer, tiering::OFFSETS_TOPIC};
 use crate::{
     ClusterState, Command, Generation, Outcome, Rejection, Restore, RestoreSource, RestoreStep,
-    RestoredPartition, RestoredTopic, TierKind, Topic, model::generation::EPOCH_MAX, topic_config::Values,
+    RestoredPartition, RestoredTopic, SCHEMAS_TOPIC, TierKind, Topic, model::generation::EPOCH_MAX,
+    topic_config::Values,
 };
 use cairn_base::ids::{LeaderEpoch, PartitionIndex, ProducerId, TopicPartition};
 use imbl::{OrdMap, OrdSet};
@@ -55,6 +56,7 @@ impl ClusterState {
         if self.next_producer.get() < 0 || self.next_producer.is_transactional() {
             return Err(Rejection::LimitReached("all producer ids are used up".into()));
         }
+        self.schema_ids = source.schema_ids;
         Arc::make_mut(&mut self.security).super_users.extend(source.super_users.iter().cloned());
         let tiering = self.tiering_mut();
         tiering.borrowed = source.ancestors.iter().copied().chain([source.cluster]).collect();
@@ -81,6 +83,9 @@ impl ClusterState {
         } else if self.topics.values().any(|topic| !topic.internal) {
             "a restore needs an empty cluster, but this one has topics: delete them, or start a new cluster. \
              If running clients create them, start the brokers with --auto-create-topics false"
+        } else if self.names.contains_key(SCHEMAS_TOPIC) {
+            "a restore needs an empty cluster, but this one's schema registry was used, and its ids could conflict \
+             with the backup's: start a new cluster, and keep clients away until the restore has finished"
         } else {
             return Ok(());
         };

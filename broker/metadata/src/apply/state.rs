@@ -4,8 +4,8 @@
 pub(crate) mod feature_level;
 
 use crate::{
-    BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SecurityState,
-    TieringState, Topic,
+    BalancerState, BrokerRecord, Command, DeletedTopic, Outcome, PartitionRecord, Rejection, SchemaIds,
+    SecurityState, TieringState, Topic,
     model::{command::Rules, topic_name},
     throttles::Throttles,
     topic_config::{TopicDefaults, Values},
@@ -41,6 +41,8 @@ pub struct ClusterState {
     pub next_log: LogId,
     /// The next producer id to assign.
     pub next_producer: ProducerId,
+    /// The allocator of schema ids.
+    pub schema_ids: SchemaIds,
     /// Which features every broker supports. Test one with [`FeatureLevel::allows`].
     pub feature_level: FeatureLevel,
     /// The cluster-wide defaults of topic settings.
@@ -88,6 +90,7 @@ impl ClusterState {
             deleted: OrdMap::new(),
             next_log: LogId(1),
             next_producer: ProducerId(0),
+            schema_ids: SchemaIds::default(),
             feature_level: FeatureLevel::FIRST,
             topic_defaults: Arc::default(),
             reported_defaults: OrdMap::new(),
@@ -202,6 +205,9 @@ impl ClusterState {
             Command::RaiseTierStarts { broker, starts } => Ok(self.raise_tier_starts(*broker, starts)),
             Command::AlterTiering(change) => self.alter_tiering(change),
             Command::Restore(step) => self.restore(step),
+            Command::AllocateSchemaId { above } => self.allocate_schema_id(*above),
+            Command::ReserveSchemaId { id } => Ok(self.reserve_schema_id(*id)),
+            Command::AdoptSchemas { topic } => self.adopt_schemas(*topic),
             Command::RaiseLevel { level, brokers } => self.raise_level(*level, brokers),
             _ => self.execute_multi_broker(command),
         }

@@ -5,16 +5,14 @@
 
 use crate::{
     AdoptedPointer, BrokerSet, ClusterState, ConfigError, LossCause, LossEvent, Outcome, PartitionRecord,
-    Rejection, TierCleanup, TierCommit, TierKind, TierPointer, TierPolicy, TierStart, TieringChange,
-    TieringState, Topic, model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
+    Rejection, SCHEMAS_TOPIC, TierCleanup, TierCommit, TierKind, TierPointer, TierPolicy, TierStart,
+    TieringChange, TieringState, Topic, model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
 };
 use cairn_base::ids::{BrokerId, ClusterId, LeaderEpoch, StoreId, TopicId, TopicPartition};
 use std::sync::Arc;
 
 /// The internal topic of consumer groups.
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The topic in which schema registries store their schemas.
-const SCHEMAS_TOPIC: &str = "_schemas";
 
 impl ClusterState {
     /// A partition's committed state in the store.

@@ -353,6 +353,21 @@ pub enum Command {
     AlterTiering(TieringChange),
     /// Restores a part of another cluster's backup.
     Restore(RestoreStep),
+    /// Allocates a schema id that was never used.
+    AllocateSchemaId {
+        /// The highest id in the schemas topic.
+        above: i32,
+    },
+    /// Records an imported schema id, so that it is never allocated.
+    ReserveSchemaId {
+        /// The imported id.
+        id: i32,
+    },
+    /// Makes an external registry's topic internal, and replaces its settings.
+    AdoptSchemas {
+        /// The id of the schemas topic.
+        topic: TopicId,
+    },
     /// Raises the cluster's feature level.
     RaiseLevel {
         /// The new level.

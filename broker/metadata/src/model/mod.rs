@@ -17,6 +17,7 @@ pub(crate) mod record;
 pub(crate) mod registration;
 pub(crate) mod rejection;
 pub(crate) mod restore;
+pub(crate) mod schemas;
 pub(crate) mod security;
 pub mod throttles;
 pub(crate) mod tiering;

@@ -31,6 +31,11 @@ pub enum Outcome {
         /// The number of ids.
         count: u32,
     },
+    /// A schema id was allocated or reserved.
+    SchemaId {
+        /// The id.
+        id: i32,
+    },
     /// The partition's epochs after the command.
     Partition {
         /// The current leader epoch.

@@ -1,7 +1,7 @@
 //! The state of a restore from another cluster's backup, and its steps. Every step can be repeated, so any broker can
 //! resume an interrupted restore.
 
-use crate::{TierCleanup, TierPointer, topic_config::Values};
+use crate::{SchemaIds, TierCleanup, TierPointer, topic_config::Values};
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,9 @@ pub struct RestoreSource {
     pub ancestors: BTreeSet<ClusterId>,
     /// The source's next producer id. The source may have issued more after the backup.
     pub next_producer: ProducerId,
+    /// The source's allocator of schema ids.
+    #[serde(default)]
+    pub schema_ids: SchemaIds,
     /// Added to this cluster's super users.
     pub super_users: BTreeSet<String>,
     /// The cleanups that the source had not finished.

@@ -11,8 +11,13 @@ pub use defaults::{LARGER_UNITS, Source, TopicDefaults, Values, default_setting,
 pub use error::ConfigError;
 pub(crate) use setting::check_level;
 pub use setting::{Kind, Setting, find, normalize, setting};
-pub use table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, SETTINGS};
-pub(crate) use table::{DELETION_PROTECTION, REMOTE_DELETE_ON_DISABLE, UNCLEAN_LEADER_ELECTION};
+pub use table::{
+    CLEANUP_POLICY, KEY_SCHEMA_VALIDATION, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, SETTINGS,
+    VALUE_SCHEMA_VALIDATION,
+};
+pub(crate) use table::{
+    DELETION_PROTECTION, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, UNCLEAN_LEADER_ELECTION,
+};
 pub(crate) use tiering::TierSettings;
 pub use tiering::{CopyLag, TierPolicy, enables_tiering};
 
@@ -84,6 +89,10 @@ pub struct TopicConfig {
     pub compression: Option<Compression>,
     /// `flush.messages` or `flush.ms` is set.
     pub has_flush_policy: bool,
+    /// Whether keys must carry the id of a registered schema.
+    pub validates_key_schema: bool,
+    /// Whether values must carry the id of a registered schema.
+    pub validates_value_schema: bool,
 }
 
 impl TopicConfig {
@@ -146,6 +155,8 @@ impl TopicConfig {
                 codec => codec.parse().ok(),
             },
             has_flush_policy: [FLUSH_MESSAGES, FLUSH_MS].iter().any(|name| number(name) < i64::MAX),
+            validates_key_schema: value(KEY_SCHEMA_VALIDATION) == "true",
+            validates_value_schema: value(VALUE_SCHEMA_VALIDATION) == "true",
         })
     }
 }

@@ -5,7 +5,7 @@
 //! * A command that needs a higher level is rejected both before it is proposed and when it is applied.
 
 use crate::{
-    ClusterState, Command, ConfigError, Outcome, Registration, Rejection,
+    ClusterState, Command, ConfigError, Outcome, Registration, Rejection, SCHEMAS_TOPIC,
     model::{plant::is_planted, topic_config},
 };
 use cairn_base::{
@@ -40,6 +40,13 @@ impl ClusterState {
     pub(super) fn check_level(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::RegisterBroker(registration) => self.check_registered_level(registration),
+            Command::CreateTopic { name, configs, internal: true, .. } if name == SCHEMAS_TOPIC => {
+                self.require(Feature::Schemas, "the schema registry")?;
+                self.check_settings(configs, &[])
+            }
+            Command::AllocateSchemaId { .. }
+            | Command::ReserveSchemaId { .. }
+            | Command::AdoptSchemas { .. } => self.require(Feature::Schemas, "the schema registry"),
             Command::CreateTopic { configs, .. } => self.check_settings(configs, &[]),
             Command::AlterTopic { set, reset, .. } => self.check_settings(set, reset),
             Command::AlterTopicDefaults { .. } | Command::ReportTopicDefaults { .. }

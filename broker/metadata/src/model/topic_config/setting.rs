@@ -48,7 +48,7 @@ pub struct Setting {
     pub level_one: Option<Kind>,
     /// The feature that allows the setting with all of its values.
     pub feature: Feature,
-    /// Whether descriptions omit the setting unless it is set. Kafka 4 has removed or hides such a setting.
+    /// Whether descriptions omit the setting unless it is set. Kafka 4 lacks or hides such a setting.
     pub is_hidden: bool,
 }
 

@@ -6,7 +6,7 @@ use super::setting::{
     Setting,
 };
 use crate::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
-use cairn_base::levels::Feature::{self, Kafka44Settings, TopicSettings};
+use cairn_base::levels::Feature::{self, Kafka44Settings, Schemas, TopicSettings};
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -36,13 +36,17 @@ pub(super) const DURABILITY: &str = "durability";
 pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 /// Makes the metadata state machine reject the topic's deletion.
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
-pub(super) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
 pub(crate) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 pub(super) const REMOTE_COPY_LAG_MS: &str = "remote.copy.lag.ms";
 pub(super) const REMOTE_COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
+/// Makes the leader check the schema id of each key.
+pub const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
+/// Makes the leader check the schema id of each value.
+pub const VALUE_SCHEMA_VALIDATION: &str = "confluent.value.schema.validation";
 
 const WEEK_MS: &str = "604800000";
 /// Kafka's value for "unlimited".
@@ -169,6 +173,12 @@ pub const SETTINGS: &[Setting] = &[
     new(UNCLEAN_LEADER_ELECTION, Boolean, "false",
         "Whether a partition with no complete replica running elects another replica, which can lose acknowledged records.")
         .same_broker_name(),
+    new(KEY_SCHEMA_VALIDATION, Boolean, "false",
+        "Whether a batch is rejected unless each key is null or starts with the id of a schema in the subject TOPIC-key.")
+        .needs(Schemas).hidden(),
+    new(VALUE_SCHEMA_VALIDATION, Boolean, "false",
+        "Whether a batch is rejected unless each value is null or starts with the id of a schema in the subject TOPIC-value.")
+        .needs(Schemas).hidden(),
     new(LEADER_REPLICAS, Replicas, "",
         "While one of these replicas leads, its broker's leader.replication.throttled.rate limits what it sends to replicas outside the ISR; PARTITION:BROKER pairs, or *."),
     new(FOLLOWER_REPLICAS, Replicas, "",

@@ -69,6 +69,7 @@ fn begin_restore(cluster: &mut Cluster) -> TopicPartition {
     let (source, id) = (ClusterId(Uuid::from_u128(2)), TopicId(Uuid::from_u128(5)));
     cluster.add_store();
     cluster.commit(Command::Restore(RestoreStep::Begin(RestoreSource {
+        schema_ids: Default::default(),
         cluster: source,
         backup: "backup".into(),
         accept_loss: false,
