@@ -1,6 +1,8 @@
 //! The entry point to the metadata: propose a command on any broker, read the image, and serve other brokers. Consensus
 //! is implemented in `quorum/`.
 
+mod proof;
+
 use crate::{
     BoxStream, LeadershipError, MembershipError, MetadataError, PeerStreamKind, PeerStreamServer,
     PeerTransport, QuorumLoss, QuorumView, Voter,
@@ -111,6 +113,7 @@ struct Inner {
     close_sender: Mutex<Option<oneshot::Sender<()>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
     servers: Servers,
+    proofs: proof::Proofs,
 }
 
 #[cfg(test)]
@@ -147,6 +150,7 @@ impl Handle {
             close_sender: Mutex::new(Some(close_sender)),
             thread: Mutex::new(Some(thread)),
             servers: Servers::default(),
+            proofs: proof::Proofs::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
