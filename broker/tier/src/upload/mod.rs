@@ -25,7 +25,9 @@ use cairn_base::{
     clock::Monotonic,
     ids::{TopicId, TopicPartition},
 };
-use cairn_metadata::{ClusterState, Command, DiskCondition, PartitionRecord, TierKind, TierStart};
+use cairn_metadata::{
+    ClusterState, Command, DiskCondition, PartitionRecord, SCHEMAS_TOPIC, TierKind, TierStart,
+};
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use job::{Done, Shared};
 use limits::Limits;
@@ -258,5 +260,9 @@ fn has_full_replica(image: &ClusterState, record: &PartitionRecord) -> bool {
 /// Returns `None` for an untiered topic, and for every topic from a quorum recovery until the adoption.
 fn settings(image: &ClusterState, topic: TopicId) -> Option<Settings> {
     let topic = image.topic(topic).filter(|_| !image.tiering.is_recovered)?;
-    Some(Settings { policy: image.tier_policy(topic)?, segment_bytes: topic.config().ok()?.segment_bytes })
+    Some(Settings {
+        policy: image.tier_policy(topic)?,
+        segment_bytes: topic.config().ok()?.segment_bytes,
+        holds_schemas: topic.name == SCHEMAS_TOPIC,
+    })
 }

@@ -37,6 +37,7 @@ pub(super) struct Time {
 pub(super) struct Settings {
     pub(super) policy: TierPolicy,
     pub(super) segment_bytes: u64,
+    pub(super) holds_schemas: bool,
 }
 
 /// The inputs of [`Partition::plan`].
@@ -173,7 +174,9 @@ impl Partition {
     }
 
     fn plan_upload(&mut self, view: &View<'_>, start: Offset) -> Option<Step> {
-        let View { settings: Settings { policy, segment_bytes }, backlog, options, time, .. } = view;
+        let View {
+            settings: Settings { policy, segment_bytes, holds_schemas }, backlog, options, time, ..
+        } = view;
         if std::mem::take(&mut self.is_new) {
             // Count the time under earlier leaders, or frequent elections would postpone the upload indefinitely.
             let age_ms = backlog.oldest_append_ms.map_or(0, |oldest| time.wall_ms.saturating_sub(oldest));
@@ -187,6 +190,7 @@ impl Partition {
             backlog,
             waited: before + time.now.since(since),
             segment_bytes: *segment_bytes,
+            holds_schemas: *holds_schemas,
             lag: policy.copy_lag,
             deferred: self.deferred.filter(|deferred| deferred.start == self.uploaded_end().max(start)),
         };

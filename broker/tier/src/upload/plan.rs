@@ -42,6 +42,7 @@ pub(super) struct Waiting<'a> {
     /// How long the oldest of them has waited.
     pub(super) waited: Duration,
     pub(super) segment_bytes: u64,
+    pub(super) holds_schemas: bool,
     pub(super) lag: Option<CopyLag>,
     pub(super) deferred: Option<Deferred>,
 }
@@ -54,6 +55,8 @@ pub(super) fn upload(waiting: &Waiting<'_>, options: &TierOptions, now_ms: i64) 
     // A disk that is filling can free only what is uploaded.
     let (lag, interval) = match backlog.is_disk_low {
         true => (None, options.commit_interval),
+        // Restored records cannot be decoded without their schemas.
+        false if waiting.holds_schemas => (waiting.lag, Duration::ZERO),
         false => (waiting.lag, options.upload_interval),
     };
     if let Some((lag, deferred)) = lag.zip(waiting.deferred) {

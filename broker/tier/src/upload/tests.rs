@@ -70,6 +70,7 @@ fn waiting(backlog: &Backlog, seconds: u64) -> Waiting<'_> {
         backlog,
         waited: Duration::from_secs(seconds),
         segment_bytes: 256 * MIB,
+        holds_schemas: false,
         lag: None,
         deferred: None,
     }
@@ -88,6 +89,12 @@ fn upload_waits_for_a_full_object_or_the_interval() {
     assert_eq!([due(0, 3600), due(63, 3599), due(1, 3600), due(64, 0)], [0, 0, 1, 1]);
     assert_eq!([due(130, 0), due(130, 3600), due(9999, 0)], [2, 3, 4]);
     assert_eq!(objects_due(Waiting { segment_bytes: 2 * MIB, ..waiting(&backlog(0, 5 * MIB), 0) }), 2);
+}
+
+#[test]
+fn schemas_do_not_wait_for_the_interval() {
+    let due = |bytes| objects_due(Waiting { holds_schemas: true, ..waiting(&backlog(0, bytes), 0) });
+    assert_eq!([due(0), due(100)], [0, 1]);
 }
 
 #[test]
