@@ -1,0 +1,126 @@
+//! Examples of the rules, and records that other registries write.
+
+use super::*;
+use crate::schemas::plan::REGISTRY_BYTES_MAX;
+use cairn_replication::FetchError;
+
+impl Fixture {
+    fn register(&mut self, subject: &str, text: &str, id: Option<i32>) -> Result<(i32, i32), u32> {
+        let new = NewVersion { id, ..new_version(subject, text, None) };
+        self.write(|state| register(state, &new)).map(|versions| versions[0])
+    }
+
+    fn append_json(&mut self, key: &str, value: &str) {
+        self.append(Record { key: key.to_owned().into(), value: Some(value.to_owned().into()) });
+    }
+
+    /// Appends version 1 with its key's fields in another order than ours, and an unknown field in its value.
+    fn append_foreign(&mut self, subject: &str, id: i32) {
+        self.append_json(
+            &format!(r#"{{"subject": "{subject}", "version": 1, "magic": 1, "keytype": "SCHEMA"}}"#),
+            &format!(r#"{{"subject":"{subject}","version":1,"id":{id},"schema":"A{id}","references":null,"owner":[7]}}"#),
+        );
+    }
+}
+
+#[test]
+fn equal_schemas_share_an_id_and_a_repeat_writes_nothing() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.register("s", "a1", None), Ok((1, 1)));
+    assert_eq!(fixture.register("s", "b1", None), Err(40901));
+    assert_eq!(fixture.register("s", "a2", Some(-1)), Ok((2, 2)));
+    assert_eq!(fixture.register("t", "a2", None), Ok((1, 2)));
+    fixture.write(|state| state.set_mode(None, Some(Mode::ReadOnly), false)).unwrap();
+    assert_eq!(fixture.register("s", "A1", None), Ok((1, 1)));
+    assert_eq!(fixture.register("s", "a3", None), Err(42205));
+    assert_eq!(fixture.end, 4);
+}
+
+#[test]
+fn permanently_deleted_id_accepts_only_its_own_schema() {
+    let mut fixture = Fixture::new();
+    fixture.register("s", "a1", None).unwrap();
+    assert_eq!(fixture.write(|state| state.set_mode(None, Some(Mode::Import), false)), Err(42205));
+    let errors = [true, false, false, true, true]
+        .map(|permanent| fixture.write(|state| state.delete_subject("s", permanent)).err());
+    assert_eq!(errors, [Some(40405), None, Some(40404), None, Some(40401)]);
+    fixture.compact(fixture.end);
+    assert_eq!(fixture.register("s", "a1", Some(1)), Err(42205));
+    fixture.write(|state| state.set_mode(None, Some(Mode::Import), false)).unwrap();
+    for id in [None, Some(1), Some(i32::MAX)] {
+        assert_eq!(fixture.register("s", "a2", id), Err(42205));
+    }
+    assert_eq!(fixture.register("s", "b1", Some(90)), Ok((1, 90)));
+    assert_eq!(fixture.register("s", "a1", Some(1)), Ok((2, 1)));
+}
+
+#[test]
+fn ids_of_lost_records_are_not_allocated_again() {
+    let mut fixture = Fixture::new();
+    fixture.write(|state| state.set_mode(None, Some(Mode::Import), false)).unwrap();
+    fixture.register("s", "a1", Some(40)).unwrap();
+    for id in [41, 42] {
+        fixture = Fixture { cluster: fixture.cluster, ..Fixture::new() };
+        assert_eq!(fixture.register("s", "a2", None), Ok((1, id)));
+    }
+}
+
+#[test]
+fn adopted_version_keeps_unknown_fields_and_stays_deleted_after_compaction() {
+    let mut fixture = Fixture::new();
+    fixture.append_foreign("s", 5);
+    assert_eq!(fixture.register("s", "a5", None), Ok((1, 5)));
+    fixture.write(|state| state.delete_version("s", None, false)).unwrap();
+    let Record { key, value } = fixture.log[&1].0.clone();
+    assert_eq!(key, r#"{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}"#);
+    assert_eq!(
+        serde_json::from_slice::<serde_json::Value>(&value.unwrap()).unwrap(),
+        serde_json::json!({"subject": "s", "version": 1, "id": 5, "schema": "A5", "deleted": true, "owner": [7]})
+    );
+    fixture.write(|state| state.delete_version("s", Some(1), true)).unwrap();
+    fixture.compact(fixture.end);
+    assert_eq!(fixture.reload().counts().versions, 0);
+    assert_eq!(fixture.register("s", "a5", None), Ok((1, 6)));
+}
+
+#[test]
+fn external_topic_is_read_only_and_yields_only_committed_valid_records() {
+    let mut fixture = Fixture::new();
+    for (id, subject) in (1..).zip(["aborted", "kept", "cleared", ":.context:s"]) {
+        fixture.append_foreign(subject, id);
+    }
+    fixture.aborted =
+        vec![AbortedTransaction { producer_id: 1, first_offset: Offset(0), marker_offset: Offset(1) }];
+    fixture.append_json("not JSON", "");
+    fixture.append_json(r#"{"keytype":"MODE"}"#, &r#"{"a":"#.repeat(100_000));
+    fixture.append_json(r#"{"keytype":"DELETE_SUBJECT","subject":"cleared"}"#, r#"{"version":1}"#);
+    fixture.append_json(r#"{"keytype":"CLEAR_SUBJECT","subject":null}"#, "{}");
+    fixture.append_json(r#"{"keytype":"CONFIG"}"#, r#"{"compatibilityLevel":"FULL"}"#);
+    fixture.reader.leadership.is_external = true;
+    let state = fixture.reload();
+    assert_eq!(
+        (Vec::from_iter(state.subjects(true)), state.level(Some("kept"))),
+        (vec!["kept"], Level::Full)
+    );
+    assert_eq!(fixture.register("new", "a1", None), Err(42205));
+    assert_eq!(fixture.write(|state| state.set_mode(None, Some(Mode::ReadWrite), true)), Err(42205));
+}
+
+#[test]
+fn corrupt_range_fails_the_load() {
+    let corrupt = |_: &ReadRequest| Err(FetchError::Repairing { from: Offset(0), to: Offset(1) });
+    assert_eq!(Fixture::new().reader.catch_up(&corrupt).err().map(|error| error.code()), Some(50001));
+}
+
+#[test]
+fn invalid_subjects_and_a_full_registry_reject_additions_but_not_deletions() {
+    let mut fixture = Fixture::new();
+    for subject in ["", "a\n", ":.context:s", &"s".repeat(256)] {
+        assert_eq!(fixture.register(subject, "a1", None), Err(42208));
+    }
+    fixture.register("s", "a1", None).unwrap();
+    let full = Snapshot { bytes: REGISTRY_BYTES_MAX, ..fixture.read() };
+    assert!(register(&full, &new_version("s", "a2", None)).is_err());
+    assert!(full.set_mode(Some("t"), Some(Mode::Import), false).is_err());
+    assert!(full.delete_subject("s", false).is_ok());
+}
