@@ -92,9 +92,9 @@ brokers=$(grpc_address 1),$(grpc_address 2),$(grpc_address 3)
 
 cairn() { "$bin/cairn" --broker "$brokers" "$@"; }
 
-# start_broker ID: starts or restarts the program broker-ID.
+# start_broker ID: starts or restarts the program broker-ID. It listens for Kafka clients if $kafka_listener has an address.
 start_broker() {
-  start "broker-$1" "$bin/cairn-broker" --broker-id "$1" --data-dir "$work/data-$1" --listen-kafka off \
+  start "broker-$1" "$bin/cairn-broker" --broker-id "$1" --data-dir "$work/data-$1" --listen-kafka "${kafka_listener:-off}" \
     --listen-grpc "$(grpc_address "$1")" --listen-http "$(http_address "$1")" --listen-internal "$(internal_address "$1")" \
     --quorum "1@$(internal_address 1),2@$(internal_address 2),3@$(internal_address 3)"
 }
