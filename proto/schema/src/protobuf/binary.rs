@@ -48,7 +48,10 @@ impl From<Malformed> for RecordError {
 /// Removes a value other than a group from `input`.
 pub(super) fn value<'a>(wire_type: WireType, input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let length = match wire_type {
-        WireType::Varint => input.iter().take(10).position(|&byte| byte < 0x80).map(|last| last + 1),
+        WireType::Varint => {
+            let mut rest = *input;
+            decode_varint(&mut rest).ok().map(|_| input.len() - rest.len())
+        }
         WireType::ThirtyTwoBit => Some(4),
         WireType::SixtyFourBit => Some(8),
         WireType::LengthDelimited => decode_varint(input).ok().and_then(|length| length.try_into().ok()),
