@@ -1,0 +1,139 @@
+//! Identity, printing, imports and error positions.
+
+use super::*;
+
+const CANONICAL: &str = r#"syntax = "proto2";
+package shop;
+
+import "confluent/meta.proto";
+import public "google/type/money.proto";
+
+option java_package = "café";
+
+message Order {
+  reserved 8 to 9;
+  reserved "old";
+  extensions 100 to max;
+
+  required bytes id = 2 [default = "\000\377\"", json_name = "key"];
+  optional float weight = 1 [default = -inf];
+  map<string, Line> lines = 3 [(confluent.field_meta) = { params: { key: "a", value: "b" }, tags: "x" }];
+
+  message Line {
+    optional .google.type.Money price = 1;
+  }
+
+  oneof delivery {
+    group Parcel = 4 {
+      optional State state = 1 [default = OPEN];
+    }
+  }
+}
+
+extend .shop.Order {
+  repeated int32 marks = 100 [packed = true];
+}
+
+enum State {
+  PAID = 2;
+  OPEN = -1 [deprecated = true];
+}
+
+service Orders {
+  rpc Watch(.shop.Order) returns (stream .shop.Order);
+}
+"#;
+
+#[test]
+fn layout_comments_and_descriptor_have_one_canonical_text() {
+    let saved = format!("\u{feff}/* é /* */{}", CANONICAL.replace('\n', " // it's {\r\n"));
+    for text in [CANONICAL, &saved, &parse(CANONICAL).serialized().unwrap()] {
+        assert_eq!(parse(text).canonical(), CANONICAL);
+    }
+}
+
+#[test]
+fn details_of_a_clients_descriptor_do_not_change_the_identity() {
+    let text = "message M { optional M next_one = 1; }";
+    let sent = edited(text, |file| {
+        (file.name, file.syntax) = (Some("a/b.proto".into()), Some(String::new()));
+        let field = &mut file.message_type[0].field[0];
+        (field.json_name, field.type_name) = (None, Some("M".into()));
+    });
+    assert_eq!(parse(&sent).serialized(), parse(text).serialized());
+}
+
+#[test]
+fn printing_and_normalizing_keep_message_indexes() {
+    let schema = parse(
+        "message M { message A {} map<bool,A> z = 9; message B {} extend M { optional group G = 20 {} }
+         map<bool,B> y = 1; message C {} extensions 20; }",
+    );
+    for text in [schema.canonical(), &schema.normalized(), &schema.serialized().unwrap()] {
+        assert!(!text.contains("map_entry"));
+        let file = descriptor(&parse(text));
+        let names: Vec<_> = file.message_type[0].nested_type.iter().map(|nested| nested.name()).collect();
+        assert_eq!(names, ["A", "ZEntry", "B", "G", "YEntry", "C"]);
+    }
+}
+
+#[test]
+fn explicit_map_entry_stays_only_if_a_message_follows_it() {
+    let entry =
+        "repeated AEntry a = 1; message AEntry { option map_entry = true; bool key = 1; bool value = 2; }";
+    let last = proto3(&format!("message M {{ message N {{}} {entry} }}"));
+    assert_eq!(last.canonical(), proto3("message M { message N {} map<bool,bool> a = 1; }").canonical());
+    let first = proto3(&format!("message M {{ {entry} message N {{}} }}"));
+    assert!(first.canonical().contains("message AEntry"));
+}
+
+#[test]
+fn normalizing_sorts_fields() {
+    let [a, b] =
+        ["message M { bool b = 2; bool a = 1; }", "message M { bool a = 1; bool b = 2; }"].map(proto3);
+    assert_ne!(a.canonical(), b.canonical());
+    assert_eq!(a.normalized(), b.canonical());
+}
+
+#[test]
+fn shadowed_names_are_printed_as_absolute_names() {
+    let schema = proto3(
+        "package io.confluent; message T {}
+         message M { message T {} .io.confluent.T a = 1 [(.confluent.field_meta).doc = 'd']; }",
+    );
+    assert!(schema.canonical().contains(".io.confluent.T a = 1 [(.confluent.field_meta) = { doc: \"d\" }]"));
+}
+
+#[test]
+fn errors_have_their_line() {
+    assert_rejected("// é\r\nmessage M {\r\n  optional bool a 1;\r\n}", "line 3, column 19: expected '='");
+    assert_rejected(
+        "message M {\n  optional Nope a = 1;\n}",
+        "line 2, column 12: name 'Nope' is not defined",
+    );
+    assert_rejected("message M {\n  optional bool a = 1;\n", "line 2, column 23");
+    assert_rejected("\nimport 'other.proto';", "line 2, column 1: the import `other.proto` is not built in");
+    assert_rejected("\nedition = '2023';", "line 2, column 1: Protobuf editions");
+    assert_rejected("syntax = “proto3”;", "line 1, column 10: unexpected character '“'");
+    assert_rejected("hello", "neither Protobuf source text nor");
+}
+
+#[test]
+fn references_resolve_through_public_imports() {
+    let last = parse("message T {}").serialized().unwrap();
+    let references = [("c", last.as_str()), ("b", "import public 'c';"), ("a", "import public 'b';")];
+    let schema = with_references("import 'a'; message M { optional T t = 1; }", &references).unwrap();
+    assert_eq!(schema.decode(&[0, 10, 0], 99).unwrap(), r#"{"t":{}}"#);
+    let error = with_references("import 'a';", &[("b", "import 'a';"), ("a", "import 'b';")]).unwrap_err();
+    assert_eq!(error, "reference `b`: line 1, column 1: the import `a` forms a cycle");
+}
+
+#[test]
+fn standard_files_can_be_registered_and_referenced() {
+    for name in ["google/protobuf/descriptor.proto", "google/protobuf/struct.proto"] {
+        let file = crate::protobuf::builtin::standard(name).unwrap();
+        let registered = parse(&BASE64_STANDARD.encode(file.encode_to_vec()));
+        assert_eq!(descriptor(&registered).message_type.len(), file.messages().len());
+        with_references(&format!("import '{name}';"), &[(name, registered.canonical())]).unwrap();
+    }
+}
