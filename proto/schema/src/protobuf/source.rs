@@ -104,6 +104,11 @@ pub(super) fn check_declarations(count: usize) -> Result<(), SchemaError> {
     Ok(())
 }
 
+/// A deep declaration counts several times, since the libraries store many copies of its path.
+fn weight(depth: usize) -> usize {
+    1 + depth / 8
+}
+
 fn count_messages(message: &MessageDescriptor, mut input: &[u8], depth: usize) -> Result<usize, SchemaError> {
     if depth > MAX_DEPTH {
         return Err(too_deep(MAX_DEPTH));
@@ -111,14 +116,19 @@ fn count_messages(message: &MessageDescriptor, mut input: &[u8], depth: usize) -
     let mut count = 0;
     while !input.is_empty() {
         let raw = Raw::read(&mut input).map_err(not_a_descriptor)?;
-        if let Some(Kind::Message(inner)) = message.get_field(raw.number).map(|field| field.kind()) {
+        let Some(field) = message.get_field(raw.number) else {
+            // The type of a custom option is not yet known, and it can hold many messages.
+            count += 1 + raw.bytes.len() / 8;
+            continue;
+        };
+        if let Kind::Message(inner) = field.kind() {
             // Such an option contains text that has not passed the scanner.
             if inner.name() == "UninterpretedOption" {
                 return Err(SchemaError::new(
                     "the descriptor has uninterpreted options: send the source text",
                 ));
             }
-            count += 1 + count_messages(&inner, raw.bytes, depth + 1)?;
+            count += weight(depth) + count_messages(&inner, raw.bytes, depth + 1)?;
         }
     }
     Ok(count)
@@ -202,7 +212,10 @@ impl Scanner {
         if self.name_bytes > MAX_NAME_BYTES {
             return Err(SchemaError::new(format!("the name is longer than {MAX_NAME_BYTES} bytes")));
         }
-        self.declarations += usize::from(b";,{<[".contains(&first));
+        let is_literal = matches!(first, b'0'..=b'9' | b'"' | b'\'');
+        if b";,{<[".contains(&first) || (is_literal && self.option_start.is_some()) {
+            self.declarations += weight(self.brackets.len());
+        }
         check_declarations(self.declarations)
     }
 }

@@ -13,6 +13,8 @@ use crate::error::excerpt;
 /// `prost-reflect` searches a message's extensions and ranges linearly.
 const MAX_EXTENSIONS: usize = 500;
 const MAX_RANGES: usize = 1000;
+/// `prost-reflect` copies a field's default each time that an option sets the field.
+const MAX_DEFAULT_BYTES: usize = 1024;
 /// Each part of an option's name adds a level of nesting to its value.
 const MAX_OPTION_PARTS: usize = 16;
 
@@ -114,6 +116,9 @@ impl Validator {
 
     fn field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), String> {
         let name = qualify(scope, field.name())?;
+        if field.default_value().len() > MAX_DEFAULT_BYTES {
+            return Err(format!("the default value of `{name}` is longer than {MAX_DEFAULT_BYTES} bytes"));
+        }
         if field.r#type() == Type::Bytes && !is_escaped(field.default_value()) {
             return Err(format!("the default value of `{name}` is not escaped correctly"));
         }
