@@ -1,5 +1,17 @@
 //! The schema registry on real brokers, and the fixture that its tests share.
 
+mod access;
+mod api;
+mod command_line;
+mod faults;
+mod isolation;
+mod limits;
+mod migration;
+mod mirror;
+mod monitoring;
+mod records;
+mod restore;
+mod validation;
 use anyhow::{Context as _, Result, ensure};
 use cairn_tests::{cluster::Cluster, fixture::Fixture, http::Http, waiting::eventually};
 use serde_json::{Value, json};
