@@ -95,7 +95,7 @@ impl ToErrorCode for ProduceError {
                 error.code()
             }
             Self::Invalid(BatchError::DecompressedTooLarge { .. }) => ErrorCode::MESSAGE_TOO_LARGE,
-            Self::Invalid(_) => ErrorCode::INVALID_RECORD,
+            Self::Invalid(_) | Self::Schema(_) => ErrorCode::INVALID_RECORD,
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::INVALID_TIMESTAMP,
             Self::Transaction(rejection) => rejection.code(),
@@ -104,9 +104,10 @@ impl ToErrorCode for ProduceError {
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
             Self::ProducerFenced { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             // The batch was not appended, and every client retries after a backoff.
-            Self::NotEnoughReplicas { .. } | Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } => {
-                ErrorCode::NOT_ENOUGH_REPLICAS
-            }
+            Self::NotEnoughReplicas { .. }
+            | Self::Overloaded { .. }
+            | Self::SequenceUnconfirmed { .. }
+            | Self::SchemasUnavailable => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
             // The batch may have been appended, and every client retries with the same sequence.
             Self::OutcomeUnknown(_) => ErrorCode::REQUEST_TIMED_OUT,

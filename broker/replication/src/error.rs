@@ -2,8 +2,10 @@
 //! do.
 
 mod delete_records;
+mod schema;
 
 pub use delete_records::DeleteRecordsError;
+pub use schema::SchemaViolation;
 
 use crate::TransactionRejection;
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -46,6 +48,14 @@ pub enum ProduceError {
     /// The batch is well formed but not allowed.
     #[error("{0}{note}", note = limit_note(.0))]
     Invalid(BatchError),
+    /// The topic validates schemas, and some records have no registered one.
+    #[error(transparent)]
+    Schema(Box<SchemaViolation>),
+    /// The batch has a schema id that this broker cannot look up now. Nothing was appended.
+    #[error(
+        "cannot check the batch's schema ids because the schema registry is unavailable: retry, or run `cairn doctor`"
+    )]
+    SchemasUnavailable,
     /// The batch exceeds the topic's size limit.
     #[error("batch of {bytes} bytes exceeds the topic's limit of {bytes_max} (max.message.bytes){note}", note = ceiling_note(*.bytes_max))]
     TooLarge {
@@ -187,8 +197,10 @@ impl ProduceError {
             | Self::Offline(_)
             | Self::Overloaded { .. }
             | Self::SequenceUnconfirmed { .. }
+            | Self::SchemasUnavailable
             | Self::ShuttingDown => true,
             Self::Invalid(_)
+            | Self::Schema(_)
             | Self::InternalTopic
             | Self::TooLarge { .. }
             | Self::BeyondJournal { .. }
@@ -204,6 +216,7 @@ impl ProduceError {
     pub fn records(&self) -> &[i32] {
         match self {
             Self::Invalid(BatchError::Keyless { indexes }) => indexes,
+            Self::Schema(violation) => &violation.records,
             Self::InvalidTimestamp { records, .. } | Self::TimestampTooOld(_, records) => records,
             _ => &[],
         }

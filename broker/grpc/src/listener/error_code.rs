@@ -68,7 +68,7 @@ impl ToErrorCode for ProduceError {
             | Self::Invalid(BatchError::UnknownCompression { .. }) => ErrorCode::UnsupportedCompression,
             Self::Corrupt(_) => ErrorCode::CorruptBatch,
             Self::Invalid(BatchError::DecompressedTooLarge { .. }) => ErrorCode::BatchTooLarge,
-            Self::Invalid(_) => ErrorCode::InvalidRecord,
+            Self::Invalid(_) | Self::Schema(_) => ErrorCode::InvalidRecord,
             Self::Transaction(rejection) => rejection.code(),
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::BatchTooLarge,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::InvalidTimestamp,
@@ -79,7 +79,9 @@ impl ToErrorCode for ProduceError {
             Self::OutcomeUnknown(_) => ErrorCode::OutcomeUnknown,
             Self::StorageFull(_) => ErrorCode::StorageFull,
             Self::StorageFailed(_) => ErrorCode::StorageFailed,
-            Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } => ErrorCode::Throttled,
+            Self::Overloaded { .. } | Self::SequenceUnconfirmed { .. } | Self::SchemasUnavailable => {
+                ErrorCode::Throttled
+            }
             Self::ShuttingDown => ErrorCode::ShuttingDown,
         }
     }

@@ -275,13 +275,19 @@ fn not_appended(index: i32, code: ErrorCode, error: &ProduceError) -> PartitionP
 fn record_errors(error: &ProduceError) -> Vec<BatchIndexAndErrorMessage> {
     let message = match error {
         ProduceError::Invalid(BatchError::Keyless { .. }) => "a record of a compacted topic needs a key",
+        ProduceError::Schema(_) => "the record has no schema that is registered for the topic",
         _ => "the record's timestamp is outside the range that the topic allows",
     };
     let encode = |batch_index: &i32| BatchIndexAndErrorMessage {
         batch_index: *batch_index,
         batch_index_error_message: Some(message.into()),
     };
-    error.records().iter().map(encode).collect()
+    let mut errors: Vec<_> = error.records().iter().map(encode).collect();
+    // Clients show a record's message in place of the partition's, which has the id and the subject.
+    if let (ProduceError::Schema(violation), Some(first)) = (error, errors.first_mut()) {
+        first.batch_index_error_message = Some(violation.to_string());
+    }
+    errors
 }
 
 fn failed(index: i32, error_code: ErrorCode, message: String) -> PartitionProduceResponse {

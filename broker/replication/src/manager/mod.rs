@@ -11,6 +11,8 @@ mod reads;
 pub(crate) mod receiver;
 pub(crate) mod reconciler;
 pub(crate) mod repair;
+mod schema_cache;
+pub(crate) mod schemas;
 pub(crate) mod sender;
 pub(crate) mod stats;
 pub(crate) mod table;
@@ -34,8 +36,9 @@ use cairn_storage::{
     StoreSetup,
 };
 use parking_lot::Mutex;
-use produce::{Job, JobRunner};
+use produce::{Job, JobRunner, ProduceJob};
 use reconciler::Reconciler;
+use schema_cache::SchemaCache;
 use std::{
     sync::{
         Arc,
@@ -105,7 +108,9 @@ impl Replicas {
             StoreSetup { disk, path, options: options.store, clock: Arc::clone(&clock), driver, listener };
         let (stores, report) = StoreSet::open(&first, last_epoch, extra)?;
         let limit = DecompressLimit { bytes_max: options.decompressed_bytes_max };
-        let runner = Arc::new(JobRunner { table: Arc::clone(&table), clock: Arc::clone(&clock), limit });
+        let schemas = SchemaCache::new();
+        let runner =
+            Arc::new(JobRunner { table: Arc::clone(&table), clock: Arc::clone(&clock), limit, schemas });
         let workers = match workers {
             AppendWorkers::Inline => None,
             AppendWorkers::Threads(count) => {
@@ -198,9 +203,10 @@ impl Replicas {
             return done(Err(ProduceError::ShuttingDown));
         }
         match self.inner.table.get(request.partition) {
-            Some(partition) => {
-                self.submit(&partition.clone(), Job::Produce { partition, request, writer, observer, done })
-            }
+            Some(partition) => self.submit(
+                &partition.clone(),
+                Job::Produce(ProduceJob { partition, request, writer, observer, done }),
+            ),
             None => {
                 self.record_rejection(&request.batch);
                 done(Err(ProduceError::UnknownPartition));
@@ -217,8 +223,8 @@ impl Replicas {
 
     fn submit(&self, partition: &Partition, job: Job) {
         let Some(workers) = &self.inner.workers else { return self.inner.runner.run(job) };
-        // The batches that wait for transaction work hold memory, so a full queue must not reject it.
-        let is_limited = !matches!(job, Job::Transaction { .. });
+        // The batches that wait for these jobs hold memory, so a full queue must not reject them.
+        let is_limited = !matches!(job, Job::Transaction { .. } | Job::RecheckSchemas(_));
         match workers.submit(partition.log_id.get(), job, is_limited) {
             Ok(()) => {}
             Err(SubmitError::Full(job)) => job.reject(Some(workers.jobs_max())),
@@ -336,6 +342,7 @@ impl Replicas {
         if let Some(workers) = &self.inner.workers {
             workers.close();
         }
+        self.reject_waiting_batches();
         Ok(self.inner.stores.on_each(Store::sync)?)
     }
 

@@ -1,18 +1,26 @@
 //! Processes requests on an append worker. A batch is validated before the partition's lock is taken and before
 //! anything is appended.
 
-use super::{table::ReplicaTable, transactions::TransactionJob};
+use super::{
+    schema_cache::{QueueKey, SchemaCache, Waiting},
+    table::ReplicaTable,
+    transactions::TransactionJob,
+};
 use crate::{
     Acks, DeleteRecordsError, OnDeleted, OnProduced, ProduceError, ProduceObserver, ProduceRequest,
     TransactionRejection, TransactionalWriter,
     partition::{Accepted, Partition, Settings},
+    protocol::schema_check::SchemaCheck,
 };
 use bytes::Bytes;
 use cairn_base::{
     clock::SharedClock,
     ids::{Offset, ProducerId},
 };
-use cairn_record::{Batch, BatchError, BatchHeader, DecompressLimit, NO_TIMESTAMP_MS, ProducedProblem};
+use cairn_record::{
+    Batch, BatchError, BatchHeader, DecompressLimit, NO_PRODUCER_ID, NO_TIMESTAMP_MS, ProducedProblem,
+    RecordVisitor,
+};
 use cairn_storage::Log;
 use std::sync::Arc;
 
@@ -21,13 +29,9 @@ const RECORDS_LISTED_MAX: usize = 1000;
 
 /// Work for an append worker. A job sends its own response.
 pub(crate) enum Job {
-    Produce {
-        partition: Arc<Partition>,
-        request: ProduceRequest,
-        writer: Option<TransactionalWriter>,
-        observer: Option<Arc<dyn ProduceObserver>>,
-        done: OnProduced,
-    },
+    Produce(ProduceJob),
+    /// A lookup of schema ids has ended.
+    RecheckSchemas(QueueKey),
     Transaction {
         partition: Arc<Partition>,
         job: TransactionJob,
@@ -39,17 +43,37 @@ pub(crate) enum Job {
     },
 }
 
+/// A batch that is not validated yet.
+pub(crate) struct ProduceJob {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) request: ProduceRequest,
+    pub(crate) writer: Option<TransactionalWriter>,
+    pub(crate) observer: Option<Arc<dyn ProduceObserver>>,
+    pub(crate) done: OnProduced,
+}
+
+impl ProduceJob {
+    pub(crate) fn reject(self, error: ProduceError) {
+        if let Ok(header) = BatchHeader::parse(&self.request.batch) {
+            self.partition.record_rejection(&header);
+        }
+        (self.done)(Err(error));
+    }
+
+    fn queue_key(&self) -> QueueKey {
+        let header = BatchHeader::parse(&self.request.batch);
+        (self.partition.log_id, header.map_or(NO_PRODUCER_ID, |header| header.producer_id))
+    }
+}
+
 impl Job {
     /// Rejects the job without running it. `full` is the queue length if the queue is full, and `None` if it is closed.
     pub(crate) fn reject(self, full: Option<usize>) {
-        if let Self::Produce { partition, request, .. } = &self
-            && let Ok(header) = BatchHeader::parse(&request.batch)
-        {
-            partition.record_rejection(&header);
-        }
         match (self, full) {
-            (Self::Produce { done, .. }, Some(waiting)) => done(Err(ProduceError::Overloaded { waiting })),
-            (Self::Produce { done, .. }, None) => done(Err(ProduceError::ShuttingDown)),
+            (Self::Produce(job), Some(waiting)) => job.reject(ProduceError::Overloaded { waiting }),
+            (Self::Produce(job), None) => job.reject(ProduceError::ShuttingDown),
+            // The shutdown rejects the waiting batches.
+            (Self::RecheckSchemas(_), _) => {}
             (Self::DeleteRecords { done, .. }, Some(waiting)) => {
                 done(Err(DeleteRecordsError::Overloaded { waiting }))
             }
@@ -64,14 +88,14 @@ pub(crate) struct JobRunner {
     pub(crate) table: Arc<ReplicaTable>,
     pub(crate) clock: SharedClock,
     pub(crate) limit: DecompressLimit,
+    pub(super) schemas: SchemaCache<ProduceJob>,
 }
 
 impl JobRunner {
     pub(crate) fn run(&self, job: Job) {
         match job {
-            Job::Produce { partition, request, writer, observer, done } => {
-                self.produce(&partition, (request, writer), observer, done)
-            }
+            Job::Produce(job) => self.produce(job),
+            Job::RecheckSchemas(key) => self.recheck_schemas(key),
             Job::Transaction { partition, job } => {
                 job.run(&partition);
                 self.table.track_retention(&partition);
@@ -83,41 +107,79 @@ impl JobRunner {
         }
     }
 
-    fn produce(
-        &self,
-        partition: &Arc<Partition>,
-        (request, writer): (ProduceRequest, Option<TransactionalWriter>),
-        observer: Option<Arc<dyn ProduceObserver>>,
-        done: OnProduced,
-    ) {
-        if let Some(observer) = &observer {
+    fn produce(&self, job: ProduceJob) {
+        if let Some(observer) = &job.observer {
             observer.dequeued();
         }
-        let settings = partition.settings();
-        let header = BatchHeader::parse(&request.batch);
-        let batch = self.validate(&settings, request.batch, writer.as_ref());
-        match batch.and_then(|batch| self.recompress(&settings, batch)) {
-            Ok(batch) => {
-                if let Some(observer) = &observer {
-                    observer.validated(&batch, self.limit);
-                }
-                let writer = writer.filter(|_| batch.header().is_transactional());
-                let acks = if writer.is_some() { Acks::All } else { request.acks };
-                let accepted =
-                    Accepted { batch, sent: request.leader_epoch, acks, is_decision: false, observer, done };
-                match writer {
-                    Some(writer) => partition.append_transactional(accepted, writer),
-                    None => partition.append(accepted),
-                }
-                self.table.track_retention(partition);
-            }
-            Err(error) => {
-                if let Ok(header) = &header {
-                    partition.record_rejection(header);
-                }
-                done(Err(error));
+        let is_blocked = self.schemas.has_waiting() && self.schemas.has_queue(job.queue_key());
+        let waiting = if is_blocked { Some(job) } else { self.try_produce(job, None) };
+        if let Some(job) = waiting {
+            self.schemas.push(job.queue_key(), job);
+        }
+    }
+
+    fn recheck_schemas(&self, key: QueueKey) {
+        let mut queue = self.schemas.take_queue(key);
+        while let Some(Waiting { job, lookup }) = queue.pop_front() {
+            if let Some(job) = self.try_produce(job, Some(lookup)) {
+                queue.push_front(Waiting { job, lookup });
+                return self.schemas.restore_queue(key, queue);
             }
         }
+    }
+
+    /// Appends or rejects a batch, or returns it if it must wait for a lookup of schema ids. `awaited` is the lookup that
+    /// it has waited for.
+    fn try_produce(&self, job: ProduceJob, awaited: Option<u64>) -> Option<ProduceJob> {
+        let settings = job.partition.settings();
+        let Some(batch) = self.validate_with_schemas(&settings, &job, awaited).transpose() else {
+            return Some(job);
+        };
+        match batch.and_then(|batch| self.recompress(&settings, batch)) {
+            Ok(batch) => self.append(job, batch),
+            Err(error) => job.reject(error),
+        }
+        None
+    }
+
+    fn append(&self, ProduceJob { partition, request, writer, observer, done }: ProduceJob, batch: Batch) {
+        drop(request.batch);
+        if let Some(observer) = &observer {
+            observer.validated(&batch, self.limit);
+        }
+        let writer = writer.filter(|_| batch.header().is_transactional());
+        let acks = if writer.is_some() { Acks::All } else { request.acks };
+        let accepted =
+            Accepted { batch, sent: request.leader_epoch, acks, is_decision: false, observer, done };
+        match writer {
+            Some(writer) => partition.append_transactional(accepted, writer),
+            None => partition.append(accepted),
+        }
+        self.table.track_retention(&partition);
+    }
+
+    /// Returns `None` if the batch has a schema id that may have been registered since the last lookup.
+    fn validate_with_schemas(
+        &self,
+        settings: &Settings,
+        job: &ProduceJob,
+        awaited: Option<u64>,
+    ) -> Result<Option<Batch>, ProduceError> {
+        let (bytes, writer) = (job.request.batch.clone(), job.writer.as_ref());
+        let Some(rules) = &settings.schemas else {
+            return self.validate(settings, bytes, writer, None).map(Some);
+        };
+        let ids = self.schemas.ids(job.partition.id.topic);
+        let mut check = SchemaCheck::new(rules, &ids);
+        let visit: &mut RecordVisitor<'_> = &mut |index, key, value| check.record(index, key, value);
+        let batch = self.validate(settings, bytes, writer, Some(visit))?;
+        let Some(violation) = check.violation else { return Ok(Some(batch)) };
+        // A broker that cannot append, such as a former leader, reports that without waiting for the registry.
+        job.partition.admit(job.request.leader_epoch, job.request.acks)?;
+        if !check.has_unknown_id || awaited.is_some_and(|lookup| ids.lookup >= lookup) {
+            return Err(ProduceError::Schema(Box::new(violation)));
+        }
+        if self.schemas.has_failed() { Err(ProduceError::SchemasUnavailable) } else { Ok(None) }
     }
 
     fn validate(
@@ -125,6 +187,7 @@ impl JobRunner {
         settings: &Settings,
         bytes: Bytes,
         writer: Option<&TransactionalWriter>,
+        visit: Option<&mut RecordVisitor<'_>>,
     ) -> Result<Batch, ProduceError> {
         let bytes_max = settings.log.batch_bytes_max;
         if bytes.len() > bytes_max {
@@ -144,7 +207,11 @@ impl JobRunner {
         // Check this before decompressing anything.
         self.check_not_ahead(settings, &batch)?;
         let now_ms = settings.timestamp_before_max_ms.map(|_| self.clock.wall_ms());
-        match batch.validate_produced_under(self.limit, settings.rules(now_ms)) {
+        let result = match visit {
+            Some(visit) => batch.validate_produced_with(self.limit, settings.rules(now_ms), visit),
+            None => batch.validate_produced_under(self.limit, settings.rules(now_ms)),
+        };
+        match result {
             Ok(()) => Ok(batch),
             // Clients round timestamps: rskafka's header is sometimes a millisecond ahead. This is the last check of a
             // batch, so it is otherwise valid. Apache Kafka also corrects the header.

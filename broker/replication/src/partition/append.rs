@@ -91,7 +91,7 @@ impl Partition {
         Ok((appended, epoch, log))
     }
 
-    pub(super) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
+    pub(crate) fn admit(&self, sent: Option<LeaderEpoch>, acks: Acks) -> Result<LeaderEpoch, ProduceError> {
         if let Some(failure) = self.failure() {
             return Err(ProduceError::StorageFailed(failure.to_string()));
         }

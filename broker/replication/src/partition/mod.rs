@@ -158,6 +158,7 @@ impl Partition {
             timestamp_before_max_ms: None,
             earlier_producers_below: ProducerId(0),
             tier: None,
+            schemas: None,
         };
         Self::with_role(id, log_id, None, Arc::new(settings), shared, Role::Offline(reason))
     }

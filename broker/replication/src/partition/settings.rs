@@ -1,6 +1,6 @@
 //! Translates a topic's configuration into the settings of its partitions.
 
-use crate::TRANSACTION_TOPIC;
+use crate::{TRANSACTION_TOPIC, protocol::schema_check::SchemaRules};
 use cairn_base::ids::ProducerId;
 use cairn_metadata::{TierPolicy, TimestampType, Topic, TopicConfig};
 use cairn_record::{Compression, RecordRules};
@@ -25,6 +25,8 @@ pub(crate) struct Settings {
     pub(crate) earlier_producers_below: ProducerId,
     /// How the topic uses the remote store, if it does.
     pub(crate) tier: Option<TierPolicy>,
+    /// `None` unless the topic validates schemas.
+    pub(crate) schemas: Option<SchemaRules>,
 }
 
 impl Settings {
@@ -44,6 +46,7 @@ impl Settings {
         });
         // Only closed segments are compacted, so a segment must not stay open longer than the maximum compaction lag.
         let lag_max_ms = config.compaction_lag_max_ms.filter(|_| cleanup.compact);
+        let (keys, values) = (config.validates_key_schema, config.validates_value_schema);
         Self {
             log: LogOptions {
                 segment_bytes: config.segment_bytes,
@@ -64,6 +67,11 @@ impl Settings {
             timestamp_before_max_ms: config.timestamp_before_max_ms.filter(|_| !stamped),
             earlier_producers_below,
             tier,
+            schemas: ((keys || values) && !topic.internal).then(|| SchemaRules {
+                topic: topic.name.as_str().into(),
+                keys,
+                values,
+            }),
         }
     }
 

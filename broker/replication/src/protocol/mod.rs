@@ -10,5 +10,6 @@ pub(crate) mod proof;
 pub(crate) mod rejections;
 pub(crate) mod resign;
 pub(crate) mod scheduler;
+pub(crate) mod schema_check;
 pub(crate) mod throttle;
 pub(crate) mod tiered_prefix;

@@ -77,6 +77,7 @@ impl Broker {
         let fault = match error {
             ProduceError::Corrupt(_) => "was corrupt",
             ProduceError::Invalid(_) => "had invalid records",
+            ProduceError::Schema(_) => "failed schema validation",
             ProduceError::TooLarge { .. } => "exceeded max.message.bytes",
             ProduceError::InvalidTimestamp { .. } => "exceeded message.timestamp.after.max.ms",
             ProduceError::TimestampTooOld(..) => "exceeded message.timestamp.before.max.ms",
