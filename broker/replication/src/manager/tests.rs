@@ -4,6 +4,7 @@
 mod compacted;
 mod fixture;
 mod retention;
+mod schemas;
 mod stats;
 mod transactions;
 mod validation;

@@ -30,6 +30,7 @@ impl Broker {
         tasks.spawn(catch_up.run(self.images(), stop.clone()));
         tasks.spawn(Arc::clone(self.balancer()).run(stop.clone()));
         tasks.spawn(self.clone().count_partition_changes(stop.clone()));
+        tasks.spawn(self.clone().serve_schema_lookups(stop.clone()));
         tasks.spawn(load.run(self.images(), stop.clone()));
     }
 }
