@@ -11,6 +11,8 @@ use crate::{Dependency, SchemaError};
 
 /// Maximum size of a name or namespace. It bounds the cost of one step of a comparison.
 const MAX_NAME_BYTES: usize = 1024;
+/// Maximum number of JSON values in all defaults. Each takes about 64 bytes in the model, but only two as text.
+const MAX_DEFAULT_VALUES: usize = 100_000;
 
 /// Returns the model and the JSON tree of `text`.
 pub(super) fn parse<'a>(
@@ -18,7 +20,7 @@ pub(super) fn parse<'a>(
     dependencies: &[Dependency<'a>],
 ) -> Result<(Model, Node), SchemaError> {
     let model = Model { root: Type::Null, definitions: Vec::new() };
-    let mut parser = Parser { text, model, indexes: HashMap::new(), name_bytes: 0 };
+    let mut parser = Parser { text, model, indexes: HashMap::new(), name_bytes: 0, default_values: 0 };
     // A schema that defines several types can be referenced once for each.
     let mut seen = HashSet::new();
     for dependency in dependencies.iter().filter(|dependency| seen.insert(dependency.text)) {
@@ -35,6 +37,7 @@ struct Parser<'a> {
     indexes: HashMap<String, usize>,
     /// Total size of the stored full names. Each repeats its namespace, so the text's size does not bound it.
     name_bytes: usize,
+    default_values: usize,
 }
 
 impl<'a> Parser<'a> {
@@ -139,7 +142,7 @@ impl<'a> Parser<'a> {
                 return Err(self.expected(order, "\"ascending\", \"descending\" or \"ignore\""));
             }
             let ty = self.ty(self.required(node, "type")?, namespace)?;
-            let field = Field { ty, aliases: self.aliases(node)?, default: node.get("default").cloned() };
+            let field = Field { ty, aliases: self.aliases(node)?, default: self.store_default(node)? };
             if !fields.insert(name, field) {
                 return Err(self.error(name_node, format!("the record has two fields named `{name}`")));
             }
@@ -175,6 +178,17 @@ impl<'a> Parser<'a> {
     fn aliases(&self, node: &Node) -> Result<Vec<Box<str>>, SchemaError> {
         let Some(aliases) = optional(node, "aliases") else { return Ok(Vec::new()) };
         self.array(aliases)?.iter().map(|alias| self.string(alias).map(Box::from)).collect()
+    }
+
+    fn store_default(&mut self, field: &Node) -> Result<Option<Node>, SchemaError> {
+        let default = field.get("default");
+        self.default_values += default.map_or(0, count_values);
+        if self.default_values > MAX_DEFAULT_VALUES {
+            return Err(
+                self.error(field, format!("the defaults exceed {MAX_DEFAULT_VALUES} values together"))
+            );
+        }
+        Ok(default.cloned())
     }
 
     fn store_name(&mut self, node: &Node, name: &str, namespace: &str) -> Result<String, SchemaError> {
@@ -226,6 +240,14 @@ impl<'a> Parser<'a> {
 /// Treats `null` as absent, because some schema generators write it for an attribute that is not set.
 fn optional<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
     node.get(key).filter(|node| !matches!(node.value, Value::Null))
+}
+
+fn count_values(node: &Node) -> usize {
+    1 + match &node.value {
+        Value::Array(items) => items.iter().map(count_values).sum(),
+        Value::Object(members) => members.iter().map(|(_, node)| count_values(node)).sum(),
+        _ => 0,
+    }
 }
 
 fn full_name(name: &str, enclosing: &str) -> String {

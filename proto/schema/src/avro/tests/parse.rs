@@ -90,4 +90,6 @@ fn oversized_input_is_rejected() {
     let (namespace, aliases) = ("n".repeat(1000), ["'a'"; 5000].join(","));
     let text = format!("{{'type':'fixed','name':'{namespace}.F','size':1,'aliases':[{aliases}]}}");
     assert_mentions(error(&json(&text), 0), "the full names exceed");
+    let field = format!("{{'name':'a','type':'int','default':[{}0]}}", "0,".repeat(100_000));
+    assert_mentions(error(&json(&record("R", &field)), 0), "the defaults exceed");
 }
