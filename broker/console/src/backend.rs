@@ -99,6 +99,8 @@ pub struct Topology {
     pub brokers: BTreeMap<u32, bool>,
     /// Whether the topic that stores the groups exists yet.
     pub has_groups: bool,
+    /// Whether the topic that stores the schemas exists yet.
+    pub has_schemas: bool,
 }
 
 /// One unary gRPC call.

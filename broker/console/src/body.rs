@@ -40,7 +40,14 @@ impl<T: DeserializeOwned + Send + 'static, S: Sync, const MAX: usize> FromReques
     type Rejection = Problem;
 
     async fn from_request(request: Request, _state: &S) -> Result<Self> {
-        let (bytes, permit) = receive(request, MAX).await?;
+        Self::parse(request, &["application/json"]).await
+    }
+}
+
+impl<T: DeserializeOwned + Send + 'static, const MAX: usize> JsonBody<T, MAX> {
+    /// Reads a body with one of these media types. A foreign page must need a preflight request to send each of them.
+    pub(crate) async fn parse(request: Request, media_types: &[&str]) -> Result<Self> {
+        let (bytes, permit) = receive(request, MAX, media_types).await?;
         let parse = move || {
             check_shape(&bytes)?;
             serde_json::from_slice(&bytes).map_err(|error| Problem::invalid(format!("invalid body: {error}")))
@@ -49,11 +56,14 @@ impl<T: DeserializeOwned + Send + 'static, S: Sync, const MAX: usize> FromReques
     }
 }
 
-async fn receive(request: Request, bytes_max: usize) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>)> {
-    // A foreign page cannot send this type without a preflight request.
+async fn receive(
+    request: Request,
+    bytes_max: usize,
+    media_types: &[&str],
+) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>)> {
     let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default();
-    if !media_type.trim().eq_ignore_ascii_case("application/json") {
+    if !media_types.iter().any(|accepted| media_type.trim().eq_ignore_ascii_case(accepted)) {
         let detail = "the body needs the header Content-Type: application/json";
         return Err(Problem::of_status(StatusCode::UNSUPPORTED_MEDIA_TYPE, "INVALID_REQUEST", detail));
     }

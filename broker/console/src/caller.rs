@@ -2,14 +2,17 @@
 
 use crate::{
     Backend, Call, Shared,
-    methods::{DESCRIBE_QUORUM, DESCRIBE_TOPIC, FIND_GROUP, Method},
+    methods::{DESCRIBE_QUORUM, DESCRIBE_TOPIC, FIND_GROUP, LIST_SCHEMA_VERSIONS, Method},
     problem::{Problem, Result},
 };
 use axum::{
     extract::FromRequestParts,
     http::{StatusCode, request::Parts},
 };
-use cairn_proto::v1::{self, ErrorCode};
+use cairn_proto::{
+    schemas::SchemaResponse,
+    v1::{self, ErrorCode, list_schema_versions_request::Filter},
+};
 use futures_util::future::join_all;
 use prost::Message;
 use serde::Serialize;
@@ -171,6 +174,26 @@ impl Caller {
             self.call_at(leader, method, request).await
         })
         .await
+    }
+
+    /// Calls the schema registry. The hosting broker forwards the call to the registry's leader.
+    pub(crate) async fn call_registry<Q: Message, R: SchemaResponse>(
+        &self,
+        method: &Method<Q, R>,
+        request: Q,
+    ) -> Result<R> {
+        Ok(self.call(method, request).await?.into_result()?)
+    }
+
+    /// Lists versions without their schemas.
+    pub(crate) async fn schema_versions(
+        &self,
+        filter: Filter,
+        include_deleted: bool,
+    ) -> Result<Vec<v1::SchemaVersion>> {
+        let request =
+            v1::ListSchemaVersionsRequest { filter: Some(filter), include_deleted, ..Default::default() };
+        Ok(self.call_registry(LIST_SCHEMA_VERSIONS, request).await?.versions)
     }
 
     /// Fails if no group can exist yet.

@@ -1,4 +1,5 @@
-//! Cairn's HTTP API under `/api/v1` and its web console under `/console/`. `docs/build/http-api.md` and `docs/operate/console.md` describe them.
+//! Cairn's HTTP API under `/api/v1`, its web console under `/console/`, and the schema registry's routes.
+//! `docs/build/http-api.md` and `docs/operate/console.md` describe the first two.
 //!
 //! The crate opens no socket and has no permissions of its own. The broker passes each request to [`Console::handle`], and
 //! the handlers call the gRPC services through a [`Backend`] that acts as the request's sender. The pages use the functions of
@@ -10,6 +11,7 @@ mod api;
 mod backend;
 mod body;
 mod caller;
+mod codec;
 mod cookies;
 mod diagnosis;
 mod methods;
@@ -18,9 +20,11 @@ mod paging;
 mod prefix;
 mod problem;
 mod reader;
+mod registry;
 mod safety;
 
 pub use backend::{Backend, Call, Connection, Login, Site, Ticket, Topology};
+pub use registry::is_registry_path;
 
 use axum::{
     Router,
@@ -57,6 +61,8 @@ struct Shared {
     waits: Arc<Semaphore>,
     /// One permit for each byte of a large request body.
     memory: Arc<Semaphore>,
+    /// One permit for each job that holds a parsed schema.
+    schema_jobs: Arc<Semaphore>,
     diagnoses: diagnosis::Diagnoses,
 }
 
@@ -69,9 +75,10 @@ impl Console {
             requests: Semaphore::new(requests_max),
             waits: Arc::new(Semaphore::new(requests_max / 2)),
             memory: Arc::new(Semaphore::new(body::MEMORY_BYTES_MAX)),
+            schema_jobs: Arc::new(Semaphore::new(codec::JOBS_MAX)),
             diagnoses: diagnosis::Diagnoses::default(),
         });
-        Self { router: api::router().merge(pages::router()).with_state(()), shared }
+        Self { router: api::router().merge(pages::router()).merge(registry::router()).with_state(()), shared }
     }
 
     /// Responds to a request that arrived on `connection`.
@@ -80,12 +87,16 @@ impl Console {
         prefix::add(&prefix, self.respond(connection, request).await).await
     }
 
-    async fn respond(&self, connection: Arc<dyn Connection>, request: Request) -> Response {
+    async fn respond(&self, connection: Arc<dyn Connection>, mut request: Request) -> Response {
+        let is_registry = is_registry_path(request.uri().path());
+        if is_registry {
+            registry::trim_slashes(request.uri_mut());
+        }
         let uri = request.uri().clone();
         let is_page = match uri.path() {
             "/" | "/console" => return Redirect::temporary("/console/").into_response(),
             path if path.starts_with("/console/") => true,
-            path if path.starts_with("/api/") => false,
+            path if is_registry || path.starts_with("/api/") => false,
             _ => return StatusCode::NOT_FOUND.into_response(),
         };
         let (challenge, mut caller) = (self.challenge(request.headers()), None);
@@ -97,6 +108,9 @@ impl Console {
             Ok(partner) => (self.route(connection, request, &mut caller).await.into_response(), partner),
         };
         let mut response = problem::from_router(response).await;
+        if is_registry {
+            response = registry::finish(response);
+        }
         if is_page {
             response = pages::finish(response, &uri, caller.as_ref());
         } else if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {

@@ -77,6 +77,16 @@ methods!({
     GET_AVAILABILITY "v1.ObservedHealth/GetAvailability" v1::AvailabilityRequest => v1::Availability;
     GET_HEALTH "v1.ObservedHealth/GetHealth" v1::HealthReportRequest => v1::HealthReport;
     GET_TIER_REPORT "v1.Tiering/GetTierReport" v1::TierReportRequest => v1::TierReport;
+    REGISTER_SCHEMA "v1.Schemas/RegisterSchema" v1::RegisterSchemaRequest => v1::RegisterSchemaResponse;
+    FIND_SCHEMA "v1.Schemas/FindSchema" v1::FindSchemaRequest => v1::SchemaVersionResponse;
+    CHECK_SCHEMA "v1.Schemas/CheckSchema" v1::CheckSchemaRequest => v1::CheckSchemaResponse;
+    GET_SCHEMA "v1.Schemas/GetSchema" v1::GetSchemaRequest => v1::GetSchemaResponse;
+    GET_SCHEMA_VERSION "v1.Schemas/GetSchemaVersion" v1::GetSchemaVersionRequest => v1::SchemaVersionResponse;
+    LIST_SUBJECTS "v1.Schemas/ListSubjects" v1::ListSubjectsRequest => v1::ListSubjectsResponse;
+    LIST_SCHEMA_VERSIONS "v1.Schemas/ListSchemaVersions" v1::ListSchemaVersionsRequest => v1::ListSchemaVersionsResponse;
+    DELETE_SCHEMA_VERSIONS "v1.Schemas/DeleteSchemaVersions" v1::DeleteSchemaVersionsRequest => v1::DeleteSchemaVersionsResponse;
+    GET_SCHEMA_SETTINGS "v1.Schemas/GetSchemaSettings" v1::GetSchemaSettingsRequest => v1::SchemaSettingsResponse;
+    ALTER_SCHEMA_SETTINGS "v1.Schemas/AlterSchemaSettings" v1::AlterSchemaSettingsRequest => v1::SchemaSettingsResponse;
     READ_CLOCK "v1.Diagnostics/ReadClock" v1::ReadClockRequest => v1::ReadClockResponse;
     GET_HISTORY "internal.v1.Activity/GetHistory" internal::HistoryRequest => internal::History;
     GET_LAG "internal.v1.Activity/GetLag" internal::GroupLagRequest => internal::GroupLags;

@@ -6,7 +6,10 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use cairn_proto::{access::NOT_AUTHORIZED, v1::ErrorCode};
+use cairn_proto::{
+    access::NOT_AUTHORIZED,
+    v1::{ErrorCode, SchemaError},
+};
 use serde::Serialize;
 use std::fmt::Display;
 use tonic::{Code, Status};
@@ -34,6 +37,9 @@ pub(crate) struct Problem {
     /// After a produce request that was not rejected as a whole: the outcome of each record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) results: Option<Vec<ProduceResult>>,
+    /// The `error_code` on the schema registry's routes.
+    #[serde(skip)]
+    pub(crate) registry_code: Option<u32>,
 }
 
 impl Problem {
@@ -45,12 +51,18 @@ impl Problem {
             detail: detail.to_string().chars().take(DETAIL_CHARACTERS_MAX).collect(),
             retryable: matches!(status.as_u16(), 408 | 429 | 503 | 507),
             results: None,
+            registry_code: None,
         }
     }
 
     /// The problem for an error code of the gRPC services.
     pub(crate) fn new(code: ErrorCode, detail: impl Display) -> Self {
         Self::of_status(http_status(code), code.as_str_name().trim_start_matches("ERROR_CODE_"), detail)
+    }
+
+    /// The problem for an error code of the schema registry.
+    pub(crate) fn of_registry(code: u32, message: impl Into<String>) -> Self {
+        SchemaError::new(code, message).into()
     }
 
     /// Checks the `error` and `message` of a gRPC response.
@@ -140,6 +152,19 @@ impl From<Status> for Problem {
             Code::Internal => Self::internal(detail),
             _ => Self::of_status(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", detail),
         }
+    }
+}
+
+impl From<SchemaError> for Problem {
+    fn from(error: SchemaError) -> Self {
+        let problem = match error.http_status() {
+            403 => Self::forbidden(""),
+            404 => Self::not_found(""),
+            500.. => Self::of_status(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", ""),
+            _ => Self::invalid(""),
+        };
+        // The registry limits its own messages, and a list of conflicts must stay complete.
+        Self { detail: error.message, registry_code: Some(error.code), ..problem }
     }
 }
 

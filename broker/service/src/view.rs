@@ -116,6 +116,11 @@ impl ClusterView<'_> {
         self.image.names.contains_key(cairn_coordinator::OFFSETS_TOPIC)
     }
 
+    /// Whether any schema can exist yet.
+    pub fn has_schemas(&self) -> bool {
+        self.image.names.contains_key(cairn_proto::schemas::TOPIC)
+    }
+
     pub fn broker(&self, id: BrokerId) -> Option<&BrokerRecord> {
         self.image.broker(id)
     }

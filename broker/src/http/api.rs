@@ -8,14 +8,14 @@ use axum::{
     extract::{ConnectInfo, Request},
     http::{
         HeaderMap, StatusCode,
-        header::{AUTHORIZATION, CONTENT_LENGTH},
+        header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE},
     },
     response::{IntoResponse as _, Response},
     routing::{MethodRouter, any},
 };
 use bytes::Bytes;
 use cairn_base::{ids::BrokerId, levels::Feature};
-use cairn_console::{Backend, Call, Connection, Console, Login, Site, Ticket, Topology};
+use cairn_console::{Backend, Call, Connection, Console, Login, Site, Ticket, Topology, is_registry_path};
 use cairn_grpc::{
     listener::{self as grpc, DelegatedServices, login_status},
     peers::Delegator,
@@ -56,13 +56,22 @@ impl From<DelegatedServices> for ApiServices {
 pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
     let shared = site.map(|site| Arc::new((site, OnceLock::new())));
     any(async move |ConnectInfo(origin): ConnectInfo<Origin>, request: Request| {
+        let is_registry = is_registry_path(request.uri().path());
         let Some((site, console)) = shared.as_deref() else {
+            if is_registry {
+                // Registry clients show only a message in this form.
+                let error = format!(
+                    r#"{{"error_code":404,"message":"no schema registry here: {}"}}"#,
+                    NOT_SERVED.trim_end()
+                );
+                return (StatusCode::NOT_FOUND, [(CONTENT_TYPE, "application/json")], error).into_response();
+            }
             let is_ours = ["/api", "/console"].iter().any(|path| request.uri().path().starts_with(path));
             return (StatusCode::NOT_FOUND, if is_ours { NOT_SERVED } else { "" }).into_response();
         };
         let (services, readiness) = (state.api.get().cloned(), state.readiness);
-        // Only these paths return records. Others, such as the assets, may need no login and must not delay reads.
-        let broker = state.broker.get().filter(|_| request.uri().path().contains("/topics/"));
+        // Only these paths return records or schemas. Others, such as the assets, may need no login and must not delay reads.
+        let broker = state.broker.get().filter(|_| is_registry || request.uri().path().contains("/topics/"));
         let memory = broker.map(|broker| Arc::clone(broker.admission().response_memory()));
         let progress = Arc::clone(&origin.progress);
         let connection = Arc::new(ClientConnection { client: origin.client, services, readiness });
@@ -223,7 +232,12 @@ impl Backend for Caller {
         let broker = &self.services.local.broker;
         let view = broker.view(&self.context).map_err(unavailable)?;
         let brokers = view.brokers().map(|(id, record)| (id.get(), !record.fenced)).collect();
-        Ok(Topology { local: broker.id().get(), brokers, has_groups: view.has_groups() })
+        Ok(Topology {
+            local: broker.id().get(),
+            brokers,
+            has_groups: view.has_groups(),
+            has_schemas: view.has_schemas(),
+        })
     }
 
     fn routing(&self, topic: &str) -> Result<Option<v1::TopicRouting>, Status> {

@@ -101,6 +101,8 @@ async fn api_off_leaves_only_probes_and_metrics() -> Result<()> {
     {
         assert_eq!(http.raw(&format!("GET {path}"), "\r\n").await?.status, status, "{path}");
     }
+    let (status, error) = http.raw("GET /subjects", "\r\n").await?.json().await?;
+    assert!(status == 404 && error["message"].as_str().unwrap().contains("CAIRN_API=on"), "{error}");
     assert!(!broker.output().contains("/console/"));
     Ok(())
 }
