@@ -1,0 +1,123 @@
+//! The routes under `/subjects` and `/compatibility`.
+
+use super::{
+    request::{Body, NewSchema, Parameters, Target},
+    response::{Version, bare, json},
+};
+use crate::{
+    caller::Caller,
+    methods::{
+        CHECK_SCHEMA, DELETE_SCHEMA_VERSIONS, FIND_SCHEMA, GET_SCHEMA_VERSION, LIST_SUBJECTS, REGISTER_SCHEMA,
+    },
+    problem::Result,
+};
+use axum::response::Response;
+use cairn_proto::{
+    schemas::LATEST,
+    v1::{self, list_schema_versions_request::Filter},
+};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(super) async fn list(caller: Caller, query: Parameters) -> Result<Response> {
+    let deleted_only = query.deleted_only()?;
+    let include_deleted = deleted_only || query.flag("deleted")?;
+    let request = v1::ListSubjectsRequest { prefix: query.prefix(), include_deleted };
+    let subjects = caller.call_registry(LIST_SUBJECTS, request).await?.subjects.into_iter();
+    let names = subjects.filter(|found| found.deleted || !deleted_only).map(|found| found.subject);
+    query.page(names).map(json)
+}
+
+pub(super) async fn versions(caller: Caller, target: Target, query: Parameters) -> Result<Response> {
+    let deleted_only = query.deleted_only()?;
+    let include_deleted = deleted_only || query.flag("deleted")?;
+    let versions = caller.schema_versions(Filter::Subject(target.subject), include_deleted).await?;
+    let numbers = versions.iter().filter(|found| found.deleted || !deleted_only).map(|found| found.version);
+    query.page(numbers).map(json)
+}
+
+pub(super) async fn register(
+    caller: Caller,
+    target: Target,
+    query: Parameters,
+    Body(body, _memory): Body<NewSchema>,
+) -> Result<Response> {
+    let request = v1::RegisterSchemaRequest {
+        subject: target.subject,
+        normalize: query.flag("normalize")?,
+        // Some clients send 0 or -1 for an absent number.
+        id: body.id.filter(|id| *id > 0),
+        version: body.version.filter(|version| *version > 0),
+        schema: Some(body.into_schema()?),
+    };
+    let registered = caller.call_registry(REGISTER_SCHEMA, request).await?.version.unwrap_or_default();
+    Ok(json(json!({"id": registered.id})))
+}
+
+pub(super) async fn find(
+    caller: Caller,
+    target: Target,
+    query: Parameters,
+    Body(body, _memory): Body<NewSchema>,
+) -> Result<Response> {
+    let request = v1::FindSchemaRequest {
+        subject: target.subject,
+        schema: Some(body.into_schema()?),
+        normalize: query.flag("normalize")?,
+        include_deleted: query.flag("deleted")?,
+        serialized: query.serialized(),
+    };
+    Ok(json(caller.call_registry(FIND_SCHEMA, request).await?.version.map(Version::from)))
+}
+
+pub(super) async fn check(
+    caller: Caller,
+    Target { subject, version }: Target,
+    query: Parameters,
+    Body(body, _memory): Body<NewSchema>,
+) -> Result<Response> {
+    let (schema, normalize) = (Some(body.into_schema()?), query.flag("normalize")?);
+    let request = v1::CheckSchemaRequest { subject, schema, normalize, version };
+    let conflicts = caller.call_registry(CHECK_SCHEMA, request).await?.conflicts;
+    Ok(json(match query.flag("verbose")? {
+        true => json!({"is_compatible": conflicts.is_empty(), "messages": conflicts}),
+        false => json!({"is_compatible": conflicts.is_empty()}),
+    }))
+}
+
+async fn get(caller: Caller, target: Target, query: Parameters) -> Result<v1::SchemaVersion> {
+    let request = v1::GetSchemaVersionRequest {
+        subject: target.subject,
+        version: target.version.unwrap_or(LATEST),
+        include_deleted: query.flag("deleted")?,
+        serialized: query.serialized(),
+        ..Default::default()
+    };
+    Ok(caller.call_registry(GET_SCHEMA_VERSION, request).await?.version.unwrap_or_default())
+}
+
+pub(super) async fn version(caller: Caller, target: Target, query: Parameters) -> Result<Response> {
+    Ok(json(Version::from(get(caller, target, query).await?)))
+}
+
+pub(super) async fn text(caller: Caller, target: Target, query: Parameters) -> Result<Response> {
+    Ok(bare(get(caller, target, query).await?.schema.unwrap_or_default()))
+}
+
+pub(super) async fn referenced_by(caller: Caller, target: Target, query: Parameters) -> Result<Response> {
+    let (subject, version) = (target.subject, target.version.unwrap_or(LATEST));
+    let filter = Filter::Referencing(v1::SchemaReference { subject, version, ..Default::default() });
+    let versions = caller.schema_versions(filter, query.flag("deleted")?).await?;
+    query.page(versions.iter().map(|found| found.id).collect::<BTreeSet<_>>()).map(json)
+}
+
+/// Returns the number of a deleted version, or the list of a deleted subject's versions.
+pub(super) async fn delete(
+    caller: Caller,
+    Target { subject, version }: Target,
+    query: Parameters,
+) -> Result<Response> {
+    let request = v1::DeleteSchemaVersionsRequest { subject, version, permanent: query.flag("permanent")? };
+    let deleted = caller.call_registry(DELETE_SCHEMA_VERSIONS, request).await?.versions;
+    Ok(if version.is_some() { json(deleted.first()) } else { json(deleted) })
+}
