@@ -4,11 +4,13 @@
 //! by timestamp, and each keeps its offset order. The cursor holds the offset after each partition's next record.
 
 use super::{
-    POLL_BYTES_MAX, Reader,
+    POLL_BYTES_MAX, Reader, SHRINK_FACTOR,
     cursor::{Cursor, Position, READS_MAX},
+    decode,
 };
 use crate::{
     caller::{FAILOVER_TIMEOUT, off_thread},
+    codec::{DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
 };
@@ -24,7 +26,7 @@ const GROWTH: u8 = 4;
 const QUEUED_MAX: usize = 50;
 
 /// Converts a partition's record to an item, or skips it. Records count against the response memory, so the reader keeps none.
-pub(crate) type Select<T> = Arc<dyn Fn(u32, &v1::StoredRecord) -> Option<T> + Send + Sync>;
+pub(crate) type Select<T> = Arc<dyn Fn(u32, &v1::StoredRecord, &DecodedRecord) -> Option<T> + Send + Sync>;
 
 struct Selected<T> {
     offset: i64,
@@ -60,12 +62,18 @@ impl<T> PartitionScan<T> {
     }
 
     /// Takes the records of the window that starts at `start`.
-    fn accept(&mut self, start: i64, records: &[v1::StoredRecord], select: &Select<T>) {
+    fn accept(
+        &mut self,
+        start: i64,
+        records: &[v1::StoredRecord],
+        decoded: &[DecodedRecord],
+        select: &Select<T>,
+    ) {
         let end = std::mem::replace(&mut self.unread_end, start);
-        for record in records.iter().rev().filter(|record| record.offset < end) {
+        for (record, decoded) in records.iter().zip(decoded).rev().filter(|(record, _)| record.offset < end) {
             let (offset, timestamp_ms) = (record.offset, record.timestamp_ms);
             self.reached_ms = timestamp_ms;
-            self.queue.extend(select(self.partition, record).map(|item| Selected {
+            self.queue.extend(select(self.partition, record, decoded).map(|item| Selected {
                 offset,
                 timestamp_ms,
                 item,
@@ -128,21 +136,22 @@ impl<T: Send + 'static> BackwardReader<T> {
     }
 
     /// Reads one more window of each partition that has no item left. After an error, discard the reader.
-    pub(crate) async fn read(&mut self) -> Result<()> {
+    pub(crate) async fn read(&mut self, decoder: Option<&Decoder>) -> Result<()> {
         let bytes_max = POLL_BYTES_MAX / self.scans.len().max(4);
         let mut due: Vec<_> = self.scans.extract_if(.., |scan| scan.needs_read()).collect();
         while !due.is_empty() {
             let batch = due.split_off(due.len().saturating_sub(READS_MAX));
-            let read = |scan| read_window(&self.reader, scan, bytes_max, Arc::clone(&self.select));
+            let read = |scan| read_window(&self.reader, decoder, scan, bytes_max, Arc::clone(&self.select));
             self.scans.extend(try_join_all(batch.into_iter().map(read).collect::<Vec<_>>()).await?);
         }
         Ok(())
     }
 }
 
-/// Shrinks the window until one response covers it.
+/// Shrinks the window until one response covers it, and its records fit the decoder's budget.
 async fn read_window<T: Send + 'static>(
     reader: &Reader,
+    decoder: Option<&Decoder>,
     mut scan: PartitionScan<T>,
     bytes_max: usize,
     select: Select<T>,
@@ -161,12 +170,16 @@ async fn read_window<T: Send + 'static>(
         let mut page = reader.caller.call_with(None, FAILOVER_TIMEOUT, READ, request).await?;
         if page.next_offset >= scan.unread_end {
             page.records.retain(|record| record.offset < scan.unread_end);
+            let Some(decoded) = decode(decoder, page.records.iter().collect(), bytes_max).await? else {
+                scan.window_offsets = (offsets / i64::from(SHRINK_FACTOR)).max(1);
+                continue;
+            };
             let fits = |used: usize, limit: usize| used * usize::from(GROWTH) <= limit;
             if fits(page.records.len(), WINDOW_RECORDS_MAX as usize) && fits(page.encoded_len(), bytes_max) {
                 scan.window_offsets = offsets.saturating_mul(GROWTH.into());
             }
             return off_thread(move || {
-                scan.accept(start, &page.records, &select);
+                scan.accept(start, &page.records, &decoded, &select);
                 scan
             })
             .await;

@@ -14,6 +14,7 @@ pub(crate) use start::invalid_position;
 
 use crate::{
     caller::{Caller, FAILOVER_TIMEOUT},
+    codec::{DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
 };
@@ -35,6 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Once one read has ended, how long a poll waits for the others: if they have records, and if they are waiting for some.
 const BACKLOG_GRACE: Duration = Duration::from_secs(1);
 const WAITING_GRACE: Duration = Duration::from_millis(2);
+/// A page that is too large to decode is read again, smaller by this factor.
+const SHRINK_FACTOR: u8 = 8;
 
 /// A record with its partition.
 pub(crate) type Found = (u32, v1::StoredRecord);
@@ -137,6 +140,25 @@ impl Reader {
         }
     }
 
+    /// Like [`Self::poll`], and decodes the records if there is a decoder. Returns no more records than fit its budget.
+    pub(crate) async fn poll_decoded(
+        &mut self,
+        mut limit: u32,
+        wait: Duration,
+        decoder: Option<&Decoder>,
+    ) -> Result<(Vec<Found>, Vec<DecodedRecord>)> {
+        loop {
+            let before = self.cursor.clone();
+            let records = self.poll(limit, wait).await?;
+            let stored = records.iter().map(|(_, record)| record).collect();
+            if let Some(decoded) = decode(decoder, stored, POLL_BYTES_MAX).await? {
+                return Ok((records, decoded));
+            }
+            self.cursor = before;
+            limit = u32::try_from(records.len()).unwrap_or(limit).div_ceil(SHRINK_FACTOR.into());
+        }
+    }
+
     /// Counts the offsets after the cursor, or returns `None` if a leader does not respond.
     pub(crate) async fn remaining(&mut self) -> Option<u64> {
         let routing = self.follow_topic().await.ok()?;
@@ -224,5 +246,17 @@ impl Reader {
             failure.get_or_insert(Problem::new(ErrorCode::TimedOut, "a partition's leader did not respond"));
         }
         failure.filter(|_| records.is_empty()).map_or(Ok(records), Err)
+    }
+}
+
+/// Calls [`Decoder::decode`], or leaves every record undecoded.
+async fn decode(
+    decoder: Option<&Decoder>,
+    records: Vec<&v1::StoredRecord>,
+    page_bytes: usize,
+) -> Result<Option<Vec<DecodedRecord>>> {
+    match decoder {
+        Some(decoder) => decoder.decode(records, page_bytes).await,
+        None => Ok(Some(records.iter().map(|_| DecodedRecord::default()).collect())),
     }
 }
