@@ -1,8 +1,12 @@
 //! Reads records: by long poll, as server-sent events, or one key or value as a file.
 
-use super::{payload::Payload, present};
+use super::{
+    payload::{DecodedPayload, Payload},
+    present,
+};
 use crate::{
     caller::{Caller, off_thread},
+    codec::{DecodedRecord, Decoder},
     methods::READ,
     problem::{Problem, Result},
     reader::{Found, Reader},
@@ -42,6 +46,23 @@ pub(super) struct ReadQuery {
     /// How long a long poll waits if there is no record. The default is 0. A stream ignores it.
     #[param(maximum = 60_000)]
     wait_ms: Option<u32>,
+    /// `schema` adds `decoded_key` and `decoded_value` to each record.
+    #[param(inline)]
+    decode: Option<Decode>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum Decode {
+    Schema,
+}
+
+/// A reader with the options of its request.
+struct Consumer {
+    reader: Reader,
+    limit: u32,
+    /// The sender, if the request is for decoded records.
+    decodes_for: Option<Caller>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -60,6 +81,12 @@ struct Record {
     key: Option<Payload>,
     value: Option<Payload>,
     headers: Vec<Header>,
+    /// With `decode=schema`, for a key that starts with a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded_key: Option<DecodedPayload>,
+    /// With `decode=schema`, for every value that is not null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded_value: Option<DecodedPayload>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -79,8 +106,9 @@ pub(super) enum Field {
     Value,
 }
 
-impl From<Found> for Record {
-    fn from((partition, record): Found) -> Self {
+impl Record {
+    fn new((partition, record): Found, [key, value]: DecodedRecord, decodes: bool) -> Self {
+        let without_id = || (decodes && record.value.is_some()).then(DecodedPayload::without_id);
         let header = |v1::RecordHeader { key, value, raw_key }| Header {
             key,
             raw_key: (!raw_key.is_empty()).then(|| raw_key.into()),
@@ -90,6 +118,8 @@ impl From<Found> for Record {
             partition,
             offset: record.offset,
             timestamp_ms: present(record.timestamp_ms),
+            decoded_key: key.map(Into::into),
+            decoded_value: value.map(Into::into).or_else(without_id),
             key: record.key.map(Into::into),
             value: record.value.map(Into::into),
             headers: record.headers.into_iter().map(header).collect(),
@@ -98,35 +128,49 @@ impl From<Found> for Record {
 }
 
 impl ReadQuery {
-    /// Returns the reader, the limit and the time to wait.
-    async fn open(self, caller: Caller, topic: String) -> Result<(Reader, u32, Duration)> {
+    /// Returns the consumer and the time to wait.
+    async fn open(self, caller: Caller, topic: String, is_stream: bool) -> Result<(Consumer, Duration)> {
         let (limit, wait_ms) = (self.limit.unwrap_or(LIMIT_DEFAULT), self.wait_ms.unwrap_or(0));
         if !(1..=LIMIT_MAX).contains(&limit) || wait_ms > WAIT_MS_MAX {
             return Err(Problem::invalid(format!(
                 "limit must be from 1 to {LIMIT_MAX}, and wait_ms at most {WAIT_MS_MAX}"
             )));
         }
+        let decodes_for = self.decode.map(|Decode::Schema| caller.clone());
         let from = self.from.as_deref().unwrap_or("beginning");
         let reader = match &self.cursor {
             Some(cursor) => Reader::resume(caller, topic, cursor)?,
             None => Reader::open(caller, topic, from, self.partitions.as_deref()).await?,
         };
-        Ok((reader, limit, Duration::from_millis(wait_ms.into())))
+        let reader = if is_stream || wait_ms > 0 { reader.waiting()? } else { reader };
+        Ok((Consumer { reader, limit, decodes_for }, Duration::from_millis(wait_ms.into())))
     }
 }
 
-/// Encodes [`Records`] on one line.
-async fn encode(records: Vec<Found>, reader: &Reader) -> Result<String> {
-    let cursor = reader.cursor.to_text();
-    let encode = move || {
-        // The records count against the response memory until they are dropped, so keep them while their copies exist.
-        serde_json::to_string(&Records { records: records.iter().cloned().map(Into::into).collect(), cursor })
-    };
-    off_thread(encode).await?.map_err(Problem::internal)
-}
+impl Consumer {
+    /// Returns the next [`Records`] on one line, and their number.
+    async fn poll(&mut self, wait: Duration) -> Result<(String, usize)> {
+        let decoder = self.decodes_for.clone().map(Decoder::new);
+        let (found, decoded) = self.reader.poll_decoded(self.limit, wait, decoder.as_ref()).await?;
+        // The client must not move past records that it could have decoded a moment later.
+        if let Some(problem) = decoder.as_ref().and_then(Decoder::outage) {
+            return Err(problem);
+        }
+        let (cursor, count, decodes) = (self.reader.cursor.to_text(), found.len(), decoder.is_some());
+        let encode = move || {
+            // The records count against the response memory until they are dropped, so keep them while their copies exist.
+            let records = found
+                .iter()
+                .zip(decoded)
+                .map(|(found, decoded)| Record::new(found.clone(), decoded, decodes));
+            serde_json::to_string(&Records { records: records.collect(), cursor })
+        };
+        Ok((off_thread(encode).await?.map_err(Problem::internal)?, count))
+    }
 
-async fn event(records: Vec<Found>, reader: &Reader) -> Result<String> {
-    Ok(format!("id: {}\ndata: {}\n\n", reader.cursor.to_text(), encode(records, reader).await?))
+    fn event(&self, records: &str) -> String {
+        format!("id: {}\ndata: {records}\n\n", self.reader.cursor.to_text())
+    }
 }
 
 /// Read records
@@ -139,10 +183,9 @@ pub(super) async fn consume(
     Path(topic): Path<String>,
     Query(query): Query<ReadQuery>,
 ) -> Result<Response> {
-    let (reader, limit, wait) = query.open(caller, topic).await?;
-    let mut reader = if wait.is_zero() { reader } else { reader.waiting()? };
-    let records = reader.poll(limit, wait).await?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], encode(records, &reader).await?).into_response())
+    let (mut consumer, wait) = query.open(caller, topic, false).await?;
+    let (records, _) = consumer.poll(wait).await?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], records).into_response())
 }
 
 /// Stream records
@@ -160,19 +203,15 @@ pub(super) async fn stream(
     if let Some(id) = headers.get("last-event-id").filter(|id| !id.is_empty()) {
         query.cursor = Some(String::from_utf8_lossy(id.as_bytes()).into());
     }
-    let (reader, limit, _) = query.open(caller, topic).await?;
-    let mut reader = reader.waiting()?;
-    let first = event(reader.poll(limit, Duration::ZERO).await?, &reader).await?;
+    let (mut consumer, _) = query.open(caller, topic, true).await?;
+    let (records, _) = consumer.poll(Duration::ZERO).await?;
+    let first = consumer.event(&records);
     // The connection polls this only while the client accepts data, so a slow client holds one page and delays only itself.
-    let rest = streams::unfold(Some(reader), move |reader| async move {
-        let mut reader = reader?;
-        let next = match reader.poll(limit, KEEPALIVE_INTERVAL).await {
-            Ok(records) if records.is_empty() => Ok(": idle\n\n".to_owned()),
-            Ok(records) => event(records, &reader).await,
-            Err(problem) => Err(problem),
-        };
-        Some(match next {
-            Ok(text) => (text, Some(reader)),
+    let rest = streams::unfold(Some(consumer), move |consumer| async move {
+        let mut consumer = consumer?;
+        Some(match consumer.poll(KEEPALIVE_INTERVAL).await {
+            Ok((_, 0)) => (": idle\n\n".to_owned(), Some(consumer)),
+            Ok((records, _)) => (consumer.event(&records), Some(consumer)),
             Err(problem) => (format!("event: problem\ndata: {}\n\n", serde_json::json!(problem)), None),
         })
     });

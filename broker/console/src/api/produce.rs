@@ -4,6 +4,7 @@ use super::{payload::NewPayload, present};
 use crate::{
     body::{JsonBody, RECORDS_BYTES_MAX},
     caller::{Caller, off_thread},
+    codec::{self, Encoding, SchemaChoice},
     methods::SEND,
     problem::{Problem, Result},
     safety::NOTE_HEADER,
@@ -15,6 +16,7 @@ use axum::{
 };
 use cairn_proto::v1::{self, ErrorCode};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -72,6 +74,23 @@ enum Outcome {
     Unknown,
 }
 
+impl ProduceRequest {
+    /// Groups the keys and values that name a schema.
+    fn take_encodings(&mut self, topic: &str) -> BTreeMap<SchemaChoice, Vec<Encoding>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (record, NewRecord { key, value, .. }) in self.records.iter_mut().enumerate() {
+            for (is_key, name, payload) in [(true, "key", key), (false, "value", value)] {
+                if let Some(payload) = payload
+                    && let Some((schema, message)) = payload.take_schema(|| format!("{topic}-{name}"))
+                {
+                    groups.entry(schema).or_default().push(Encoding { record, is_key, message });
+                }
+            }
+        }
+        groups
+    }
+}
+
 impl NewRecord {
     fn convert(self) -> Result<v1::NewRecord> {
         let bytes = |payload: Option<NewPayload>| payload.map(NewPayload::into_bytes).transpose();
@@ -120,12 +139,14 @@ fn conclude(response: v1::SendRecordsResponse) -> Result<Produced> {
 pub(super) async fn produce(
     caller: Caller,
     Path(topic): Path<String>,
-    JsonBody(request, memory): JsonBody<ProduceRequest, RECORDS_BYTES_MAX>,
+    JsonBody(mut request, memory): JsonBody<ProduceRequest, RECORDS_BYTES_MAX>,
 ) -> Result<Response> {
     let warning =
         request.records.iter().find_map(|record| cairn_values::seconds_warning(record.timestamp_ms?));
+    let encodings = request.take_encodings(&topic);
     let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
     let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
+    let records = codec::encode(&caller, records, encodings).await?;
     let produced = conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?;
     Ok((AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning))), Json(produced)).into_response())
 }
