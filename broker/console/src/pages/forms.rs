@@ -6,7 +6,7 @@ use serde_json::Value;
 /// A request that a form makes.
 pub(super) struct Action {
     method: &'static str,
-    /// Below `/api/v1/`.
+    /// `{name}` stands for the value of that field.
     path: String,
     /// Sent in place of the form's fields.
     body: Option<Value>,
@@ -19,8 +19,18 @@ pub(super) struct Action {
 }
 
 impl Action {
+    /// A request below `/api/v1/`.
     pub(super) fn new(method: &'static str, path: impl Into<String>) -> Self {
-        Self { method, path: path.into(), body: None, next: None, done: None, builder: None }
+        Self::at(method, format!("/api/v1/{}", path.into()))
+    }
+
+    /// A request to the schema registry.
+    pub(super) fn registry(method: &'static str, path: &str) -> Self {
+        Self::at(method, format!("/{path}"))
+    }
+
+    fn at(method: &'static str, path: String) -> Self {
+        Self { method, path, body: None, next: None, done: None, builder: None }
     }
 
     pub(super) fn body(self, body: Value) -> Self {
@@ -42,7 +52,7 @@ impl Action {
     pub(super) fn form(&self, content: Markup) -> Markup {
         html! {
             // Without the script, POST keeps passwords out of the URL.
-            form method="post" data-method=(self.method) data-api={ "/api/v1/" (self.path) } data-next=[&self.next]
+            form method="post" data-method=(self.method) data-api=(self.path) data-next=[&self.next]
                 data-body=[self.body.as_ref().map(Value::to_string)] data-done=[self.done] data-builder=[self.builder] {
                 (content)
                 p.notice.critical role="alert" hidden {}
@@ -110,5 +120,14 @@ pub(super) fn field(label: &str, name: &str, kind: Kind, placeholder: &str) -> M
 }
 
 pub(super) fn choice<'a>(label: &str, name: &str, options: impl IntoIterator<Item = &'a str>) -> Markup {
-    html! { label { span { (label) } select name=(name) { @for option in options { option { (option) } } } } }
+    preset_choice(label, name, options, "")
+}
+
+pub(super) fn preset_choice<'a>(
+    label: &str,
+    name: &str,
+    options: impl IntoIterator<Item = &'a str>,
+    preset: &str,
+) -> Markup {
+    html! { label { span { (label) } select name=(name) { @for option in options { option selected[option == preset] { (option) } } } } }
 }

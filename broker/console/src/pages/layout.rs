@@ -25,6 +25,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         "Data",
         &[
             ("topics", "Topics"),
+            ("schemas", "Schemas"),
             ("groups", "Groups"),
             ("transactions", "Transactions"),
             ("mirrors", "Mirrors"),
@@ -57,6 +58,7 @@ impl Tone {
 pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
     let current = match path.split('/').nth(2).unwrap_or_default() {
         "group" => "groups",
+        "subject" => "schemas",
         other => other,
     };
     html! {

@@ -5,6 +5,7 @@ mod assets;
 mod broker;
 mod brokers;
 mod chart;
+mod difference;
 mod events;
 mod format;
 mod forms;
@@ -20,6 +21,8 @@ mod reassignments;
 mod record;
 mod records;
 mod settings;
+mod subject;
+mod subjects;
 mod tiering;
 mod topic;
 mod topics;
@@ -70,6 +73,9 @@ pub(crate) fn router() -> Router {
         .route("/console/groups", get(groups::list))
         // A group's name may be `..`, which a browser would remove from a path.
         .route("/console/group", get(group::page))
+        .route("/console/schemas", get(subjects::page))
+        .route("/console/schemas/{id}", get(subject::by_id))
+        .route("/console/subject", get(subject::page))
         .route("/console/mirrors", get(mirrors::page))
         .route("/console/tiering", get(tiering::page))
         .route("/console/transactions", get(transactions::page))
