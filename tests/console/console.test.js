@@ -6,7 +6,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { callAll } from "./grpc.js";
 import { Cluster, eventually, launchBrowser } from "./harness.js";
-import { createPage, inspectPage, MARKUP } from "./inspection.js";
+import { createPage, fillDialog, inspectPage, MARKUP } from "./inspection.js";
 import { startProxy } from "./proxy.js";
 
 // The link rate keeps a reassignment in progress long enough to see it.
@@ -21,23 +21,13 @@ const row = (text) => page.getByRole("row").filter({ hasText: text });
 const open = (path, id = 1) => page.goto(`${cluster.url(id)}/console/${path}`);
 const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
 const text = (value) => ({ text: value });
+const attempt = (...details) => fillDialog(page, ...details);
 const inspect = (name) => inspectPage(page, name);
 
 async function logIn(user, password) {
   await page.getByLabel("User").fill(user);
   await page.getByLabel("Password").fill(password);
   await page.keyboard.press("Enter");
-}
-
-/** Opens a dialog, fills its fields by their labels, and submits it. */
-async function attempt(label, fields, scope = page) {
-  await button(label, scope).click();
-  const dialog = page.getByRole("dialog");
-  for (const [name, value] of Object.entries(fields)) {
-    const field = dialog.getByLabel(new RegExp(`^${name}`));
-    await ((await field.evaluate((element) => element.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
-  }
-  await button(label, dialog).click();
 }
 
 /** Submits a dialog, and waits for the page that follows its success. */
@@ -109,7 +99,7 @@ test("produce, seek, filter and tail records", async () => {
   await open("topics/orders/records");
   await see("No records at this position.");
   const value = '{"id":18446744073709551617,"items":[{"sku":"box","count":2}]}';
-  await submit("Produce", { Key: "first", Partition: "0", Value: value, Format: "JSON", Headers: "source=console" });
+  await submit("Produce", { Key: "first", Partition: "0", Value: value, "Format of the value": "JSON", Headers: "source=console" });
   await page.locator(".record", { hasText: "first" }).locator("summary").click();
   assert.match(await page.locator("pre.value").textContent(), /^\{\n {2}"id": 18446744073709551617,\n/);
   await see("source");

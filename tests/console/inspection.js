@@ -1,5 +1,5 @@
-// Checks the look of a page. SCREENSHOTS names the directory for its pictures. ASSETS names a directory whose scripts and
-// style sheet replace the broker's, so that an edit needs no build.
+// Opens a page, fills its dialogs and checks its look. SCREENSHOTS names the directory for its pictures. ASSETS names a directory
+// whose scripts and style sheet replace the broker's, so that an edit needs no build.
 
 import assert from "node:assert/strict";
 import { basename, join } from "node:path";
@@ -23,6 +23,17 @@ export async function createPage(browser) {
   if (ASSETS)
     await context.route("**/console/assets/**", (route) => route.fulfill({ path: join(ASSETS, basename(route.request().url())) }));
   return context.newPage();
+}
+
+/** Opens a dialog, fills its fields by their labels, and submits it. */
+export async function fillDialog(page, label, fields, scope = page) {
+  await scope.getByRole("button", { name: label, exact: true }).click();
+  const dialog = page.getByRole("dialog");
+  for (const [name, value] of Object.entries(fields)) {
+    const field = dialog.getByLabel(new RegExp(`^${name}`));
+    await ((await field.evaluate((element) => element.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
+  }
+  await dialog.getByRole("button", { name: label, exact: true }).click();
 }
 
 /** Checks a page for injected markup and script errors, and with axe in both colour schemes and in a narrow window. Saves pictures. */

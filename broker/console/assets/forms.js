@@ -18,21 +18,39 @@ function pairs(text) {
   });
 }
 
-/** @type {Record<string, (field: Field) => object>} */
+/**
+ * Returns a key or value in JSON. The text is sent as it was typed, so large numbers keep their digits.
+ * @param {string} text
+ * @param {string} format
+ * @returns {string}
+ */
+function payload(text, format) {
+  // This only checks the syntax.
+  if (format.startsWith("JSON")) JSON.parse(text);
+  if (format === "JSON with schema") return `{"schema":"latest","json":${text}}`;
+  return JSON.stringify(format === "null" ? null : { [format === "base64" ? "base64" : "text"]: text });
+}
+
+/** @param {[string, string]} pair A name and SUBJECT:VERSION. */
+function reference([name, target]) {
+  const [, subject, version] = target.match(/^(.+):(\d+)$/) ?? [];
+  if (!subject) throw new Error(`The reference "${name}" must have the form NAME=SUBJECT:VERSION.`);
+  return { name, subject, version: Number(version) };
+}
+
+/** @type {Record<string, (field: Field) => string>} Each returns a body in JSON. */
 const builders = {
   record(field) {
-    const [key, text, format] = [field("key"), field("value"), field("format")];
-    // This only checks the syntax. The text is sent as it was typed, so large numbers keep their digits.
-    if (format === "JSON") JSON.parse(text);
-    const record = {
-      key: key ? { text: key } : null,
-      value: format === "null" ? null : { [format === "base64" ? "base64" : "text"]: text },
-      partition: field("partition") ? Number(field("partition")) : null,
-      headers: pairs(field("headers")).map(([key, text]) => ({ key, value: { text } })),
-    };
-    return { records: [record] };
+    const key = payload(field("key"), field("key") ? field("key_format") : "null");
+    const value = payload(field("value"), field("format"));
+    const partition = field("partition") ? Number(field("partition")) : null;
+    const headers = JSON.stringify(pairs(field("headers")).map(([key, text]) => ({ key, value: { text } })));
+    return `{"records":[{"key":${key},"value":${value},"partition":${partition},"headers":${headers}}]}`;
   },
-  quota: (field) => ({ entity: { [field("type")]: field("name") || null }, set: { [field("quota")]: Number(field("value")) } }),
+  quota: (field) =>
+    JSON.stringify({ entity: { [field("type")]: field("name") || null }, set: { [field("quota")]: Number(field("value")) } }),
+  schema: (field) =>
+    JSON.stringify({ schemaType: field("format"), schema: field("schema"), references: pairs(field("references")).map(reference) }),
 };
 
 /** @type {Record<string, (text: string) => unknown>} */
@@ -76,19 +94,22 @@ async function send(form) {
   const data = new FormData(form);
   /** @type {Field} */
   const field = (name) => String(data.get(name) ?? "");
+  /** @param {string} url */
+  const expand = (url) => url.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(field(name)));
   const confirmation = form.querySelector("[data-confirm]");
   // An input cannot hold a line break.
   if (confirmation instanceof HTMLInputElement && confirmation.value !== confirmation.dataset.confirm?.replace(/[\r\n]/g, "")) {
     throw new Error("The text does not match.");
   }
-  const json = body ?? (form.querySelector("[name]") && JSON.stringify(builder ? builders[builder](field) : collect(form, field)));
-  const request = fetch(api, { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
+  const json = body ?? (form.querySelector("[name]") && (builder ? builders[builder](field) : JSON.stringify(collect(form, field))));
+  const request = fetch(expand(api), { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
   const response = await request.catch(() => {
     throw new Error("The broker did not respond. The change may or may not have been made.");
   });
-  if (!response.ok) throw new Error((await response.json()).detail);
-  // A drain that cannot work does not start, but its status is 200.
   const result = await response.json().catch(() => null);
+  // The schema registry's errors have a `message`.
+  if (!response.ok) throw new Error(result?.detail ?? result?.message ?? `The request failed with status ${response.status}.`);
+  // A drain that cannot work does not start, but its status is 200.
   if (result?.draining === false) throw new Error(`The drain did not start. ${result.problems[0] ?? ""}`);
   if (document.querySelector("#tail[aria-pressed=true]") && builder === "record") {
     form.closest("dialog")?.close();
@@ -96,7 +117,7 @@ async function send(form) {
   }
   sessionStorage.setItem("toast", done);
   sessionStorage.setItem("note", response.headers.get("cairn-note") ?? "");
-  if (next) location.assign(next.replace(/\{(\w+)\}/g, (_, name) => encodeURIComponent(field(name))));
+  if (next) location.assign(expand(next));
   else location.reload();
 }
 
@@ -128,6 +149,7 @@ export function startForms() {
       await send(form);
     } catch (error) {
       [notice.textContent, notice.hidden] = [error instanceof Error ? error.message : String(error), false];
+      notice.scrollIntoView({ block: "nearest" });
     }
     form.ariaBusy = "false";
   });

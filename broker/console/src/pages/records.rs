@@ -10,11 +10,12 @@ use super::{
 };
 use crate::{
     caller::{Caller, off_thread},
+    codec::{DecodedRecord, Decoder},
     problem::{Problem, Result},
-    reader::{BackwardReader, PARTITIONS_MAX, Reader, Select},
+    reader::{BackwardReader, Found, PARTITIONS_MAX, Reader, Select},
 };
 use axum::extract::{Path, Query};
-use cairn_proto::v1::{ErrorCode, StoredRecord};
+use cairn_proto::v1::ErrorCode;
 use maud::{Markup, html};
 use serde::Deserialize;
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -96,11 +97,14 @@ pub(super) async fn page(
     let is_newest = query.is_backward() && query.before.is_none();
     let tail = is_newest.then(|| format!("{selection}&cursor={}", reader.cursor.to_text()));
     let (path, filter) = (escape(&topic), query.filter.to_lowercase());
-    let select: Select<Markup> =
-        Arc::new(move |partition, record| matches(record, &filter).then(|| row(&path, partition, record)));
+    let select: Select<Markup> = Arc::new(move |partition, record, decoded| {
+        matches(record, decoded, &filter).then(|| row(&path, partition, record, decoded))
+    });
+    // Without a registry, data that happens to start with a zero byte needs no lookup.
+    let decoder = caller.backend.topology()?.has_schemas.then(|| Decoder::new(caller.clone()));
     let scan = match query.is_backward() {
-        true => scan_backward(&caller, reader, select, &query).await?,
-        false => scan_forward(&caller, reader, select, &query).await?,
+        true => scan_backward(&caller, reader, decoder.as_ref(), select, &query).await?,
+        false => scan_forward(&caller, reader, decoder.as_ref(), select, &query).await?,
     };
     let content = html! {
         (toolbar(&query))
@@ -145,6 +149,7 @@ fn toolbar(query: &RecordsQuery) -> Markup {
 async fn scan_backward(
     caller: &Caller,
     reader: Reader,
+    decoder: Option<&Decoder>,
     select: Select<Markup>,
     query: &RecordsQuery,
 ) -> Result<Scan> {
@@ -153,7 +158,7 @@ async fn scan_backward(
     let mut reader = BackwardReader::new(reader, select, expected).await?;
     let (mut rows, total, deadline) = (Vec::new(), reader.remaining(), caller.backend.elapsed() + time);
     loop {
-        reader.read().await?;
+        reader.read(decoder).await?;
         let room = PAGE_RECORDS - rows.len();
         rows.extend(std::iter::from_fn(|| reader.pop()).take(room));
         let remaining = reader.remaining();
@@ -167,6 +172,7 @@ async fn scan_backward(
 async fn scan_forward(
     caller: &Caller,
     reader: Reader,
+    decoder: Option<&Decoder>,
     select: Select<Markup>,
     query: &RecordsQuery,
 ) -> Result<Scan> {
@@ -176,16 +182,20 @@ async fn scan_forward(
         let limit =
             if query.filter.is_empty() && !query.tail { PAGE_RECORDS - rows.len() } else { SCAN_RECORDS };
         let wait = if query.tail && deadline.is_none() { TAIL_WAIT } else { Duration::ZERO };
-        let records = reader.poll(u32::try_from(limit).unwrap_or(1), wait).await?;
+        let (records, decoded) =
+            reader.poll_decoded(u32::try_from(limit).unwrap_or(1), wait, decoder).await?;
         deadline.get_or_insert(caller.backend.elapsed() + SCAN_TIME);
         if records.is_empty() {
             break;
         }
         let select = Arc::clone(&select);
-        let render = move |(partition, record): (u32, StoredRecord)| {
-            Some((partition, record.timestamp_ms, select(partition, &record)?))
+        let render = move |((partition, record), decoded): (Found, DecodedRecord)| {
+            Some((partition, record.timestamp_ms, select(partition, &record, &decoded)?))
         };
-        rows.extend(off_thread(move || records.into_iter().filter_map(render).collect::<Vec<_>>()).await?);
+        rows.extend(
+            off_thread(move || records.into_iter().zip(decoded).filter_map(render).collect::<Vec<_>>())
+                .await?,
+        );
     }
     // Order by time, but keep the order within each partition, whose timestamps need not increase.
     let mut latest = HashMap::new();
@@ -210,7 +220,11 @@ fn produce_dialog(topic: &str) -> Markup {
     let fields = html! {
         div.pair { (field("Key", "key", Kind::Text, "null")) (field("Partition", "partition", Kind::Number, "by key")) }
         label { span { "Value" } textarea name="value" rows="5" {} }
-        (choice("Format of the value", "format", ["text", "JSON", "base64", "null"]))
+        div.pair {
+            (choice("Format of the key", "key_format", ["text", "JSON with schema"]))
+            (choice("Format of the value", "format", ["text", "JSON", "JSON with schema", "base64", "null"]))
+        }
+        p.muted { "The schema is the latest version of " code { (topic) "-key" } " or " code { (topic) "-value" } "." }
         (field("Headers, one on each line", "headers", Kind::Pairs, "source=console"))
     };
     let produce = Action::new("POST", format!("topics/{}/records", escape(topic))).builder("record");
