@@ -1,11 +1,11 @@
-//! The registry while its leader is killed, paused or cut off.
+//! The registry while its leader is killed, paused or cut off, and during an adoption with a write in flight.
 
 use super::{Registry, avro, start};
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
-use cairn_client::Client;
+use cairn_client::{Client, NewTopic, Record};
 use cairn_tests::{cluster::Cluster, waiting::eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 use tokio::{
     task::block_in_place,
@@ -135,4 +135,34 @@ async fn cut_off_broker_never_reports_an_existing_schema_as_missing() -> Result<
     Box::pin(expect_no_stale_response(&cluster, 3, "created_the_topic")).await?;
     let leader = leader(&cluster.client().await?).await?;
     Box::pin(expect_no_stale_response(&cluster, leader, "after_the_failover")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn write_after_adoption_waits_for_the_previous_owners_transaction() -> Result<()> {
+    let fixture = fixture()?;
+    let (cluster, [registry]) = start(&fixture, &[]).await?;
+    let client = cluster.client().await?;
+    client.admin().create_topic(NewTopic::named("_schemas").partitions(1)).await?;
+    let stored = |version: u32| {
+        let key = json!({"keytype": "SCHEMA", "subject": "s", "version": version, "magic": 1});
+        let value = json!({"id": version, "schema": avro("R", &[])["schema"]});
+        Record::to("_schemas").key(key.to_string()).value(value.to_string())
+    };
+    let mut producer = client.producer().transactional("owner").build().await?;
+    let mut aborted = producer.begin();
+    aborted.send(stored(9)).await?;
+    aborted.flush().await?;
+    aborted.abort().await?;
+    let mut open = producer.begin();
+    open.send(stored(1)).await?;
+    open.flush().await?;
+    ensure!(client.schemas().adopt().await?);
+    assert_eq!(registry.get("/subjects").await?, json!([]));
+
+    let new = avro("R", &["a"]);
+    ensure!(timeout(Duration::from_millis(300), registry.register("s", &new)).await.is_err());
+    open.commit().await?;
+    registry.register("s", &new).await?;
+    assert_eq!(registry.get("/subjects/s/versions").await?, json!([1, 2]));
+    Ok(())
 }
