@@ -54,8 +54,8 @@ impl Encoder<'_> {
         match (ty, &node.value) {
             (Type::Null, Value::Null) => {}
             (Type::Boolean, Value::Bool(value)) => self.out.push(u8::from(*value)),
-            (Type::Int, Value::Number(_)) => self.long(integer::<i32>(node)?.into()),
-            (Type::Long, Value::Number(_)) => self.long(integer(node)?),
+            (Type::Int, Value::Number(text)) => self.long(self.integer::<i32>(text, node)?.into()),
+            (Type::Long, Value::Number(text)) => self.long(self.integer(text, node)?),
             (Type::Float, _) => self.out.extend(float::<f32>(node).ok_or_else(mismatch)?.to_le_bytes()),
             (Type::Double, _) => self.out.extend(float::<f64>(node).ok_or_else(mismatch)?.to_le_bytes()),
             (Type::Bytes(decimal), _) => self.bytes(node, *decimal).map(|bytes| self.with_length(&bytes))?,
@@ -209,6 +209,13 @@ impl Encoder<'_> {
         }
     }
 
+    /// Accepts `12.0` in a record, because some tools export a column with nulls as floats.
+    fn integer<T: FromStr>(&self, text: &str, node: &Node) -> Result<T, RecordError> {
+        let whole = text.trim_end_matches('0').strip_suffix('.').filter(|_| !self.in_default);
+        let number = whole.unwrap_or(text).parse().ok();
+        number.ok_or_else(|| expected(&format!("a {}-bit integer", 8 * size_of::<T>()), node))
+    }
+
     fn with_length(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.out.extend_from_slice(bytes);
@@ -257,10 +264,6 @@ fn has_json_type(model: &Model, ty: &Type, node: &Node) -> bool {
         | (Type::Map(_), Value::Object(_)) => true,
         _ => false,
     }
-}
-
-fn integer<T: FromStr>(node: &Node) -> Result<T, RecordError> {
-    node.as_number().ok_or_else(|| expected(&format!("a {}-bit integer", 8 * size_of::<T>()), node))
 }
 
 fn float<T: FromStr + Into<f64> + Copy>(node: &Node) -> Option<T> {

@@ -41,6 +41,12 @@ fn each_type_converts_both_ways() {
 }
 
 #[test]
+fn integer_can_have_a_zero_fraction() {
+    assert_eq!(encode("'long'", "10.00").unwrap(), [20]);
+    assert_mentions(encode("'long'", "10.50").unwrap_err(), "a 64-bit integer");
+}
+
+#[test]
 fn bytes_schema_has_no_length_prefix() {
     assert_both_ways("'bytes'", "'abc'", b"abc");
 }
