@@ -4,10 +4,13 @@ use std::collections::HashMap;
 
 use regex_lite::{Regex, RegexBuilder};
 
-/// References let subschemas nest more deeply than their text does.
-const MAX_RECURSION: usize = 256;
+/// References let subschemas nest more deeply than their text does. A level takes about 5 KiB of stack
+/// without optimization.
+const MAX_RECURSION: usize = 200;
 /// Limits on a compiled pattern's size. The smallest one that fits estimates the cost of a search.
 const REGEX_BYTES: [usize; 3] = [1 << 11, 1 << 14, 1 << 17];
+const MAX_PATTERN_BYTES: usize = 4096;
+const MAX_CACHED_PATTERNS: usize = 128;
 
 /// Returns the steps that comparing or copying a text costs.
 pub(super) fn text_cost(text: &str) -> usize {
@@ -49,13 +52,19 @@ impl<'a> Budget<'a> {
 
     /// Searches `text` in linear time. Returns `None` if the engine does not support the pattern.
     pub(super) fn matches(&mut self, pattern: &'a str, text: &str) -> Option<bool> {
-        if !self.spend(text_cost(pattern) + text_cost(text)) || dialects_differ(pattern, text) {
+        if !self.spend(text_cost(pattern) + text_cost(text))
+            || pattern.len() > MAX_PATTERN_BYTES
+            || dialects_differ(pattern, text)
+        {
             return None;
         }
         if !self.patterns.contains_key(pattern) {
+            if self.patterns.len() == MAX_CACHED_PATTERNS {
+                self.patterns.clear();
+            }
             let compiled = REGEX_BYTES.into_iter().find_map(|bytes| {
                 self.spend(bytes / 32 + pattern.len()).then_some(())?;
-                Some((RegexBuilder::new(pattern).size_limit(bytes).build().ok()?, bytes))
+                Some((RegexBuilder::new(&without_captures(pattern)?).size_limit(bytes).build().ok()?, bytes))
             });
             self.patterns.insert(pattern, compiled);
         }
@@ -63,6 +72,30 @@ impl<'a> Budget<'a> {
         self.steps = self.steps?.checked_sub(text.len().saturating_mul(bytes >> 11));
         self.steps.map(|_| regex.is_match(text))
     }
+}
+
+/// Makes every group non-capturing, because a search allocates memory for each pair of a state and a capture.
+/// Returns `None` for lookaround and flags.
+fn without_captures(pattern: &str) -> Option<String> {
+    let (mut plain, mut rest, mut in_class) = (String::new(), pattern.chars(), false);
+    while let Some(next) = rest.next() {
+        plain.push(next);
+        match next {
+            '\\' => plain.push(rest.next()?),
+            '[' | ']' => in_class = next == '[',
+            '(' if !in_class => {
+                plain.push_str("?:");
+                if let Some(group) = rest.as_str().strip_prefix('?') {
+                    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
+                    let after_name =
+                        || group.strip_prefix('<')?.trim_start_matches(is_in_name).strip_prefix('>');
+                    rest = group.strip_prefix(':').or_else(after_name)?.chars();
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(plain)
 }
 
 /// Returns whether ECMAScript, whose syntax JSON Schema uses, might get another result than `regex_lite`.

@@ -3,6 +3,7 @@
 mod keywords;
 
 use std::collections::HashMap;
+use std::rc::Rc;
 
 use super::model::{ANY, Id, NOTHING, Rule};
 use super::syntax::{Draft, Invalid, Keywords};
@@ -15,6 +16,8 @@ use crate::{Dependency, SchemaError};
 // A short relative `$id` expands to the length of its base, so these two limits bound the memory for URIs.
 const MAX_URI_BYTES: usize = 1024;
 const MAX_RESOURCES: usize = 10_000;
+/// A subschema of a dozen bytes can need several hundred in the graph.
+const MAX_SUBSCHEMAS: usize = 100_000;
 
 /// Returns the graph and its root. `root` is the parsed form of `text`.
 pub(super) fn compile(
@@ -42,7 +45,7 @@ pub(super) fn compile(
 /// A document, or a subschema with its own `$id`. Fragments are relative to a resource.
 #[derive(Clone)]
 struct Resource<'a> {
-    uri: std::rc::Rc<str>,
+    uri: Rc<str>,
     node: &'a Node,
     draft: Draft,
     source: Option<Dependency<'a>>,
@@ -122,10 +125,16 @@ impl<'a> Compiler<'a> {
         Ok(resource)
     }
 
-    fn add(&mut self, mut rules: Vec<Rule>) -> Id {
+    fn add(&mut self, node: &Node, mut rules: Vec<Rule>) -> Result<Id, Invalid> {
+        if self.graph.len() > NOTHING + MAX_SUBSCHEMAS {
+            return Err(Invalid::new(
+                node,
+                format!("the schema and its references have more than {MAX_SUBSCHEMAS} subschemas"),
+            ));
+        }
         rules.shrink_to_fit();
         self.graph.push(rules);
-        self.graph.len() - 1
+        Ok(self.graph.len() - 1)
     }
 
     /// Recurses as deeply as the text nests, which the parser has limited.
@@ -152,7 +161,7 @@ impl<'a> Compiler<'a> {
         let mut references = Vec::new();
         for keyword in ["$ref", "$recursiveRef", "$dynamicRef"] {
             if let (Some(_), Some(node)) = (keywords.string(keyword)?, keywords.get(keyword)) {
-                let placeholder = self.add(Vec::new());
+                let placeholder = self.add(node, Vec::new())?;
                 self.references.push(Reference {
                     placeholder,
                     node,
@@ -166,7 +175,7 @@ impl<'a> Compiler<'a> {
         let id = match references.as_slice() {
             &[placeholder] if only_reference || rules.len() == 1 => placeholder,
             _ if rules.is_empty() => ANY,
-            _ => self.add(rules),
+            _ => self.add(node, rules)?,
         };
         self.compiled.insert(node, id);
         Ok(id)

@@ -9,6 +9,8 @@ use crate::json::model::Rule;
 use crate::json::value::Kind;
 use crate::limits::MAX_REASONS;
 
+const MAX_SHOWN_SEGMENTS: usize = 16;
+
 pub(super) type Proof<'a> = Result<(), Failure<'a>>;
 
 #[derive(Clone, Copy)]
@@ -92,8 +94,8 @@ impl<'a> Failure<'a> {
 
     pub(super) fn report(self, check: &mut Check) {
         for (segments, problem) in self.0 {
-            let mut path = String::new();
-            for segment in segments.into_iter().rev() {
+            let mut path = String::from(if segments.len() > MAX_SHOWN_SEGMENTS { "(...)" } else { "" });
+            for segment in segments.into_iter().take(MAX_SHOWN_SEGMENTS).rev() {
                 let dot = if path.is_empty() { "" } else { "." };
                 path += &match segment {
                     Segment::Property(name) => format!("{dot}{}", excerpt(name)),

@@ -136,11 +136,15 @@ impl Builder<'_, '_> {
                     ("dependencies", None) | ("dependentSchemas", _) => {
                         self.compiler.subschema(node, self.scope)?
                     }
-                    (_, Some(names)) => self.compiler.add(vec![Rule::Required(names)]),
+                    (_, Some(names)) => self.compiler.add(node, vec![Rule::Required(names)])?,
                     (_, None) => return Err(Invalid::new(node, "expected an array of property names")),
                 };
                 let present = vec![Rule::Type(vec![Kind::Object]), Rule::Required([name.to_owned()].into())];
-                self.rules.push(Rule::If { condition: self.compiler.add(present), then, otherwise: ANY });
+                self.rules.push(Rule::If {
+                    condition: self.compiler.add(node, present)?,
+                    then,
+                    otherwise: ANY,
+                });
             }
         }
         Ok(())

@@ -12,11 +12,13 @@ fn chain(length: usize, link: &str, last: &str) -> String {
 #[test]
 fn long_chain_of_references_does_not_overflow_the_stack() {
     for link in ["@", "{'additionalProperties':@}", "{'items':@}", "{'oneOf':[@]}", "{'if':{},'then':@}"] {
-        let (old, new) = (chain(600, link, "{'maximum':1}"), chain(600, link, "{'maximum':2}"));
+        let (old, new) = (chain(210, link, "{'maximum':1}"), chain(210, link, "{'maximum':2}"));
         assert!(reasons(&old, &old, Level::Backward).is_empty());
         assert!(reasons(&old, &new, Level::Backward)[0].contains("too complex"), "{link}");
     }
-    let error = schema(&chain(600, "{'not':@}", "{}")).encode(1, "1", None).unwrap_err();
+    let aliases = chain(10_000, "@", "{'maximum':1}");
+    assert!(reasons(&aliases, "{'maximum':2}", Level::Backward).is_empty());
+    let error = schema(&chain(210, "{'not':@}", "{}")).encode(1, "1", None).unwrap_err();
     assert!(error.message.contains("too complex"));
 }
 

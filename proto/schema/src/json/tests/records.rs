@@ -41,3 +41,9 @@ fn unsupported_pattern_never_rejects_a_value() {
         assert!(accepts(&schema(text), "'a'") && accepts(&schema(text), "'b'"));
     }
 }
+
+#[test]
+fn pattern_keeps_its_groups_and_literal_parentheses() {
+    let groups = schema(r"{'pattern':'^(a|b)+(?<name>[(])(?:\\()$'}");
+    assert!(accepts(&groups, "'ab(('") && !accepts(&groups, "'ab:('"));
+}
