@@ -226,7 +226,7 @@ pub(super) fn is_word(byte: u8) -> bool {
 
 fn token_length(text: &str) -> Result<usize, SchemaError> {
     match text.as_bytes() {
-        [b'/', b'/', ..] | [b'#', ..] => Ok(text.find('\n').unwrap_or(text.len())),
+        [b'/', b'/', ..] | [b'#', ..] => Ok(text.find(['\r', '\n']).unwrap_or(text.len())),
         [b'/', b'*', rest @ ..] => {
             let end = rest.windows(2).position(|pair| pair == b"*/");
             end.map(|end| end + 4).ok_or_else(|| SchemaError::new("the comment has no closing `*/`"))
