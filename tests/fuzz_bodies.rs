@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use proptest::{
     collection::vec,
     prelude::*,
-    test_runner::{Config, TestRunner},
+    test_runner::{Config, RngSeed, TestRunner},
 };
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::{
@@ -110,8 +110,12 @@ fn check_decoding<S: Strategy>(inputs: S, target: impl Fn(S::Value) -> bool) {
 }
 
 fn check<S: Strategy>(inputs: S, target: impl Fn(S::Value)) {
+    check_with(Config::with_cases(CASES), inputs, target);
+}
+
+fn check_with<S: Strategy>(config: Config, inputs: S, target: impl Fn(S::Value)) {
     let _serial = SERIAL.lock();
-    let config = Config { failure_persistence: None, ..Config::with_cases(CASES) };
+    let config = Config { failure_persistence: None, ..config };
     let outcome = TestRunner::new(config).run(&inputs, |input| {
         let (started, region) = (Instant::now(), Region::new(GLOBAL));
         target(input);
@@ -262,4 +266,21 @@ fn metadata_command() {
     let mutated =
         (valid, mutations()).prop_map(|(command, mutations)| mutate(command.into_bytes(), mutations));
     check_decoding(prop_oneof![any_bytes(), mutated], |bytes| metadata::fuzz::metadata_command(&bytes));
+}
+
+#[test]
+fn schemas_descriptors_and_their_records() {
+    use cairn_schema::fuzz::{descriptor, record, schema, seeds};
+    let seeds = {
+        let _serial = SERIAL.lock();
+        seeds()
+    };
+    for (valid, target) in seeds.into_iter().zip([schema, descriptor, record]) {
+        let inputs = prop::strategy::Union::new(valid.into_iter().map(any_bytes_or));
+        // Parsing is slow without optimization, so the gate runs a small, fixed sample.
+        let config = Config { rng_seed: RngSeed::Fixed(1), ..Config::with_cases(600) };
+        let accepted = Cell::new(0);
+        check_with(config, inputs, |bytes| accepted.set(accepted.get() + u32::from(target(&bytes))));
+        assert!(accepted.get() > 10, "only {} inputs were valid", accepted.get());
+    }
 }
