@@ -154,6 +154,9 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
     let is_declared = |name: &str| declared.topics.as_ref().is_some_and(|topics| topics.contains_key(name));
     let admin = session.client.admin();
     current::check_view(&admin, args.prune && declared.topics.is_some()).await?;
+    if is_declared(cairn_proto::schemas::TOPIC) {
+        current::check_declared_schemas_topic(&admin).await?;
+    }
     let current = current::read(&admin, &declared.sections(), is_declared).await?;
     let directory = args.file.parent().unwrap_or(Path::new(""));
     let schemas = schemas::plan(&declared.schemas, directory, &session.client.schemas()).await?;

@@ -185,7 +185,7 @@ impl Run {
             self.output
                 .print_note("note: the input has CRLF line endings, which are removed; --raw keeps the CR");
         }
-        if line.is_empty() && (self.parser.is_structured() || !has_newline) {
+        if self.parser.is_blank(&line) || (line.is_empty() && !has_newline) {
             self.tally.lines_sent = number;
             self.tally.skipped += 1;
             return Ok(None);

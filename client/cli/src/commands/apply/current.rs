@@ -16,6 +16,18 @@ pub(super) async fn check_view(admin: &Admin, needs_all_topics: bool) -> Result<
     Ok(())
 }
 
+/// Rejects a declaration of `_schemas` if the built-in registry owns that topic.
+pub(super) async fn check_declared_schemas_topic(admin: &Admin) -> Result<(), Failure> {
+    let name = cairn_proto::schemas::TOPIC;
+    if admin.list_topics().await?.iter().any(|topic| topic.internal && topic.name == name) {
+        return Err(Failure::failed(format!(
+            "the built-in schema registry manages the topic {name}; nothing was changed"
+        ))
+        .advise("remove it from the file"));
+    }
+    Ok(())
+}
+
 /// Reads only these sections, so that the caller needs no permissions for the others. Topics that do not `need_details`
 /// are only listed.
 pub(super) async fn read(

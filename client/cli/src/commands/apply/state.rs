@@ -67,9 +67,10 @@ impl State {
     }
 }
 
-/// Whether to export and prune this topic. The canary and mirrors manage their own.
+/// Whether to export and prune this topic. The canary, mirrors and schema registries manage their own.
 pub(super) fn is_managed_topic(name: &str) -> bool {
-    name != canary::probe::TOPIC && !name.starts_with(cairn_mirror::STATE_TOPIC_PREFIX)
+    ![canary::probe::TOPIC, cairn_proto::schemas::TOPIC].contains(&name)
+        && !name.starts_with(cairn_mirror::STATE_TOPIC_PREFIX)
 }
 
 /// Whether to export and prune this setting. Throttles belong to a reassignment.

@@ -76,11 +76,14 @@ impl LineParser {
         self
     }
 
-    /// Returns whether lines have a structure, so that an empty line cannot be a record.
-    pub(super) fn is_structured(&self) -> bool {
-        self.json.is_some()
-            || self.key_delimiter.is_some()
-            || (self.encoders.value.is_some() && self.null_value != Some(Bytes::new()))
+    /// Returns whether the line is blank although lines have a structure, so that it cannot be a record.
+    pub(super) fn is_blank(&self, line: &Bytes) -> bool {
+        if self.json.is_some() || self.key_delimiter.is_some() {
+            return line.is_empty();
+        }
+        self.encoders.value.is_some()
+            && line.trim_ascii().is_empty()
+            && self.null_value.as_ref() != Some(line)
     }
 
     /// Uses the bytes before the first delimiter as the key.

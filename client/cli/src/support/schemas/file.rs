@@ -38,7 +38,8 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
     match text.trim_start_matches('\u{feff}') {
         text if text.contains('\0') => Err("it is not UTF-8 text; save it as UTF-8".into()),
         text if text.trim().is_empty() => Err("it is empty".into()),
-        text => Ok(text.into()),
+        // A Protobuf comment ends only at LF, so it would hide the lines after a lone CR.
+        text => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
     }
 }
 
@@ -60,7 +61,9 @@ fn infer_format(path: &Path, text: &str, option: &str) -> Result<Format, String>
     match document.get("type").and_then(Value::as_str) {
         Some("record" | "enum" | "fixed") => Ok(Format::Avro),
         kind if kind == Some("object") || has_keyword => Ok(Format::Json),
-        _ if document.is_array() || document.is_string() => Ok(Format::Avro),
+        _ if document.is_array() || document.is_string() || document.get("fields").is_some() => {
+            Ok(Format::Avro)
+        }
         _ if document.get("schema").is_some() => {
             Err("it looks like a message of the registry API; save only the value of its field `schema`"
                 .into())
