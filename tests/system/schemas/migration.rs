@@ -1,0 +1,82 @@
+//! Schemas of another registry keep their ids, through adoption of its topic or through the mode IMPORT.
+
+use super::{command_line::Shell, framed};
+use anyhow::{Result, ensure};
+use cairn_client::{Client, RegisterOptions, Schema, SchemaSetting};
+use cairn_tests::fixture::stop_cleanly;
+use serde_json::json;
+
+const WRITE: &str = "cairn produce _schemas log -K '|' --null-value NULL";
+
+/// A line for [`WRITE`] with a version as another registry stores it.
+fn stored(subject: &str, version: u32, id: u32, schema: &str, deleted: bool) -> String {
+    let key = json!({"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1});
+    let value = json!({"subject": subject, "version": version, "id": id, "schema": schema, "deleted": deleted, "extra": 1});
+    format!("{key}|{value}\n")
+}
+
+#[test]
+fn external_topic_is_served_read_only_and_then_adopted() -> Result<()> {
+    let shell = Shell::start()?;
+    let log = [
+        &stored("t-value", 1, 21, r#""int""#, true),
+        &stored("t-value", 2, 22, r#"{ "type": "long" }"#, false),
+        &stored("odd", 1, 23, "not Avro", false),
+        r#"{"keytype":"NOOP","magic":0}|NULL
+{"keytype":"CONFIG","subject":"t-value","magic":0}|{"compatibilityLevel":"FULL"}"#,
+    ];
+    shell.write("log", log.concat())?;
+    shell.write("record", framed(21, &[84]))?;
+    shell.text(&format!("cairn topic create _schemas -p 1 -c cleanup.policy=compact; {WRITE}"))?;
+    shell.text("cairn produce t record --create --input whole")?;
+    ensure!(shell.text("cairn consume t -e --decode schema")? == "42\n");
+    shell.expect("cairn schema show --id 23", 0, "not Avro")?;
+    let register_known = r#"echo '"long"' | cairn schema register t-value -"#;
+    shell.expect(register_known, 0, "version 2 of 't-value' with id 22")?;
+    shell.write("new.avsc", r#""double""#)?;
+    shell.expect("cairn schema register new new.avsc", 1, "cairn schema adopt")?;
+
+    shell.write("log", stored("late", 1, 24, r#""bytes""#, false))?;
+    shell.expect(&format!("{WRITE}; cairn schema show late"), 0, "id 24")?;
+    shell.write("log", stored("last", 1, 25, r#""string""#, false))?;
+    shell.expect(&format!("{WRITE}; cairn schema adopt"), 0, "adopted _schemas")?;
+    shell.expect(WRITE, 1, "internal")?;
+    let id = shell.json("schema register new new.avsc")?[0]["id"].clone();
+    ensure!(id.as_u64() > Some(25), "{id}");
+
+    let shell = shell.restart()?;
+    ensure!(shell.json("schema adopt")?[0]["adopted"] == false);
+    let ids: Vec<_> = shell.json("schema list")?.iter().map(|subject| subject["id"].clone()).collect();
+    ensure!(json!(ids) == json!([25, 24, id, 23, 22]), "{ids:?}");
+    shell.expect(register_known, 0, "with id 22")?;
+    shell.expect("cairn schema register t-value new.avsc", 1, "version 2 cannot read")?;
+    stop_cleanly(shell.broker)
+}
+
+#[tokio::test]
+async fn import_keeps_ids_and_never_gives_one_to_two_schemas() -> Result<()> {
+    let shell = Shell::start()?;
+    let registry = Client::connect(shell.broker.grpc_address()).await?.schemas();
+    let avro = |name: &str| Schema::new("AVRO", json!(name).to_string());
+    let import = async |name, id, version| {
+        let mut options = RegisterOptions::default();
+        (options.id, options.version) = (Some(id), Some(version));
+        let imported = registry.register_with("s", &avro(name), options).await;
+        imported.map(|imported| (imported.id, imported.version)).map_err(|error| error.code())
+    };
+    assert_eq!(import("int", 70, 4).await, Err(Some(42205)));
+    registry.configure(None, SchemaSetting::Mode { mode: "IMPORT".into(), force: false }).await?;
+    assert_eq!(import("int", 70, 4).await, Ok((70, 4)));
+    assert_eq!(import("int", 70, 4).await, Ok((70, 4)));
+    assert_eq!(import("string", 70, 2).await, Err(Some(42205)));
+    assert_eq!(import("string", 30, 2).await, Ok((30, 2)));
+    registry.configure(None, SchemaSetting::ResetMode).await?;
+
+    let next = registry.register("s", &avro("long")).await?;
+    ensure!(next.id > 70 && next.version == 5, "{next:?}");
+    // Applications call the registry from spawned tasks, so its futures must be `Send`.
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(async move { registry.schema(30).await });
+    assert_eq!(tasks.join_all().await.remove(0)?.schema, avro("string"));
+    stop_cleanly(shell.broker)
+}
