@@ -9,7 +9,7 @@ use schema_registry_converter::blocking::schema_registry::SrSettings;
 use schema_registry_converter::schema_registry_common::{
     SchemaType, SubjectNameStrategy, SuppliedReference, SuppliedSchema,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
@@ -33,6 +33,39 @@ struct Reference {
     name: String,
     subject: String,
     schema: String,
+}
+
+/// The Avro encoder needs Rust types that match the schema's.
+#[derive(Deserialize, Serialize)]
+struct Order {
+    quantity: Quantity,
+    note: String,
+    total: Money,
+    state: State,
+    tags: Vec<String>,
+    weights: std::collections::BTreeMap<String, f64>,
+}
+
+/// The incompatible version of the schema has a string here.
+#[derive(Deserialize, Serialize)]
+#[serde(untagged)]
+enum Quantity {
+    Number(i32),
+    Text(String),
+}
+
+#[derive(Deserialize, Serialize)]
+struct Money {
+    cents: i32,
+    currency: String,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum State {
+    Open,
+    Paid,
+    Sent,
 }
 
 fn main() -> Fallible<()> {
@@ -60,7 +93,8 @@ fn strategy(job: &Job, schema_type: SchemaType) -> SubjectNameStrategy {
 fn write(job: &Job, record: &Value) -> Fallible<Value> {
     let settings = SrSettings::new(job.url.clone());
     let payload = match job.format.as_str() {
-        "AVRO" => AvroEncoder::new(settings).encode_struct(record, &strategy(job, SchemaType::Avro)),
+        "AVRO" => AvroEncoder::new(settings)
+            .encode_struct(Order::deserialize(record)?, &strategy(job, SchemaType::Avro)),
         "JSON" => JsonEncoder::new(settings).encode(record, &strategy(job, SchemaType::Json)),
         _ => ProtoEncoder::new(settings).encode_json(
             record,
