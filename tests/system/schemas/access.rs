@@ -44,6 +44,18 @@ async fn denial(user: &Registry, request: &str, body: &Value) -> Result<String> 
     Ok(message)
 }
 
+/// `orders-key` references the type `Salary`, which only the owner may read.
+async fn conflict_hides_referenced_fields(owner: &Registry, user: &Registry) -> Result<()> {
+    let guess = json!({"type": "record", "name": "Salary", "fields": [{"name": "amount", "type": "string"}]});
+    let key = json!({"type": "record", "name": "Key", "fields": [{"name": "inner", "type": guess}]});
+    let body = json!({"schema": key.to_string()});
+    for (caller, sees_type) in [(owner, true), (user, false)] {
+        let (code, message) = caller.error("POST /subjects/orders-key/versions", &body).await?;
+        ensure!(code == 40901 && message.contains("long") == sees_type, "{message}");
+    }
+    Ok(())
+}
+
 async fn await_status(user: &Registry, request: &str, status: u16) -> Result<()> {
     eventually(request, async || Ok((user.send(request, &Value::Null).await?.0 == status).then_some(())))
         .await
@@ -91,6 +103,8 @@ async fn every_broker_applies_the_callers_permissions_and_audits_its_changes() -
             denial(user, "POST /subjects/orders-value/versions", &wrapper("Order", inner, subject)).await?;
         }
     }
+
+    conflict_hides_referenced_fields(&owner, &users[0]).await?;
 
     // Each broker has cached the id with only its first subject.
     for user in &users {

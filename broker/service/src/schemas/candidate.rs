@@ -88,7 +88,7 @@ impl<'a> Candidate<'a> {
         let mut conflicts = Vec::new();
         for stored in earlier {
             self.leader.check_deadline()?;
-            let version = stored.version;
+            let (version, before) = (stored.version, conflicts.len());
             match parse_stored(self.snapshot, &stored.schema) {
                 Ok(old) => {
                     let reasons = self.parsed.check(&old, level).into_iter();
@@ -98,11 +98,24 @@ impl<'a> Candidate<'a> {
                     "version {version} cannot be compared ({error}); delete it, or set the subject's compatibility level to NONE"
                 )),
             }
+            if conflicts.len() > before && self.has_hidden_reference(&stored.schema) {
+                conflicts.truncate(before);
+                conflicts.push(format!(
+                    "the new schema conflicts with version {version}; the details need the operation describe on each subject that this version references"
+                ));
+            }
             if conflicts.len() >= MAX_REASONS {
                 break;
             }
         }
         Ok(conflicts)
+    }
+
+    /// Whether a conflict with `stored` could quote a schema that the caller may not read.
+    fn has_hidden_reference(&self, stored: &Schema) -> bool {
+        let authorize = |subject: &str| self.leader.broker.authorize_subject(&self.leader.principal, subject);
+        Dependencies::authorized(self.snapshot, stored, &authorize)
+            .is_err_and(|error| error.code() == code::DENIED)
     }
 }
 
