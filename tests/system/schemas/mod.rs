@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod command_line;
+mod external_topic;
 mod faults;
 mod isolation;
 mod limits;

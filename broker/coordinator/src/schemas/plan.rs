@@ -206,8 +206,8 @@ impl Snapshot {
     fn check_adopted(&self) -> Result<(), RegistryError> {
         if self.is_external {
             return Err(Code::NotPermitted.error(format!(
-                "the registry is read-only, because another registry or a mirror owns the topic {SCHEMAS_TOPIC}: \
-                 stop that writer, then run cairn schema adopt"
+                "the registry is read-only, because a client created the topic {SCHEMAS_TOPIC}: \
+                 stop any other registry or mirror that writes it, then run cairn schema adopt"
             )));
         }
         Ok(())

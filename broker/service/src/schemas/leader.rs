@@ -97,11 +97,12 @@ impl Leader {
                 images.wait_for(|image| image.feature_level.allows(Feature::Schemas)),
             )
             .await;
+        } else if !images.borrow().feature_level.allows(Feature::Schemas) {
+            return Err(rejected(code::NOT_PERMITTED, NEEDS_LEVEL));
         }
         let has_topic = self.has_topic().await?;
         let is_allowed = images.borrow().feature_level.allows(Feature::Schemas);
-        let code = if may_rise { code::STORE_FAILED } else { code::NOT_PERMITTED };
-        if is_allowed { Ok(has_topic) } else { Err(rejected(code, NEEDS_LEVEL)) }
+        if is_allowed { Ok(has_topic) } else { Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)) }
     }
 
     /// Applies a change. The first valid change creates the topic and fails with `NotLeader`, so the caller routes it again.
