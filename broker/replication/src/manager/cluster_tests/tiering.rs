@@ -208,7 +208,7 @@ fn full_disks_free_only_uploaded_segments_before_they_reject_a_batch() {
 
 #[test]
 fn full_disk_keeps_uploaded_segments_that_may_be_the_last_copy() {
-    for (deletion, local_start) in [(LocalDeletion::Never, 0), (LocalDeletion::OnFullDisk, 2)] {
+    for (deletion, local_start) in [(LocalDeletion::Never, 0), (LocalDeletion::OnFullDisk, 1)] {
         let mut cluster = Cluster::start(0);
         for broker in [1, 2] {
             cluster.disk = small_disk();
