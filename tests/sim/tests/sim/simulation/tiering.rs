@@ -89,20 +89,9 @@ fn adoption_after_a_quorum_recovery_loses_no_record() {
     run_through(recovery(), 4, &[Path::Adoption, Path::Reassignment, Path::RemoteRead]);
 }
 
-/// With this seed, the elected log is empty because the store has all its records.
 #[test]
-fn adoption_keeps_a_fully_tiered_log() {
-    simulate(49, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-#[test]
-fn adoption_past_an_orphaned_manifest_loses_no_record() {
-    simulate(100_027, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-#[test]
-fn leader_replaces_the_deleted_manifest_of_an_empty_recovered_pointer() {
-    simulate(100_054, &recovery()).unwrap_or_else(|failure| panic!("{failure}"));
+fn adoption_past_an_orphaned_or_deleted_manifest_loses_no_record() {
+    run_through(recovery(), 1, &[Path::OrphanedManifest, Path::DeletedManifest]);
 }
 
 #[test]
