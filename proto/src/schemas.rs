@@ -114,7 +114,8 @@ schema_responses!(
     ListSchemaVersionsResponse,
     DeleteSchemaVersionsResponse,
     SchemaSettingsResponse,
-    AdoptSchemasResponse
+    AdoptSchemasResponse,
+    RepairSchemasResponse
 );
 
 /// The topic whose ACLs apply to a subject.

@@ -183,6 +183,15 @@ impl SchemaRegistry {
             .adopted)
     }
 
+    /// Rewrites `_schemas` without its corrupt records. Returns the number of lost offsets, or `None` if nothing is corrupt.
+    /// Without `accept_data_loss`, the registry rejects a repair that would lose any.
+    pub async fn repair(&self, accept_data_loss: bool) -> Result<Option<u64>, SchemaError> {
+        let request = v1::RepairSchemasRequest { accept_data_loss };
+        let reply =
+            self.call(false, request, |client, request| Box::pin(client.repair_schemas(request))).await?;
+        Ok(reply.lost_offsets)
+    }
+
     async fn call<R: Clone, T: SchemaResponse>(
         &self,
         is_read: bool,

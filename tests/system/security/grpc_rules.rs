@@ -329,6 +329,7 @@ fn schema_rules() -> Vec<Rule> {
             [(AlterConfigs, topic), (AlterConfigs, cluster)],
         ),
         rule("Schemas/AdoptSchemas", (), [(Alter, cluster)]),
+        rule("Schemas/RepairSchemas", (), [(Alter, cluster)]),
     ]
 }
 

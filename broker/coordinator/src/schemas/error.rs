@@ -1,8 +1,9 @@
 //! The registry's errors, with the numeric codes of its HTTP API.
 
+use cairn_metadata::SCHEMAS_TOPIC;
 use cairn_replication::{FetchError, ProduceError};
 
-/// Why a request to the registry failed. A message names only subjects that the request named.
+/// Why a request to the registry failed. A message names only subjects that the request named, and no files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     /// This broker does not lead the schemas topic, or cannot prove it. Nothing was written.
@@ -25,6 +26,12 @@ pub enum RegistryError {
 }
 
 impl RegistryError {
+    /// Only the log gets the cause, because it names files.
+    pub(super) fn storage(problem: &str, cause: &str) -> Self {
+        tracing::debug!(topic = SCHEMAS_TOPIC, cause, "the schema registry cannot use its log");
+        Self::Unavailable(format!("the log of {SCHEMAS_TOPIC} {problem}: run cairn doctor"))
+    }
+
     /// Returns the code in the HTTP API. Its first three digits are the status.
     pub fn code(&self) -> u32 {
         match self {
@@ -70,6 +77,12 @@ impl From<FetchError> for RegistryError {
             | FetchError::NotAvailable
             | FetchError::FencedLeaderEpoch { .. }
             | FetchError::UnknownLeaderEpoch { .. } => Self::NotLeader,
+            FetchError::Damaged { from, to, .. } => Self::Unavailable(format!(
+                "offsets {from} to {to} (exclusive) of {SCHEMAS_TOPIC} are corrupt: start any stopped replica, or run cairn schema repair"
+            )),
+            FetchError::Storage(cause) | FetchError::Offline(cause) => {
+                Self::storage("is missing or unreadable", &cause)
+            }
             other => Self::Unavailable(other.to_string()),
         }
     }
@@ -85,8 +98,28 @@ impl From<ProduceError> for RegistryError {
             ProduceError::TooLarge { .. } | ProduceError::BeyondJournal { .. } | ProduceError::Invalid(_) => {
                 Code::NotPermitted.error(format!("the change does not fit in one batch: {error}"))
             }
+            ProduceError::StorageFull(cause) => Self::storage("is on a full disk", &cause),
+            ProduceError::StorageFailed(cause) | ProduceError::Offline(cause) => {
+                Self::storage("is on a failed or missing disk", &cause)
+            }
             other if other.nothing_appended() => Self::Unavailable(other.to_string()),
             other => Self::OutcomeUnknown(other.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_errors_name_no_files() {
+        let cause = || String::from("/data/0.log");
+        let reads = [FetchError::Storage(cause()), FetchError::Offline(cause())].map(RegistryError::from);
+        let writes = [ProduceError::StorageFull(cause()), ProduceError::StorageFailed(cause())]
+            .map(RegistryError::from);
+        for error in reads.iter().chain(&writes) {
+            assert!(error.code() == 50001 && !error.to_string().contains('/'), "{error}");
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Each request first replays what was committed since the last one, so the records of an external registry and of a write
 //! with an unknown outcome need no special handling. Writers run one at a time, and plan only once the whole log is committed.
 
+mod repair;
+
 use super::{
     error::{Code, RegistryError},
     plan::Plan,

@@ -26,13 +26,15 @@ pub(super) struct Reader {
     pub(super) leadership: Leadership,
     pub(super) offset: Offset,
     pub(super) snapshot: Snapshot,
+    /// The corrupt offsets that were skipped. Only a repair sets this: with `None`, they are an error.
+    pub(super) skipped: Option<u64>,
     has_warned: bool,
 }
 
 impl Reader {
     pub(super) fn new(leadership: Leadership) -> Self {
         let snapshot = Snapshot { is_external: leadership.is_external, ..Snapshot::default() };
-        Self { leadership, offset: Offset::ZERO, snapshot, has_warned: false }
+        Self { leadership, offset: Offset::ZERO, snapshot, skipped: None, has_warned: false }
     }
 
     pub(super) fn request(&self, bytes_max: usize) -> ReadRequest {
@@ -54,8 +56,9 @@ impl Reader {
         read: &dyn Fn(&ReadRequest) -> Result<Read, FetchError>,
     ) -> Result<Self, RegistryError> {
         let is_resumed = self.offset > Offset::ZERO;
+        let mut bytes_max = READ_BYTES;
         loop {
-            let (has_gap, is_complete) = match read(&self.request(READ_BYTES)) {
+            let (has_gap, is_complete) = match read(&self.request(bytes_max)) {
                 Ok(mut read) => {
                     if read.batches.is_empty() {
                         read.next_offset = read.next_offset.max(read.last_stable_offset);
@@ -66,6 +69,18 @@ impl Reader {
                 Err(FetchError::OutOfRange { start, .. }) if self.offset < start => {
                     self.offset = start;
                     (true, false)
+                }
+                Err(FetchError::Damaged { from, to, .. })
+                    if self.skipped.is_some() && (from..to).contains(&self.offset) =>
+                {
+                    self.skipped = self.skipped.map(|sum| sum + to.get().abs_diff(self.offset.get()));
+                    self.offset = to;
+                    (true, false)
+                }
+                // The read spans transactions whose outcome is lost. Single batches still reach the records before them.
+                Err(FetchError::Damaged { .. }) if self.skipped.is_some() && bytes_max > 1 => {
+                    bytes_max = 1;
+                    continue;
                 }
                 Err(error) => return Err(error.into()),
             };

@@ -49,6 +49,7 @@ schema_methods! {
     fn get_schema_settings(v1::GetSchemaSettingsRequest) -> v1::SchemaSettingsResponse;
     fn alter_schema_settings(v1::AlterSchemaSettingsRequest) -> v1::SchemaSettingsResponse;
     fn adopt_schemas(v1::AdoptSchemasRequest) -> v1::AdoptSchemasResponse;
+    fn repair_schemas(v1::RepairSchemasRequest) -> v1::RepairSchemasResponse;
 }
 
 /// Converts an error, and counts it for the current call's metrics.

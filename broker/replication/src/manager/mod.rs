@@ -252,7 +252,7 @@ impl Replicas {
         Some(self.inner.table.get(partition)?.status())
     }
 
-    /// Returns a partition's log, for test checkers that must see what consumers cannot.
+    /// Returns a partition's log, for test checkers and the schema registry's repair, which must see what consumers cannot.
     #[doc(hidden)]
     pub fn log(&self, partition: TopicPartition) -> Option<Log> {
         self.inner.table.get(partition)?.log.clone()

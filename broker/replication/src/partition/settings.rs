@@ -2,7 +2,7 @@
 
 use crate::{TRANSACTION_TOPIC, protocol::schema_check::SchemaRules};
 use cairn_base::ids::ProducerId;
-use cairn_metadata::{TierPolicy, TimestampType, Topic, TopicConfig};
+use cairn_metadata::{SCHEMAS_TOPIC, TierPolicy, TimestampType, Topic, TopicConfig};
 use cairn_record::{Compression, RecordRules};
 use cairn_storage::{CompactionOptions, LogOptions};
 
@@ -12,7 +12,8 @@ pub(crate) struct Settings {
     pub(crate) log: LogOptions,
     /// The codec for stored batches. `None` keeps the producer's.
     pub(crate) compression: Option<Compression>,
-    /// Whether clients may delete records, which they may unless `cleanup.policy` is only `compact`.
+    /// Whether records may be deleted on request. If `cleanup.policy` is only `compact`, only the schema registry's
+    /// repair may: the service rejects a client's request for an internal topic.
     pub(crate) deletes: bool,
     /// Whether the topic holds the transaction coordinators' decisions.
     pub(crate) holds_decisions: bool,
@@ -61,7 +62,7 @@ impl Settings {
                 syncs_immediately: config.has_flush_policy,
             },
             compression: config.compression,
-            deletes: cleanup.delete || !cleanup.compact,
+            deletes: cleanup.delete || !cleanup.compact || (topic.internal && topic.name == SCHEMAS_TOPIC),
             holds_decisions: topic.internal && topic.name == TRANSACTION_TOPIC,
             timestamp_after_max_ms: (!stamped).then_some(config.timestamp_after_max_ms),
             timestamp_before_max_ms: config.timestamp_before_max_ms.filter(|_| !stamped),

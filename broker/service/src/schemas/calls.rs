@@ -218,6 +218,21 @@ impl Broker {
         finish(audit, call.send(SchemaMethod::Adopt, request).await)
     }
 
+    pub async fn repair_schemas(
+        &self,
+        context: &Context,
+        request: v1::RepairSchemasRequest,
+    ) -> Result<v1::RepairSchemasResponse> {
+        let timeout =
+            self.admission().admit(context, Access::cluster(Operation::Alter)).map_err(not_admitted)?;
+        // Copying a large registry can take longer than `CALL_TIMEOUT`.
+        let deadline = self.clock().now().0 + (timeout - timeout / 10);
+        let call = Call { broker: self, principal: &context.principal, deadline };
+        let detail = format!("accept_data_loss={}", request.accept_data_loss);
+        let audit = Audit::begin("repair_schemas").topic(SCHEMAS_TOPIC).detail(detail);
+        finish(audit, call.send(SchemaMethod::Repair, request).await)
+    }
+
     /// Returns the ids of each subject's live versions, without checking permissions.
     pub(crate) async fn subject_ids(&self, subjects: Vec<String>) -> Result<Vec<Vec<i32>>> {
         let request = wire::SubjectIdsRequest { subjects }.encode_to_vec().into();

@@ -66,6 +66,17 @@ impl Leader {
         })
     }
 
+    pub(super) async fn repair(
+        &self,
+        request: v1::RepairSchemasRequest,
+    ) -> Result<v1::RepairSchemasResponse> {
+        let lost_offsets = match self.has_topic().await? {
+            true => self.broker.inner.parts.schema_registry.repair(request.accept_data_loss).await?,
+            false => None,
+        };
+        Ok(v1::RepairSchemasResponse { error: None, lost_offsets })
+    }
+
     pub(super) async fn adopt(&self) -> Result<v1::AdoptSchemasResponse> {
         self.prepare_change().await?;
         let image = self.broker.metadata().image();

@@ -88,8 +88,9 @@ impl Forwarding<'_> {
     }
 
     async fn run(self) -> Result<Bytes> {
-        // A repeat could delete a second version, or report the new settings as the previous ones.
-        let is_repeatable = !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings);
+        // A repeat could delete a second version, report the new settings as the previous ones, or hide a repair's loss.
+        let is_repeatable =
+            !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings | SchemaMethod::Repair);
         let (broker, mut backoff, mut unknown_outcome) = (self.broker, BACKOFF_MIN, None);
         loop {
             let leader = broker.registry_leader(&broker.metadata().image());

@@ -36,6 +36,7 @@ impl Leader {
             SchemaMethod::Delete => return self.delete(decode(request)?).await.map(encode),
             SchemaMethod::AlterSettings => return self.alter_settings(decode(request)?).await.map(encode),
             SchemaMethod::Adopt => return self.adopt().await.map(encode),
+            SchemaMethod::Repair => return self.repair(decode(request)?).await.map(encode),
             SchemaMethod::Find => (true, query(request, Self::find)),
             SchemaMethod::Check => (true, query(request, Self::check)),
             SchemaMethod::GetById => {

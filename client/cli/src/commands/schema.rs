@@ -45,6 +45,12 @@ pub(crate) enum SchemaCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Rewrite the topic _schemas without corrupt records that no replica can supply
+    Repair {
+        /// Continue even if the schemas, settings or deletions in those records are lost
+        #[arg(long)]
+        accept_data_loss: bool,
+    },
 }
 
 /// Arguments of `schema delete`.
@@ -70,6 +76,7 @@ pub(crate) async fn run(command: &SchemaCommand, session: &Session) -> Result<()
         SchemaCommand::Delete(args) => delete(args, session).await,
         SchemaCommand::Config(args) => config::run(args, session).await,
         SchemaCommand::Adopt { yes } => adopt(*yes, session).await,
+        SchemaCommand::Repair { accept_data_loss } => repair(*accept_data_loss, session).await,
     }
 }
 
@@ -97,5 +104,17 @@ async fn adopt(is_confirmed: bool, session: &Session) -> Result<(), Failure> {
     session.output.print(&json!({ "adopted": adopted }), || match adopted {
         true => "adopted _schemas: the built-in registry is now its only writer\n".into(),
         false => "the built-in registry already owns _schemas\n".into(),
+    })
+}
+
+async fn repair(accept_data_loss: bool, session: &Session) -> Result<(), Failure> {
+    let lost = session.client.schemas().repair(accept_data_loss).await?;
+    let report = json!({ "repaired": lost.is_some(), "lost_offsets": lost.unwrap_or(0) });
+    session.output.print(&report, || match lost {
+        None => "the registry's leader has no corrupt records\n".into(),
+        Some(0) => "repaired _schemas without loss\n".into(),
+        Some(lost) => format!(
+            "repaired _schemas, and lost {lost} of its offsets\nnext: import any missing version with its old id; see docs/operate/runbook.md#registry-unavailable\n"
+        ),
     })
 }

@@ -19,7 +19,7 @@ fn finding(broker: u32, problem: &RegistryProblem) -> Finding {
         ),
         false => (
             Severity::Critical,
-            "The leader must read every record of the topic. Wait for a load or restore to finish. If a record is corrupt, start another replica to repair it from.",
+            "The leader must read every record of the topic. Wait for a load or restore to finish. If a record is corrupt, start another replica to repair it from, or else run `cairn schema repair`.",
         ),
     };
     Finding::new(FindingId::RegistryUnavailable, format!("broker {broker} leads the schema registry but cannot serve it"))

@@ -122,7 +122,7 @@ pub(super) fn corrupt_objects(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = Finding::new(FindingId::TierCorrupt, "objects in the remote store are corrupt or missing")
         .brokers(objects.iter().map(|(id, _)| *id))
         .evidence(objects.iter().map(|(id, object)| format!("broker {id}: {object}")))
-        .impact("consumers wait at these records, and a restore cannot use them")
+        .impact("consumers wait at these records, and a restore cannot use them, unless the object is a manifest or page with an intact second copy")
         .remedy(
             "List all affected offsets with `cairn tier verify`, and put the objects back from the bucket's versions or a copy.",
             STATUS,
