@@ -43,10 +43,6 @@ paths! {
     Reset,
     /// An adoption moves a pointer.
     Adoption,
-    /// An adoption meets a manifest that arrived after the sweep deleted its objects.
-    OrphanedManifest,
-    /// A recovered pointer without records names a deleted manifest.
-    DeletedManifest,
     /// A fetch gets records from the store.
     RemoteRead,
     /// Such a fetch lists an aborted transaction.

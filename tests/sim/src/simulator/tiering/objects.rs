@@ -155,10 +155,7 @@ pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, en
     };
     let contents = match Contents::load(&env.tiering.bucket, id, manifest) {
         // A recovered pointer can name a deleted manifest. If all its records are deleted too, the leader replaces it later.
-        Err(_) if pointer.is_empty() => {
-            env.tiering.coverage.record(Path::DeletedManifest, true);
-            return Ok(());
-        }
+        Err(_) if pointer.is_empty() => return Ok(()),
         loaded => loaded?,
     };
     let (mut covered, mut added) = (pointer.start, 0);

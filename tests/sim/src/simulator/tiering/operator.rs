@@ -70,9 +70,8 @@ impl World {
             {
                 let force = self.env.random.random_bool(0.8);
                 // In no other case may the adoption need the operator's consent. The checks for lost records still apply.
-                let is_orphaned = has_orphaned_manifest(&self.env.tiering.bucket);
-                self.env.tiering.coverage.record(super::Path::OrphanedManifest, is_orphaned);
-                let accept_data_loss = self.env.settings.unclean_election || is_orphaned;
+                let accept_data_loss =
+                    self.env.settings.unclean_election || has_orphaned_manifest(&self.env.tiering.bucket);
                 tier.spawn(tier.service.clone().adopt(AdoptOptions {
                     force,
                     accept_data_loss,

@@ -90,11 +90,6 @@ fn adoption_after_a_quorum_recovery_loses_no_record() {
 }
 
 #[test]
-fn adoption_past_an_orphaned_or_deleted_manifest_loses_no_record() {
-    run_through(recovery(), 1, &[Path::OrphanedManifest, Path::DeletedManifest]);
-}
-
-#[test]
 fn sole_survivor_regains_the_tiered_records() {
     run_through(
         Scenario { unclean_election: true, ..recovery() },

@@ -77,6 +77,15 @@ fn replica_wins_although_it_restarted_unseen_or_deleted_all_its_records() {
 }
 
 #[test]
+fn loss_event_gives_a_fully_tiered_log_no_other_logs_epoch() {
+    let mut cluster = recovered(FeatureLevel::LATEST, &[1, 2, 4], &[]);
+    for (broker, last_epoch, end) in [(1, 0, 10), (4, -1, 20), (5, -1, 0)] {
+        report(&mut cluster, broker, last_epoch, end);
+    }
+    assert_eq!(cluster.record(1, 0).loss_events[0].log_end, Some((LeaderEpoch(-1), Offset(20))));
+}
+
+#[test]
 fn election_waits_while_the_most_recent_log_is_offline_or_damaged() {
     let mut cluster = recovered(FeatureLevel::LATEST, &[1, 2, 3], &[]);
     report(&mut cluster, 1, 0, 10);
