@@ -1,6 +1,6 @@
 //! Sends a request to the registry's leader, which may be this broker, and follows changes of leadership.
 
-use super::{Result, leader::Leader, rejected};
+use super::{Result, leader::Leader, rejected, unreachable};
 use crate::{Broker, Principal, Session, with_timeout};
 use bytes::Bytes;
 use cairn_base::{
@@ -170,14 +170,6 @@ impl Forwarding<'_> {
             ))),
         }
     }
-}
-
-/// An error for a request that had no effect, and that may succeed after a change of the metadata.
-pub(super) fn unreachable(reason: &str) -> RegistryError {
-    rejected(
-        code::FORWARDING_FAILED,
-        format!("the schema registry is unavailable: {reason}. Retry, or run `cairn doctor`"),
-    )
 }
 
 fn no_response(leader: BrokerId) -> RegistryError {

@@ -1,6 +1,6 @@
 //! Runs one request on the registry's leader. Every read sees a state that is proved to be current.
 
-use super::{Result, decode, forward::unreachable, not_admitted, rejected};
+use super::{Result, decode, not_admitted, rejected, unreachable};
 use crate::{AdmissionError, Broker, Principal, TopicError, with_timeout};
 use bytes::Bytes;
 use cairn_base::levels::Feature;

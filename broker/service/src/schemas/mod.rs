@@ -72,3 +72,11 @@ fn decode<M: prost::Message + Default>(bytes: bytes::Bytes) -> Result<M> {
         rejected(code::STORE_FAILED, format!("invalid message from another broker: {error}"))
     })
 }
+
+/// An error for a request that had no effect, and that may succeed after a change of the metadata.
+fn unreachable(reason: &str) -> RegistryError {
+    rejected(
+        code::FORWARDING_FAILED,
+        format!("the schema registry is unavailable: {reason}. Retry, or run `cairn doctor`"),
+    )
+}
