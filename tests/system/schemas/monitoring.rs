@@ -46,10 +46,14 @@ async fn metrics_count_schemas_and_doctor_explains_a_corrupt_registry() -> Resul
     cluster.set_command(1, cluster.command_of(1)?.expecting_warning("damaged batches are quarantined"))?;
     block_in_place(|| cluster.start_one(1))?;
     let doctor = Doctor::new(cairn(&cluster, 1)?);
-    doctor.run_command_of(&doctor.finds("registry-unavailable", "broker 1").await?)?;
+    doctor.finds("registry-unavailable", "broker 1").await?;
     let registry = Registry::at(cluster.broker(1)?.http_address());
     assert_eq!(registry.send("GET /subjects/a/versions", &Value::Null).await?.0, 500);
-    Ok(())
+    let repair = async {
+        let arguments = ["schema", "repair", "--accept-data-loss"];
+        block_in_place(|| cairn(&cluster, 1)?.run(arguments))?.expect_code(0).map(drop)
+    };
+    doctor.resolve("registry-unavailable", repair).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
