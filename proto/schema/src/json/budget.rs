@@ -41,9 +41,12 @@ impl<'a> Budget<'a> {
 
     /// Starts a recursive call. If this returns `true`, the caller must call [`leave`](Self::leave).
     pub(super) fn enter(&mut self) -> bool {
-        let allowed = self.spend(if self.depth < MAX_RECURSION { 1 } else { usize::MAX });
-        self.depth += usize::from(allowed);
-        allowed
+        if !self.spend(if self.depth < MAX_RECURSION { 1 } else { usize::MAX }) {
+            return false;
+        }
+        // Rust 1.95 drops this addition from optimized builds if it is written with `usize::from(bool)`.
+        self.depth += 1;
+        true
     }
 
     pub(super) fn leave(&mut self) {
