@@ -54,6 +54,8 @@ pub enum Feature {
     GroupPrincipals,
     /// The metadata stores the quota `controller_mutation_rate`.
     MutationQuota,
+    /// The internal `ConditionalLog` service.
+    ConditionalAppends,
     /// Tiered storage: `remote.storage.enable=true`, and pointers and restores in commands and snapshots.
     Tiering,
     /// The schema registry: its internal topic, its ids in commands and snapshots, and the validation settings.
@@ -80,6 +82,7 @@ impl Feature {
             | Self::ReplicationThrottles
             | Self::Kafka44Settings
             | Self::GroupPrincipals
+            | Self::ConditionalAppends
             | Self::MutationQuota
             | Self::Tiering
             | Self::Schemas

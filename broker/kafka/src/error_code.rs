@@ -102,6 +102,8 @@ impl ToErrorCode for ProduceError {
             // Clients restart their sequence on this code, and give up on the next one.
             Self::OutOfOrderSequence { is_known: false, .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+            // Kafka's protocol has no conditional appends.
+            Self::OffsetConflict { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::ProducerFenced { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             // The batch was not appended, and every client retries after a backoff.
             Self::NotEnoughReplicas { .. }

@@ -115,6 +115,14 @@ pub enum ProduceError {
         /// The first sequence of the batch.
         sequence: i32,
     },
+    /// A conditional batch would not have started at its expected offset. Nothing was appended.
+    #[error("the partition ends at offset {end}, not at the expected offset {expected}")]
+    OffsetConflict {
+        /// The offset that the first record had to get.
+        expected: Offset,
+        /// The log end when the batch arrived. Everything before it is committed.
+        end: Offset,
+    },
     /// The batch does not fit its producer's transaction.
     #[error(transparent)]
     Transaction(#[from] TransactionRejection),
@@ -207,6 +215,7 @@ impl ProduceError {
             | Self::InvalidTimestamp { .. }
             | Self::TimestampTooOld(..)
             | Self::OutOfOrderSequence { .. }
+            | Self::OffsetConflict { .. }
             | Self::ProducerFenced { .. } => false,
         }
     }

@@ -64,6 +64,7 @@ pub use manager::{Replicas, feature_level::record_level};
 pub use partition::proof::{OnCutOff, OnProved, QuorumProof};
 pub use partition::ranges::Range;
 pub use partition::read::{OffsetLookup, OffsetQuery, Read, ReadRequest};
+pub use protocol::append_id::{APPEND_ID_HEADER, StoredWrite, identify_write};
 pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, ProduceRequest, Produced};
 #[cfg(feature = "planted-bugs")]
 pub use setup::ReplicationPlant;

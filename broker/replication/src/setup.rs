@@ -66,6 +66,10 @@ pub enum ReplicationPlant {
     RejectionsIgnored,
     /// A leader responds from memory without proving that it still leads.
     LeadershipNotProved,
+    /// A leader compares an expected offset with the high watermark instead of the log end.
+    ConditionOnHighWatermark,
+    /// A leader reports a conflict before the records that cause it are committed.
+    ConflictBeforeCommit,
     /// A leader accepts a grant although the log has its transaction's marker.
     GrantNotRechecked,
     /// Deletion stops at a decided transaction even if its marker cannot be committed.

@@ -73,6 +73,7 @@ impl ToErrorCode for ProduceError {
             Self::TooLarge { .. } | Self::BeyondJournal { .. } => ErrorCode::BatchTooLarge,
             Self::InvalidTimestamp { .. } | Self::TimestampTooOld(..) => ErrorCode::InvalidTimestamp,
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequence,
+            Self::OffsetConflict { .. } => ErrorCode::OffsetOutOfRange,
             Self::ProducerFenced { .. } => ErrorCode::ProducerFenced,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,

@@ -199,13 +199,28 @@ impl Replicas {
         observer: Option<Arc<dyn crate::ProduceObserver>>,
         done: OnProduced,
     ) {
+        self.produce_at(request, None, writer, observer, done);
+    }
+
+    /// Like [`Replicas::produce_observed`]. With `expected`, fails with [`ProduceError::OffsetConflict`] unless the first
+    /// record gets that offset. Such a batch has no `writer`. A repeated batch conflicts with its own first copy, which
+    /// [`identify_write`](crate::identify_write) recognizes.
+    pub fn produce_at(
+        &self,
+        request: ProduceRequest,
+        expected: Option<Offset>,
+        writer: Option<TransactionalWriter>,
+        observer: Option<Arc<dyn crate::ProduceObserver>>,
+        done: OnProduced,
+    ) {
+        assert!(expected.is_none() || writer.is_none(), "a transactional batch cannot be conditional");
         if self.inner.stopping.load(Ordering::Acquire) {
             return done(Err(ProduceError::ShuttingDown));
         }
         match self.inner.table.get(request.partition) {
             Some(partition) => self.submit(
                 &partition.clone(),
-                Job::Produce(ProduceJob { partition, request, writer, observer, done }),
+                Job::Produce(ProduceJob { partition, request, expected, writer, observer, done }),
             ),
             None => {
                 self.record_rejection(&request.batch);

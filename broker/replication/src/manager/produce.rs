@@ -47,6 +47,8 @@ pub(crate) enum Job {
 pub(crate) struct ProduceJob {
     pub(crate) partition: Arc<Partition>,
     pub(crate) request: ProduceRequest,
+    /// The offset that the first record must get.
+    pub(crate) expected: Option<Offset>,
     pub(crate) writer: Option<TransactionalWriter>,
     pub(crate) observer: Option<Arc<dyn ProduceObserver>>,
     pub(crate) done: OnProduced,
@@ -142,7 +144,8 @@ impl JobRunner {
         None
     }
 
-    fn append(&self, ProduceJob { partition, request, writer, observer, done }: ProduceJob, batch: Batch) {
+    fn append(&self, job: ProduceJob, batch: Batch) {
+        let ProduceJob { partition, request, expected, writer, observer, done } = job;
         drop(request.batch);
         if let Some(observer) = &observer {
             observer.validated(&batch, self.limit);
@@ -151,9 +154,10 @@ impl JobRunner {
         let acks = if writer.is_some() { Acks::All } else { request.acks };
         let accepted =
             Accepted { batch, sent: request.leader_epoch, acks, is_decision: false, observer, done };
-        match writer {
-            Some(writer) => partition.append_transactional(accepted, writer),
-            None => partition.append(accepted),
+        match (writer, expected) {
+            (Some(writer), _) => partition.append_transactional(accepted, writer),
+            (None, Some(expected)) => partition.append_at(accepted, expected),
+            (None, None) => partition.append(accepted),
         }
         self.table.track_retention(&partition);
     }

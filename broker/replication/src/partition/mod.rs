@@ -3,6 +3,7 @@
 //! briefly, so that the journal thread can always take it.
 
 mod append;
+mod conditional;
 mod deletion;
 mod follower_role;
 mod leader_role;

@@ -239,7 +239,7 @@ impl Partition {
     }
 
     /// Returns the log and the leader epoch if this broker may append with `acks=all`.
-    fn leader_log(&self, sent: Option<LeaderEpoch>) -> Result<(&Log, LeaderEpoch), ProduceError> {
+    pub(super) fn leader_log(&self, sent: Option<LeaderEpoch>) -> Result<(&Log, LeaderEpoch), ProduceError> {
         let epoch = self.admit(sent, Acks::All)?;
         Ok((self.log.as_ref().ok_or(ProduceError::NotLeader)?, epoch))
     }

@@ -1,5 +1,6 @@
 //! The decisions of the replication protocol. Nothing here does I/O, takes a lock or reads a clock.
 
+pub(crate) mod append_id;
 pub(crate) mod floor;
 pub(crate) mod follower;
 pub(crate) mod isr;

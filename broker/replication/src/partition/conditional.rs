@@ -1,0 +1,73 @@
+//! Conditional appends: a batch is appended only at the offset that its writer expects (decision 069).
+//!
+//! Invariants:
+//! * The comparison and the append happen under `appending`, so no batch or marker comes between them.
+//! * A conflict reports the log end at the time of the comparison. The leader sends it only after that end is committed and
+//!   it has proved that it had no successor then.
+
+use super::{Accepted, Partition, proof::ProofWaiter, waiters::Completion};
+use crate::{Acks, OnProduced, ProduceError, setup::is_planted};
+use cairn_base::ids::{LeaderEpoch, Offset};
+use cairn_storage::{Appended, Log};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+impl Partition {
+    /// Appends a batch that belongs to no transaction, if its first record gets the offset `expected`.
+    pub(crate) fn append_at(self: &Arc<Self>, accepted: Accepted, expected: Offset) {
+        let _appending = self.appending.lock();
+        let (log, epoch) = match self.leader_log(accepted.sent) {
+            Ok(leader) => leader,
+            Err(error) => return self.reject_batch(accepted, error),
+        };
+        let is_stale_match = is_planted!(self.shared, ConditionOnHighWatermark)
+            && self.state.lock().high_watermark() == Some(expected);
+        if log.end() == expected || is_stale_match {
+            self.append_accepted(accepted, true);
+        } else {
+            self.report_conflict(log, epoch, expected, accepted.done);
+        }
+    }
+
+    /// Waits for the commit of the log end and for a leadership proof, concurrently.
+    fn report_conflict(self: &Arc<Self>, log: &Log, epoch: LeaderEpoch, expected: Offset, done: OnProduced) {
+        let end = log.end();
+        let conflict = ProduceError::OffsetConflict { expected, end };
+        if is_planted!(self.shared, ConflictBeforeCommit) {
+            return done(Err(conflict));
+        }
+        let held = Arc::new(HeldConflict(Mutex::new(Some((done, false)))));
+        let (on_proof, result) = (Arc::clone(&held), Err(conflict.clone()));
+        let proved: OnProduced = Box::new(move |result| match result {
+            Err(conflict @ ProduceError::OffsetConflict { .. }) => on_proof.confirm(conflict),
+            _ => on_proof.fail(),
+        });
+        self.prove(Some(epoch), ProofWaiter::Rejection(Completion { done: proved, result }));
+        let committed: OnProduced = Box::new(move |result| match result {
+            Ok(_) => held.confirm(conflict),
+            Err(_) => held.fail(),
+        });
+        let nothing = Appended { base_offset: end, end_offset: end, append_time_ms: None, duplicate: true };
+        self.ack_or_park(&nothing, epoch, log, None, Acks::All, committed);
+    }
+}
+
+/// A response that waits for two confirmations. It holds the callback and whether the first one has arrived.
+struct HeldConflict(Mutex<Option<(OnProduced, bool)>>);
+
+impl HeldConflict {
+    fn confirm(&self, conflict: ProduceError) {
+        let ready = self.0.lock().take_if(|(_, has_first)| std::mem::replace(has_first, true));
+        if let Some((done, _)) = ready {
+            done(Err(conflict));
+        }
+    }
+
+    /// The batch was not appended, and a successor may accept it.
+    fn fail(&self) {
+        let waiting = self.0.lock().take();
+        if let Some((done, _)) = waiting {
+            done(Err(ProduceError::NotLeader));
+        }
+    }
+}
