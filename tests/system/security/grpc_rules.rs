@@ -114,6 +114,16 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             m!(SendRecordsRequest { topic: TOPIC, records: [Default::default()] }),
             [(Write, topic)],
         ),
+        rule(
+            "Appends/Append",
+            m!(AppendRequest {
+                topic: TOPIC,
+                records: [Default::default()],
+                expected_offset: Some(0_i64),
+                append_id: "a"
+            }),
+            [(Write, topic)],
+        ),
         rule("Records/Read", m!(ReadRecordsRequest { topic: TOPIC }), [(Read, topic)]),
         rule("Cluster/Watch", m!(WatchRequest { topics: [TOPIC.to_owned()] }), [(Describe, topic)]),
         rule("Admin/CreateTopic", m!(CreateTopicRequest { name: "created" }), [(Create, cluster)]),

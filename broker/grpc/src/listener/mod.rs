@@ -107,8 +107,10 @@ impl ClientServices {
     pub fn new(broker: Broker, options: &GrpcOptions, monitor: Monitor) -> Self {
         let services = Services { broker, streams: TaskTracker::new() };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
+        let records = RecordsService::new(services.clone(), batches_max);
         let routes = Routes::new(LogService::new(services.clone(), batches_max))
-            .add_service(RecordsService::new(services.clone(), batches_max))
+            .add_service(records.appends())
+            .add_service(records)
             .add_service(
                 AdminServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
@@ -200,6 +202,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         "",
         LogServer::<Services>::NAME,
         RecordsService::NAME,
+        cairn_proto::v1::appends_server::SERVICE_NAME,
         AdminServer::<Services>::NAME,
         BalancerServer::<Services>::NAME,
         ClusterServer::<Services>::NAME,

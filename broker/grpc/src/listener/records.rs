@@ -2,12 +2,14 @@
 //! and batches, and passes the batches to the partition's leader.
 
 mod batches;
+mod conditional;
 mod decode;
 mod leader;
 mod read;
 mod request_guard;
 mod send;
 
+pub(super) use conditional::append_on_leader;
 pub(super) use request_guard::RecordsService;
 
 use super::{

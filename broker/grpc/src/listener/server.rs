@@ -235,7 +235,7 @@ impl Driver {
         let kind = match request.uri().path() {
             "/cairn.v1.Log/Produce" => CallKind::Produce,
             "/cairn.v1.Log/Fetch" | "/cairn.v1.Cluster/Watch" => CallKind::Subscription,
-            "/cairn.v1.Records/Send" => CallKind::Send,
+            "/cairn.v1.Records/Send" | "/cairn.v1.Appends/Append" => CallKind::Send,
             _ => CallKind::Other,
         };
         let headers = request.headers();

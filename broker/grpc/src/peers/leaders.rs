@@ -1,9 +1,15 @@
 //! Calls the `Log` service of a partition's leader on behalf of a client. The leader applies its own limits and never forwards
 //! the calls again.
 
-use super::channels::{Channel, Channels, Purpose};
-use cairn_proto::v1::{self, log_client::LogClient};
-use cairn_quorum::PeerAddress;
+use super::{
+    channels::{Channel, Channels, Purpose},
+    transport::failure,
+};
+use cairn_proto::{
+    internal_v1::{ConditionalBatch, ConditionalResult, conditional_log_client::ConditionalLogClient},
+    v1::{self, log_client::LogClient},
+};
+use cairn_quorum::{PeerAddress, TransportError};
 use cairn_service::Certificates;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -69,6 +75,25 @@ impl LeaderClient {
                 Err(ForwardError::TooLarge(status.message().into()))
             }
             Ok(None) | Err(_) => Err(ForwardError::Interrupted),
+        }
+    }
+
+    /// Sends one conditional batch to an internal listener.
+    pub(crate) async fn append_at(
+        &self,
+        peer: &PeerAddress,
+        batch: ConditionalBatch,
+    ) -> Result<ConditionalResult, ForwardError> {
+        let channel = self.lease().get(peer, Purpose::Records).map_err(ForwardError::Unreachable)?;
+        match ConditionalLogClient::new(channel).append(batch).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) if status.code() == Code::OutOfRange => {
+                Err(ForwardError::TooLarge(status.message().into()))
+            }
+            Err(status) => Err(match failure(&peer.address, &status) {
+                TransportError::NoResponse { .. } => ForwardError::Interrupted,
+                error => ForwardError::Unreachable(error.to_string()),
+            }),
         }
     }
 

@@ -124,7 +124,7 @@ fn unreachable(address: &str, detail: String) -> TransportError {
     TransportError::Unreachable { address: address.to_owned(), detail }
 }
 
-fn failure(address: &str, status: &Status) -> TransportError {
+pub(super) fn failure(address: &str, status: &Status) -> TransportError {
     let mut detail = status.message().to_owned();
     let mut source = status.source();
     while let Some(error) = source {

@@ -5,13 +5,17 @@
 //! Invariants: every batch passed to a partition completes exactly once, even if its stream has closed. A client that
 //! does not read its responses blocks only itself.
 
+mod conditional;
 pub(super) mod once;
 pub(super) mod producer_ids;
 
 use super::{AdmissionError, AppliedImages, Broker, Context, MemoryPermit, admission::acquire_bytes};
 use crate::{Access, security::ClientProblem};
 use cairn_access::Operation;
-use cairn_base::{clock::Monotonic, ids::TopicId};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{Offset, TopicId},
+};
 use cairn_replication::{ProduceError, ProduceRequest, Produced, TransactionalWriter};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -94,6 +98,7 @@ impl Broker {
     fn append(
         &self,
         request: ProduceRequest,
+        expected: Option<Offset>,
         writer: Option<TransactionalWriter>,
         admitted: Monotonic,
         done: impl FnOnce(Result<Produced, ProduceError>) + Send + 'static,
@@ -115,7 +120,7 @@ impl Broker {
             return done(Err(ProduceError::InternalTopic));
         }
         let Some(tracer) = self.tracer() else {
-            return self.replicas().produce_observed(request, writer, None, Box::new(done));
+            return self.replicas().produce_at(request, expected, writer, None, Box::new(done));
         };
         let image = self.image();
         let trace =
@@ -125,7 +130,7 @@ impl Broker {
             trace.finish(&outcome);
             done(outcome);
         };
-        self.replicas().produce_observed(request, writer, Some(observer), Box::new(done));
+        self.replicas().produce_at(request, expected, writer, Some(observer), Box::new(done));
     }
 }
 
@@ -165,7 +170,7 @@ impl ProduceSession {
             drop(stream_permit);
             done(outcome);
         };
-        self.broker.append(request, self.writer.clone(), self.broker.clock().now(), complete);
+        self.broker.append(request, None, self.writer.clone(), self.broker.clock().now(), complete);
     }
 
     /// Checks that the caller may use the stream's transactional id, if it has one. Call it for each batch.

@@ -4,6 +4,7 @@
 //! Invariant: this listener serves no clients, and the client listeners serve no brokers.
 
 mod balancing_service;
+mod conditional_service;
 mod delegation_service;
 mod forwarded_log;
 mod lag_service;
@@ -24,6 +25,7 @@ use cairn_base::ids::BrokerId;
 use cairn_proto::internal_v1::{
     self as wire, Envelope,
     balancing_server::BalancingServer,
+    conditional_log_server::ConditionalLogServer,
     delegation_server::DelegationServer,
     lag_server::LagServer,
     peer_server::{Peer, PeerServer},
@@ -130,6 +132,9 @@ async fn run_server(
     let streams = services.streams.clone();
     let (broker, metadata) = (services.broker, services.metadata.clone());
     let routes = Routes::new(peer)
+        .add_service(
+            ConditionalLogServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
+        )
         .add_service(services.forwarded.clone())
         .add_service(DelegationServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(SchemaLeaderServer::new(services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))

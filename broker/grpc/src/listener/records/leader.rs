@@ -51,13 +51,13 @@ pub(super) enum Lookup {
 }
 
 /// Another broker that leads a partition.
-struct Leader {
-    peer: PeerAddress,
+pub(super) struct Leader {
+    pub(super) peer: PeerAddress,
     is_internal: bool,
 }
 
 /// Where a partition's leader is.
-enum Route {
+pub(super) enum Route {
     Local,
     Remote(Leader),
 }
@@ -180,12 +180,28 @@ impl Call<'_> {
         bytes_max: usize,
         wait: &(impl Fn() -> Duration + Sync),
     ) -> Result<v1::FetchResponse, Failure> {
+        self.fetch_with(Isolation::ReadCommitted, partition, position, bytes_max, wait).await
+    }
+
+    /// Like [`Self::fetch`], at any isolation level.
+    pub(super) async fn fetch_with(
+        &self,
+        isolation: Isolation,
+        partition: TopicPartition,
+        position: Position,
+        bytes_max: usize,
+        wait: &(impl Fn() -> Duration + Sync),
+    ) -> Result<v1::FetchResponse, Failure> {
+        let wire_isolation = match isolation {
+            Isolation::ReadCommitted => v1::Isolation::ReadCommitted,
+            Isolation::ReadUncommitted => v1::Isolation::ReadUncommitted,
+        };
         let attempt = |route: Route| async move {
             let response = match route {
-                Route::Local => self.fetch_locally(partition, position, bytes_max, wait()).await?,
+                Route::Local => self.fetch_locally(isolation, partition, position, bytes_max, wait()).await?,
                 Route::Remote(leader) => {
                     let subscribe = v1::Subscribe {
-                        isolation: v1::Isolation::ReadCommitted.into(),
+                        isolation: wire_isolation.into(),
                         topic_id: topic_id(partition),
                         partition: partition.partition.get(),
                         offset: position.offset,
@@ -211,6 +227,7 @@ impl Call<'_> {
 
     async fn fetch_locally(
         &self,
+        isolation: Isolation,
         partition: TopicPartition,
         position: Position,
         bytes_max: usize,
@@ -223,7 +240,7 @@ impl Call<'_> {
             last_epoch: position.last_epoch.map(LeaderEpoch),
             bytes_max,
             from_follower: false,
-            isolation: Isolation::ReadCommitted,
+            isolation,
         };
         let fetch = FetchOnce { partitions: vec![request], bytes_max, bytes_min: 1, wait_max };
         let outcome = self.broker().fetch_once(&self.context, fetch).await?.pop();
@@ -255,7 +272,7 @@ impl Call<'_> {
     }
 
     /// Repeats `attempt` on the current leader until it succeeds, fails permanently, or the deadline passes.
-    async fn on_leader<T, F>(
+    pub(super) async fn on_leader<T, F>(
         &self,
         partition: TopicPartition,
         attempt: impl Fn(Route) -> F,
@@ -323,14 +340,14 @@ fn is_transient(code: ErrorCode) -> bool {
     )
 }
 
-fn check(error: i32, message: &str) -> Result<(), Failure> {
+pub(super) fn check(error: i32, message: &str) -> Result<(), Failure> {
     match ErrorCode::try_from(error).unwrap_or(ErrorCode::Unknown) {
         ErrorCode::None => Ok(()),
         code => Err(Failure::new(code, message)),
     }
 }
 
-fn forward_failure(address: &str, error: ForwardError) -> Failure {
+pub(super) fn forward_failure(address: &str, error: ForwardError) -> Failure {
     match error {
         ForwardError::Unreachable(reason) => {
             let message = format!("cannot reach the leader at its advertised address {address}: {reason}");
@@ -346,6 +363,6 @@ fn outcome_unknown(reason: &str) -> Failure {
     Failure::new(ErrorCode::OutcomeUnknown, message)
 }
 
-fn topic_id(partition: TopicPartition) -> Bytes {
+pub(super) fn topic_id(partition: TopicPartition) -> Bytes {
     Bytes::copy_from_slice(partition.topic.as_bytes())
 }

@@ -1,5 +1,7 @@
 //! Checks a `Send` request before the generated code decodes it. An empty record takes two bytes on the wire and over a
 //! hundred in memory, so the size limit alone does not bound the decoded request.
+//!
+//! The messages of `Appends.Append` extend those of `Send` with the same field numbers, so they take the same path.
 
 use super::{Failure, HEADERS_MAX, Handler, RECORDS_MAX, send};
 use crate::listener::{SMALL_REQUEST_BYTES_MAX, Services, streams};
@@ -7,7 +9,7 @@ use axum::body::BodyDataStream;
 use bytes::{Bytes, BytesMut};
 use cairn_proto::{
     framing::PREFIX_BYTES,
-    v1::{self, ErrorCode, records_server::RecordsServer},
+    v1::{self, ErrorCode, appends_server::AppendsServer, records_server::RecordsServer},
 };
 use cairn_service::response_memory::SendProgress;
 use futures_util::StreamExt as _;
@@ -100,6 +102,11 @@ impl RecordsService {
         Self { handler: Arc::new(Handler::new(services)), bytes_max, memory, memory_bytes_max }
     }
 
+    /// Returns the `Appends` service, which shares this one's limits.
+    pub(in crate::listener) fn appends(&self) -> AppendsService {
+        AppendsService(self.clone())
+    }
+
     fn server(&self, bytes_max: usize) -> RecordsServer<Handler> {
         RecordsServer::from_arc(Arc::clone(&self.handler)).max_decoding_message_size(bytes_max)
     }
@@ -123,7 +130,13 @@ impl RecordsService {
         // Until here, the request counted against the memory budget of the connections.
         drop(chunks);
         let request = http::Request::from_parts(head, axum::body::Body::from(body));
-        self.server(self.bytes_max).call(request).await
+        if request.uri().path() == SEND_PATH {
+            return self.server(self.bytes_max).call(request).await;
+        }
+        AppendsServer::from_arc(Arc::clone(&self.handler))
+            .max_decoding_message_size(self.bytes_max)
+            .call(request)
+            .await
     }
 
     async fn read(self, request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
@@ -184,4 +197,26 @@ impl Service<http::Request<Body>> for RecordsService {
 
 impl NamedService for RecordsService {
     const NAME: &'static str = v1::records_server::SERVICE_NAME;
+}
+
+/// The `Appends` service with the admission control of `Send`.
+#[derive(Clone, Debug)]
+pub(in crate::listener) struct AppendsService(RecordsService);
+
+impl Service<http::Request<Body>> for AppendsService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        Box::pin(self.0.clone().send(request))
+    }
+}
+
+impl NamedService for AppendsService {
+    const NAME: &'static str = v1::appends_server::SERVICE_NAME;
 }
