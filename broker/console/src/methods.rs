@@ -68,6 +68,7 @@ methods!({
     ALTER_QUOTAS "v1.Security/AlterQuotas" v1::AlterQuotasRequest => v1::SecurityResponse;
 } {
     SEND "v1.Records/Send" v1::SendRecordsRequest => v1::SendRecordsResponse;
+    APPEND "v1.Appends/Append" v1::AppendRequest => v1::AppendResponse;
     LIST_OFFSETS "v1.Log/ListOffsets" v1::ListOffsetsRequest => v1::ListOffsetsResponse;
     LIST_TOPICS "v1.Admin/ListTopics" v1::ListTopicsRequest => v1::ListTopicsResponse;
     LIST_EVENTS "v1.Telemetry/ListEvents" v1::ListEventsRequest => v1::ListEventsResponse;

@@ -34,12 +34,24 @@ pub(crate) struct Problem {
     pub(crate) detail: String,
     /// Whether the same request may succeed later and is safe to repeat.
     pub(crate) retryable: bool,
+    /// With `OFFSET_CONFLICT`: where the partition ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) conflict: Option<Box<OffsetConflict>>,
     /// After a produce request that was not rejected as a whole: the outcome of each record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) results: Option<Vec<ProduceResult>>,
     /// The `error_code` on the schema registry's routes.
     #[serde(skip)]
     pub(crate) registry_code: Option<u32>,
+}
+
+/// Why a conditional append wrote nothing.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(crate) struct OffsetConflict {
+    /// The offset that the partition's next record would have got.
+    pub(crate) end_offset: i64,
+    /// Whether another write holds the expected offset, so that no earlier request with this `append_id` was or will be written.
+    pub(crate) is_final: bool,
 }
 
 impl Problem {
@@ -50,6 +62,7 @@ impl Problem {
             error,
             detail: detail.to_string().chars().take(DETAIL_CHARACTERS_MAX).collect(),
             retryable: matches!(status.as_u16(), 408 | 429 | 503 | 507),
+            conflict: None,
             results: None,
             registry_code: None,
         }

@@ -5,13 +5,14 @@ use crate::{
     body::{JsonBody, RECORDS_BYTES_MAX},
     caller::{Caller, off_thread},
     codec::{self, Encoding, SchemaChoice},
-    methods::SEND,
-    problem::{Problem, Result},
+    methods::{APPEND, SEND},
+    problem::{OffsetConflict, Problem, Result},
     safety::NOTE_HEADER,
 };
 use axum::{
     Json,
     extract::Path,
+    http::StatusCode,
     response::{AppendHeaders, IntoResponse as _, Response},
 };
 use cairn_proto::v1::{self, ErrorCode};
@@ -24,6 +25,17 @@ use utoipa::ToSchema;
 pub(super) struct ProduceRequest {
     #[schema(min_items = 1, max_items = 10_000)]
     records: Vec<NewRecord>,
+    /// Writes the records only if the first one gets this offset. All must name one partition, unless the topic has only one.
+    #[schema(minimum = 0)]
+    #[serde(default, deserialize_with = "not_null")]
+    expected_offset: Option<i64>,
+    /// Required with `expected_offset`: up to 128 bytes that no other write uses, such as a UUID. A retry repeats it.
+    append_id: Option<String>,
+}
+
+/// Rejects `null`, so that a script's unset variable does not remove the condition.
+fn not_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
+    i64::deserialize(deserializer).map(Some)
 }
 
 /// An absent key or value is null, which differs from an empty one.
@@ -130,10 +142,26 @@ fn conclude(response: v1::SendRecordsResponse) -> Result<Produced> {
     Err(Problem { retryable, results: Some(results).filter(|results| !results.is_empty()), ..problem })
 }
 
+/// Maps the response to a conditional append, which is safe to repeat after an unknown outcome.
+fn conclude_conditional(response: v1::AppendResponse) -> Result<Produced> {
+    if let Some(v1::OffsetConflict { end_offset, is_final }) = response.conflict {
+        let problem = Problem::of_status(StatusCode::CONFLICT, "OFFSET_CONFLICT", response.message);
+        return Err(Problem { conflict: Some(Box::new(OffsetConflict { end_offset, is_final })), ..problem });
+    }
+    Problem::check(response.error, &response.message).map_err(|problem| Problem {
+        retryable: problem.retryable || problem.is(ErrorCode::OutcomeUnknown),
+        ..problem
+    })?;
+    Ok(Produced { results: response.results.into_iter().map(Into::into).collect() })
+}
+
 /// Append records
 ///
 /// Responds once every in-sync replica has stored them. The records for one partition are appended together or not at all. If
 /// any record fails, the response is a problem whose `results` has the outcome of each.
+///
+/// With `expected_offset`, the request is conditional and idempotent. If the partition ends elsewhere, nothing is written and the
+/// response is the problem `OFFSET_CONFLICT`, with status 409.
 #[utoipa::path(post, path = "/topics/{topic}/records", request_body = ProduceRequest,
     responses((status = 200, description = "Every record was written.", body = Produced)))]
 pub(super) async fn produce(
@@ -144,10 +172,17 @@ pub(super) async fn produce(
     let warning =
         request.records.iter().find_map(|record| cairn_values::seconds_warning(record.timestamp_ms?));
     let encodings = request.take_encodings(&topic);
+    let (expected_offset, append_id) = (request.expected_offset, request.append_id.take());
     let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
     let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
     let records = codec::encode(&caller, records, encodings).await?;
-    let produced = conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?;
+    let produced = if expected_offset.is_some() || append_id.is_some() {
+        let request =
+            v1::AppendRequest { topic, records, expected_offset, append_id: append_id.unwrap_or_default() };
+        conclude_conditional(caller.call(APPEND, request).await?)?
+    } else {
+        conclude(caller.call(SEND, v1::SendRecordsRequest { topic, records }).await?)?
+    };
     Ok((AppendHeaders(warning.map(|warning| (NOTE_HEADER, warning))), Json(produced)).into_response())
 }
 

@@ -192,8 +192,12 @@ impl Call<'_> {
         // An open transaction before that offset must not hide the record.
         let read =
             self.fetch_with(Isolation::ReadUncommitted, partition, position, 1, &|| Duration::ZERO).await?;
-        if read.error() != ErrorCode::Damaged && read.batches.is_empty() && read.high_watermark <= expected {
-            return Err(Failure::new(ErrorCode::NotLeader, "the leader has changed"));
+        let is_gone = read.error() == ErrorCode::Damaged || read.log_start_offset > expected;
+        if read.batches.is_empty() && !is_gone {
+            return Err(Failure::new(
+                ErrorCode::OffsetNotAvailable,
+                format!("cannot read offset {expected} yet"),
+            ));
         }
         self.convert(move || Ok(identify_write(sent, expected, read.batches))).await
     }
