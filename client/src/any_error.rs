@@ -15,6 +15,9 @@ pub enum Error {
     /// A record was not produced, or its outcome is unknown.
     #[error(transparent)]
     Produce(#[from] ProduceError),
+    /// A conditional append wrote nothing, or its outcome is unknown.
+    #[error(transparent)]
+    Append(#[from] crate::AppendError),
     /// A consumer cannot continue.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
@@ -45,6 +48,7 @@ impl Error {
         match self {
             Self::Connect(error) => error.retryable(),
             Self::Produce(error) => error.retryable(),
+            Self::Append(error) => error.retryable(),
             Self::Consume(error) => error.retryable(),
             Self::Group(error) => error.retryable(),
             Self::Admin(error) => error.retryable(),

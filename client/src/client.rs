@@ -246,6 +246,16 @@ impl Client {
         ProducerBuilder::new(Arc::clone(&self.handle))
     }
 
+    /// Prepares a write that succeeds only if its first record gets the offset `expected_offset`. The records must have the same
+    /// topic, and the same [`partition`](crate::Record::partition) unless the topic has only one.
+    pub fn append_at(
+        &self,
+        expected_offset: i64,
+        records: impl IntoIterator<Item = crate::Record>,
+    ) -> crate::Append {
+        crate::Append::new(Arc::clone(&self.handle), expected_offset, records.into_iter().collect())
+    }
+
     /// Returns a builder for a consumer.
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder::new(Arc::clone(&self.handle))

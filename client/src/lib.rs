@@ -36,6 +36,7 @@
 
 mod admin;
 mod any_error;
+mod append;
 mod batcher;
 mod channel;
 mod client;
@@ -85,6 +86,7 @@ pub use admin::{
     SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,
 };
 pub use any_error::Error;
+pub use append::{Append, AppendError};
 pub use cairn_access::{
     Acl, AclFilter, AclMode, EntityName, Operation, Pattern, PatternType, Permission, QuotaEntity, QuotaKey,
     ResourceType,

@@ -2,6 +2,7 @@
 //! it reports how many lines were acknowledged, failed or have an unknown outcome, and the first lines affected.
 
 mod args;
+mod conditional;
 mod encode;
 mod input;
 mod json;
@@ -61,6 +62,12 @@ pub(crate) async fn run(args: &ProduceArgs, session: &Session) -> Result<(), Fai
         InputFormat::Whole => Framing::Whole(bytes_max),
     };
     let input = Input::open(args.file.as_deref(), framing)?;
+    if let Some(expected_offset) = args.expect_offset {
+        let reader =
+            conditional::Reader::new(args, args.parser().encoders(encoders), record_bytes_max(&topic));
+        let records = session.unless_interrupted(reader.read(input, framing)).await?;
+        return Box::pin(conditional::append(args, session, expected_offset, records, started)).await;
+    }
     let mut batching = args.batching;
     if input.is_interactive && batching.linger_ms.is_none() {
         batching.linger_ms = Some(Duration::ZERO);

@@ -17,6 +17,8 @@ pub(crate) enum Exit {
     NotFound,
     /// Records may or may not have been written.
     OutcomeUnknown,
+    /// The partition does not end at the expected offset.
+    Conflict,
     /// The user pressed Ctrl-C.
     Interrupted,
     /// The reader of standard output closed it.
@@ -43,6 +45,7 @@ const TABLE: &[Row] = &[
         "the topic, partition, group, schema or transactional id does not exist",
     ),
     (Exit::OutcomeUnknown, 5, "outcome-unknown", "some records may or may not have been written"),
+    (Exit::Conflict, 6, "conflict", "for produce --expect-offset: the partition ends at another offset"),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
     (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),
 ];
@@ -93,6 +96,7 @@ mod tests {
             (Exit::Unreachable, 3),
             (Exit::NotFound, 4),
             (Exit::OutcomeUnknown, 5),
+            (Exit::Conflict, 6),
             (Exit::Interrupted, 130),
             (Exit::ClosedPipe, 141),
         ];

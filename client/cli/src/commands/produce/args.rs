@@ -5,7 +5,7 @@ use crate::support::{
     encoding::Encoding,
     escape,
     failure::Failure,
-    producer_args::{AcksOption, BatchingArgs, SendingArgs},
+    producer_args::{AcksOption, BatchingArgs, CompressionOption, SendingArgs},
     values::key_value,
 };
 use bytes::Bytes;
@@ -62,6 +62,12 @@ pub(crate) struct ProduceArgs {
     /// Print the partition and offset of each acknowledged record instead of the summary
     #[arg(long)]
     pub(super) print_offsets: bool,
+    /// Write all lines as one batch, and only if the first one gets offset N; otherwise write nothing and exit with 6
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..), conflicts_with_all = ["linger_ms", "batch_bytes"])]
+    pub(super) expect_offset: Option<i64>,
+    /// With --expect-offset: identifies the write, so that repeating the command succeeds without writing again [default: random]
+    #[arg(long, value_name = "ID", requires = "expect_offset")]
+    pub(super) append_id: Option<String>,
     /// Create the topic with the broker's defaults if it does not exist
     #[arg(long)]
     pub(super) create: bool,
@@ -91,6 +97,10 @@ impl ProduceArgs {
             && self.key_delimiter.is_none()
         {
             "--key-schema needs keys: add --key, --key-delimiter or --input json"
+        } else if self.expect_offset.is_some()
+            && (self.sending.acks != AcksOption::All || self.sending.compression != CompressionOption::None)
+        {
+            "--expect-offset sends one uncompressed batch and waits for all replicas: remove --acks and --compression"
         } else if self.print_offsets && self.sending.acks == AcksOption::None {
             "--print-offsets needs acknowledgements: use --acks all or --acks leader"
         } else {
