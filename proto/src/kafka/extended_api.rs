@@ -5,7 +5,7 @@ use super::{
     acls, alter_replica_log_dirs,
     api_table::{NEVER, api_table},
     by_topic_id, client_quotas, consumer_group, describe_transactions, list_config_resources, sasl,
-    scram_credentials, transactions, update_features,
+    scram_credentials, share_fetch, share_group, share_offsets, transactions, update_features,
 };
 
 /// The bodies of the rows that continue an API of the first release.
@@ -78,4 +78,14 @@ api_table! {
     ConsumerGroupDescribe = 69, 0-1, 0, consumer_group::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
     ListConfigResources = 74, 0-1, 0,
         list_config_resources::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+    ShareGroupHeartbeat = 76, 1-1, 0, share_group::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+    ShareGroupDescribe = 77, 1-1, 0, share_group::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+    ShareFetch = 78, 1-2, 0, share_fetch::{ShareFetchRequest, ShareFetchResponse};
+    ShareAcknowledge = 79, 1-2, 0, share_fetch::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+    DescribeShareGroupOffsets = 90, 0-1, 0,
+        share_offsets::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+    AlterShareGroupOffsets = 91, 0-0, 0,
+        share_offsets::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+    DeleteShareGroupOffsets = 92, 0-0, 0,
+        share_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 }

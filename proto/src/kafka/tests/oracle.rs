@@ -258,6 +258,13 @@ extended_oracle! {
     AlterClientQuotas AlterClientQuotasRequest AlterClientQuotasResponse;
     DescribeUserScramCredentials DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
+    ShareGroupDescribe ShareGroupDescribeRequest ShareGroupDescribeResponse;
+    ShareFetch ShareFetchRequest ShareFetchResponse;
+    ShareAcknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
+    DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
+    AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
+    DeleteShareGroupOffsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
 }
 
 #[test]
@@ -274,7 +281,13 @@ fn extended_apis_encode_like_the_oracle() -> anyhow::Result<()> {
         ExtendedApi::TxnOffsetCommitById,
     ];
     let apis = ExtendedApi::ALL.iter().filter(|api| !missing.contains(api));
-    for (api, version) in apis.flat_map(|api| api.served().map(|version| (*api, version))) {
+    let too_new = [
+        (ExtendedApi::ShareFetch, 2),
+        (ExtendedApi::ShareAcknowledge, 2),
+        (ExtendedApi::DescribeShareGroupOffsets, 1),
+    ];
+    let versions = apis.flat_map(|api| api.served().map(|version| (*api, version)));
+    for (api, version) in versions.filter(|served| !too_new.contains(served)) {
         for seed in 1..=40_u8 {
             let entropy: Vec<u8> =
                 (0..=u8::MAX).map(|index| index.wrapping_mul(seed).rotate_left(3) ^ seed).collect();
