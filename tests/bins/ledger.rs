@@ -120,6 +120,8 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("transactions", transactions),
         ("cut-off", cut_off),
         ("full-disks", full_disks),
+        ("conditional", Scenario { conditional: true, ..plain }),
+        ("conditional-cut-off", Scenario { conditional: true, stale_resolvers: true, ..plain }),
         ("directories", directories),
         ("rebalance", Scenario { after_rebuild: Some(AfterRebuild::Rebalance), ..plain }),
         ("recovery", recovery),
@@ -155,6 +157,13 @@ fn simulate(first: u64, count: u64, name: Option<&str>) -> Result<()> {
         }
         (Ok(report), _) if scenario.transactions => {
             format!("ok; {} transactions committed", report.transactions)
+        }
+        (Ok(report), _) if scenario.conditional => {
+            let counts = report.conditional;
+            format!(
+                "ok; {} conditional writes; {} conflicts; {} retries recognized",
+                counts.written, counts.conflicts, counts.recognized
+            )
         }
         (Ok(report), _) => format!("ok; {} batches acknowledged; {} read", report.acknowledged, report.read),
         (Err(_), failure) => {

@@ -157,6 +157,13 @@ impl World {
                 });
                 self.env.schedule_between(0, 100, Event::Client(client));
             }
+            for _ in 0..self.env.settings.conditional_writers {
+                let client = self.clients.len();
+                self.clients.push(Client::Conditional(super::conditional_writer::ConditionalWriter::new(
+                    client, partition, &self.env,
+                )));
+                self.env.schedule_between(0, 100, Event::Client(client));
+            }
         }
     }
 

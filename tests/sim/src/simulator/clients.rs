@@ -1,6 +1,7 @@
 //! Passes events to the producers and consumers.
 
 use super::{
+    conditional_writer::ConditionalWriter,
     consumer::Consumer,
     env::Env,
     event::{Event, Message},
@@ -17,6 +18,7 @@ use std::sync::Arc;
 pub(super) enum Client {
     Producer(Producer),
     Pipelined(PipelinedProducer),
+    Conditional(ConditionalWriter),
     Consumer(Consumer),
 }
 
@@ -26,6 +28,7 @@ impl Client {
         let session = match self {
             Self::Producer(producer) => &producer.session,
             Self::Pipelined(producer) => &producer.session,
+            Self::Conditional(writer) => &writer.session,
             Self::Consumer(consumer) => &consumer.session,
         };
         env.quorum.latest().partition(session.partition).is_none()
@@ -36,6 +39,7 @@ impl Client {
         let is_done = match self {
             Self::Producer(producer) => producer.is_done(),
             Self::Pipelined(producer) => producer.is_done(),
+            Self::Conditional(writer) => writer.is_done(),
             Self::Consumer(consumer) => consumer.is_done(env),
         };
         is_done || self.is_orphaned(env)
@@ -61,6 +65,9 @@ impl World {
             Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
                 consumer.receive(number, response, env)
             }
+            Some(Client::Conditional(writer)) if writer.session.uses(connection) => {
+                writer.receive(number, response, env)
+            }
             _ => Ok(()),
         }
     }
@@ -76,6 +83,9 @@ impl World {
             Some(Client::Consumer(consumer)) if consumer.session.uses(connection) => {
                 consumer.reconnect(&mut self.env);
             }
+            Some(Client::Conditional(writer)) if writer.session.uses(connection) => {
+                writer.reconnect(&mut self.env);
+            }
             _ => {}
         }
     }
@@ -88,6 +98,7 @@ impl World {
         match self.clients.get_mut(client) {
             Some(Client::Producer(producer)) => producer.step(image.as_ref(), &mut self.env),
             Some(Client::Pipelined(producer)) => producer.step(image.as_ref(), &mut self.env),
+            Some(Client::Conditional(writer)) => writer.step(image.as_ref(), &mut self.env),
             Some(Client::Consumer(consumer)) => {
                 consumer.step(image.as_ref(), &mut self.env);
                 Ok(())

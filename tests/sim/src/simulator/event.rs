@@ -55,6 +55,8 @@ impl From<Produce> for ProduceRequest {
 #[derive(Clone, Debug)]
 pub(super) enum Request {
     Produce(Produce),
+    /// A batch whose first record must get this offset.
+    ProduceAt(Produce, Offset),
     Fetch(ReadRequest),
     Latest(TopicPartition),
     Lookup(TopicPartition, OffsetQuery, LeaderEpoch),

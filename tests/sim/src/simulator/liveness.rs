@@ -76,7 +76,9 @@ impl World {
         for (number, client) in self.clients.iter().enumerate() {
             if !client.is_done(&self.env) {
                 let state = match client {
-                    Client::Producer(_) | Client::Pipelined(_) => "waits for a response".to_string(),
+                    Client::Producer(_) | Client::Pipelined(_) | Client::Conditional(_) => {
+                        "waits for a response".to_string()
+                    }
                     Client::Consumer(consumer) => format!("is at {}", consumer.position()),
                 };
                 let _ = write!(unmet, "c{number} {state}; ");

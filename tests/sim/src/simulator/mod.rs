@@ -18,6 +18,7 @@ mod bit_rot;
 mod clients;
 mod clock;
 mod compaction;
+mod conditional_writer;
 mod consumer;
 mod controller;
 mod directories;
@@ -51,6 +52,7 @@ mod transactions;
 mod view;
 mod world;
 
+pub use conditional_writer::ConditionalCounts;
 pub use lasting_faults::LastingFault;
 pub use outage::AfterRebuild;
 pub use run::{Failure, Report, simulate, simulate_all};

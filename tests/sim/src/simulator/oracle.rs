@@ -44,6 +44,8 @@ pub(super) struct PartitionOracle {
     pub(super) newest: BTreeMap<u8, i64>,
     /// Batches acknowledged with acks=all that have not yet been compared with the committed log.
     pub(super) unchecked_acks: Vec<(BatchId, Produced)>,
+    /// The conditional write that succeeded at each expected offset.
+    pub(super) winners: BTreeMap<Offset, BatchId>,
     /// The leader of each epoch.
     pub(super) leaders: BTreeMap<LeaderEpoch, BrokerId>,
     /// The offset below which records may legitimately be deleted.
@@ -81,6 +83,7 @@ pub(super) struct Oracle {
     pub(super) acknowledgements: u64,
     /// Batches delivered to consumers.
     pub(super) reads: u64,
+    pub(super) conditional: super::ConditionalCounts,
 }
 
 impl PartitionOracle {

@@ -22,6 +22,8 @@ pub struct Report {
     pub commands: u64,
     /// Batches acknowledged with acks=all.
     pub acknowledged: u64,
+    /// The outcomes of conditional writes.
+    pub conditional: super::ConditionalCounts,
     /// Batches delivered to consumers.
     pub read: u64,
     /// Committed transactions.
@@ -39,6 +41,7 @@ impl Report {
             trace_lines: self.trace_lines + other.trace_lines,
             commands: self.commands + other.commands,
             acknowledged: self.acknowledged + other.acknowledged,
+            conditional: self.conditional.plus(other.conditional),
             read: self.read + other.read,
             transactions: self.transactions + other.transactions,
             tiering: self.tiering.plus(other.tiering),
@@ -89,6 +92,7 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         trace_lines: env.trace.count(),
         commands: env.quorum.latest().index.get(),
         acknowledged: env.oracle.acknowledgements,
+        conditional: env.oracle.conditional,
         read: env.oracle.reads,
         transactions: env.history.borrow().commits(),
         tiering: env.tiering.coverage,

@@ -43,6 +43,8 @@ pub struct Scenario {
     /// Whether each broker has three data directories. The only faults are then crashes, after which directories are
     /// missing, outdated or replaced.
     pub several_directories: bool,
+    /// Whether conditional writers race on each partition, beside the plain producers.
+    pub conditional: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,
     /// Whether the only fault is that disks fill up and stay full. Requires `transactions`.

@@ -22,6 +22,7 @@ pub(super) struct Settings {
     /// The controller's `rebuild-after-ms`.
     pub(super) rebuild_after: Option<Duration>,
     pub(super) producers: usize,
+    pub(super) conditional_writers: usize,
     pub(super) consumers: usize,
     /// Batches that each producer sends.
     pub(super) batches: u32,
@@ -85,7 +86,8 @@ impl Settings {
             // Enough partitions for every directory.
             topics: if scenario.several_directories { 3 } else { random.random_range(1..=3) },
             rebuild_after: None,
-            producers: random.random_range(2..=4),
+            producers: if scenario.conditional { 2 } else { random.random_range(2..=4) },
+            conditional_writers: if scenario.conditional { 3 } else { 0 },
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),
             delete_probability: match faults {

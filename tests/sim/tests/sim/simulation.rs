@@ -1,5 +1,6 @@
 //! Simulates entire clusters on virtual time with many seeds, and checks that the simulator finds each planted bug.
 
+mod conditional;
 mod directories;
 mod full_disks;
 mod lasting_faults;

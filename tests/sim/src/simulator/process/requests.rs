@@ -47,6 +47,19 @@ impl Process {
                 self.replicas.produce(request.into(), Box::new(done));
                 self.schedule_commit(0, env);
             }
+            (Request::ProduceAt(request, expected), _) => {
+                let (partition, batch) = (request.partition, batch_id(&request.batch));
+                let done = move |result: Result<Produced, _>| {
+                    let ack = result
+                        .as_ref()
+                        .ok()
+                        .zip(batch)
+                        .map(|(produced, batch)| (partition, batch, *produced));
+                    respond(Response::Produced(result), ack);
+                };
+                self.replicas.produce_at(request.into(), Some(expected), None, None, Box::new(done));
+                self.schedule_commit(0, env);
+            }
             (Request::Fetch(request), None) => {
                 respond(Response::Fetched(self.replicas.read(&request, Residency::MayBlock)), None)
             }
