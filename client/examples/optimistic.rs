@@ -9,7 +9,7 @@ use std::io::Write as _;
 const TICKETS: usize = 10;
 
 /// Sells tickets until none is left. Returns the number of this writer's sales and conflicts.
-async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(u32, u32), Error> {
+pub(crate) async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(u32, u32), Error> {
     let consumer = client.consumer().assign(topic, [0]).from(StartAt::Beginning);
     let mut consumer = consumer.isolation(Isolation::ReadCommitted).build().await?;
     let mut end = consumer.high_watermark(topic, 0).unwrap_or(0);
@@ -37,6 +37,7 @@ async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(u32, u32), 
     }
 }
 
+#[cfg_attr(test, allow(dead_code, reason = "a system test includes this file and calls `sell`"))]
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);

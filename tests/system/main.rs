@@ -10,6 +10,7 @@ mod client_library;
 mod cluster;
 mod cold_reads;
 mod command_line;
+mod conditional_appends;
 mod deployment;
 mod doctor;
 mod events;
