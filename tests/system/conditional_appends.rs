@@ -92,7 +92,7 @@ async fn every_interface_writes_only_at_the_expected_offset() -> Result<()> {
     assert_eq!(values(&client, "t").await?, ["a", "b", "c", "d", "e"]);
     let stored = read_all(&client, "t").await?;
     assert_eq!(stored[0].header_string("cairn-append-id")?.as_deref(), Some("first"));
-    block_in_place(|| cairn.run("topic delete-records t --partition 0 --before 2 --yes".split(' ')))?
+    block_in_place(|| cairn.run("topic delete-records t --partition 0 --before 2".split(' ')))?
         .expect_code(0)?;
     assert_eq!(conflict(&client, 0).await?, (5, false), "a deleted record identifies no write");
     Ok(())
