@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for name in serializable.chain(STATUS_MESSAGES) {
         builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[derive(serde::Serialize)]");
     }
-    for name in ["StoreCondition", "PendingAdoption", "TierMode"] {
+    for name in ["AcknowledgementType", "StoreCondition", "PendingAdoption", "TierMode"] {
         builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;

@@ -1,7 +1,7 @@
 //! The headers of one record, kept in encoded form. This preserves order and duplicate keys, and allocates nothing. The
 //! bytes were validated when the record was read, so iteration cannot fail.
 
-use crate::varint::Reader;
+use crate::{builder::put_nullable, varint::Reader};
 use bytes::Bytes;
 use std::str::Utf8Error;
 
@@ -60,6 +60,18 @@ impl Headers {
     #[must_use]
     pub fn last(&self, key: &str) -> Option<Header> {
         self.iter().filter(|header| header.key == key.as_bytes()).last()
+    }
+}
+
+impl FromIterator<Header> for Headers {
+    fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
+        let (mut count, mut bytes) = (0, Vec::new());
+        for header in headers {
+            put_nullable(&mut bytes, Some(&header.key));
+            put_nullable(&mut bytes, header.value.as_deref());
+            count += 1;
+        }
+        Self::new(count, bytes.into())
     }
 }
 
