@@ -90,10 +90,14 @@ finding_ids! {
     RebalanceStorm "rebalance-storm" Warning,
     ConsumerStalled "consumer-stalled" Warning,
     RetentionRisk "retention-risk" Warning,
+    DeadLettersBlocked "dead-letters-blocked" Warning,
     HotPartition "hot-partition" Warning,
     LatencyRise "latency-rise" Warning,
     ConsumerGone "consumer-gone" Warning,
     ConsumerSlow "consumer-slow" Warning,
+    QueueWithoutWorkers "queue-without-workers" Warning,
+    RecordFailing "record-failing" Warning,
+    DeadLettersGrowing "dead-letters-growing" Warning,
     ClientDenied "client-denied" Warning,
     ClientRejected "client-rejected" Warning,
     MixedVersions "mixed-versions" Warning,
@@ -143,7 +147,7 @@ pub struct Finding {
     pub brokers: Vec<u32>,
     /// The topic at fault, if there is exactly one.
     pub topic: Option<String>,
-    /// The consumer group at fault.
+    /// The consumer group or queue at fault.
     pub group: Option<String>,
     /// The cause, in one line.
     pub summary: String,

@@ -11,6 +11,7 @@ mod groups;
 mod network;
 mod order;
 mod partitions;
+mod queues;
 mod quorum_flag;
 mod schemas;
 mod security;
@@ -52,6 +53,10 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     groups::gone,
     groups::slow,
     groups::retention_risks,
+    queues::without_workers,
+    queues::failing_records,
+    queues::growing_dead_letters,
+    queues::blocked_dead_letters,
     traffic::hot_partitions,
     traffic::drop,
     traffic::latency_rise,
@@ -120,7 +125,9 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
         (
             Id::RebalanceStorm | Id::RetentionRisk,
             Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
-        ) => cause.group == symptom.group,
+        )
+        | (Id::RetentionRisk, Id::QueueWithoutWorkers)
+        | (Id::DeadLettersBlocked, Id::DeadLettersGrowing) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
         | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)
         | (Id::QuorumLost | Id::PartitionsOffline | Id::LatencyRise, Id::TrafficDrop) => true,

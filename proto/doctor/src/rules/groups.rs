@@ -1,6 +1,7 @@
 //! Rules for consumer groups: rebalance storms, consumers that are stalled, slow or gone, and unread records that retention is about to delete.
 
 use super::{
+    queues,
     traffic::{RecentTraffic, recent_traffic},
     transactions::blocked_partitions,
 };
@@ -65,7 +66,7 @@ pub(super) fn rebalance_storms(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 /// Whether a lack of progress is the consumers' own. They cannot commit while their partition of the offsets topic rejects writes.
-fn can_judge_progress(snapshot: &Snapshot) -> bool {
+pub(super) fn can_judge_progress(snapshot: &Snapshot) -> bool {
     let is_outage = snapshot.view.as_ref().is_some_and(|view| view.partitions_under_min_isr > 0)
         || snapshot.effect().is_some_and(|effect| effect.unwritable_partitions > 0);
     !is_outage && snapshot.has_all_reports()
@@ -230,7 +231,8 @@ pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
                 )
         })
     };
-    groups(snapshot).filter_map(finding).collect()
+    let queues = queues::as_groups(snapshot);
+    groups(snapshot).chain(&queues).filter_map(finding).collect()
 }
 
 /// Explains why retention is close to the unread records. `record_bytes` is the mean size of the topic's records.

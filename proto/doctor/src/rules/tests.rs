@@ -1,6 +1,7 @@
 //! Tests the rules on constructed snapshots: each cause is found, its symptoms are not, and near misses give no finding.
 
 mod observed;
+mod queues;
 mod tiering;
 
 use super::*;

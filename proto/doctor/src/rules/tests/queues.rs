@@ -1,0 +1,83 @@
+//! The rules for queues.
+
+use super::*;
+
+/// Checks a cluster with a queue that has two workers and a backlog in one partition.
+fn check_queue(
+    expected: &[&str],
+    change: impl Fn(&mut v1::QueueReport, &mut v1::QueuePartitionReport),
+) -> Vec<Finding> {
+    check(expected, |cluster| {
+        let mut queue = v1::QueueReport {
+            name: "-q $x".into(),
+            members: 2,
+            delivery_limit: 5,
+            dead_letter_topic: "dead".into(),
+            ..Default::default()
+        };
+        let position = v1::GroupPartitionReport {
+            topic: "orders".into(),
+            high_watermark: 900_000,
+            oldest_unread_age_ms: Some(600_000),
+            consumed: Some(0),
+            ..Default::default()
+        };
+        let mut partition = v1::QueuePartitionReport {
+            topic: "orders".into(),
+            position: Some(position),
+            open_records: 9,
+            ..Default::default()
+        };
+        change(&mut queue, &mut partition);
+        queue.partitions.push(partition);
+        cluster.health(1).queues.push(queue);
+    })
+}
+
+#[test]
+fn start_offset_that_stands_still_is_a_finding_only_near_retention() {
+    check_queue(&[], |_, _| {});
+    check_queue(&["retention-risk"], |queue, partition| {
+        (queue.members, queue.idle_ms) = (0, 60_000);
+        partition.position.as_mut().unwrap().oldest_unread_age_ms = Some(3_000_000);
+    });
+}
+
+#[test]
+fn queue_lacks_workers_only_if_it_is_idle_and_has_records() {
+    for (members, idle_ms, open_records, expected) in [
+        (0, 30_000, 9, &["queue-without-workers"][..]),
+        (1, 30_000, 9, &[]),
+        (0, 29_000, 9, &[]),
+        (0, 30_000, 0, &[]),
+    ] {
+        check_queue(expected, |queue, partition| {
+            (queue.members, queue.idle_ms, partition.open_records) = (members, idle_ms, open_records);
+        });
+    }
+}
+
+#[test]
+fn record_is_failing_from_its_third_failure_until_it_is_dead() {
+    for (count, expected) in [(2, &[][..]), (3, &["record-failing"]), (5, &[])] {
+        let findings = check_queue(expected, |_, partition| {
+            (partition.highest_delivery_count, partition.most_delivered_offset) = (count, 17);
+        });
+        assert!(
+            findings
+                .iter()
+                .all(|found| found.command == "cairn consume --partition 0 --from 17 --count 1 orders")
+        );
+    }
+}
+
+#[test]
+fn blocked_dead_letters_hide_their_growth() {
+    let findings = check_queue(&["dead-letters-growing"], |_, partition| {
+        (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 29_000);
+    });
+    assert_eq!(findings[0].command, "cairn queue redrive --dry-run -- '-q $x'");
+    check_queue(&["dead-letters-blocked"], |_, partition| {
+        (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 30_000);
+    });
+}
