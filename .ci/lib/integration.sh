@@ -122,6 +122,9 @@ start_cluster() {
   cairn group reset-offsets billing --topic orders --to 1 >/dev/null
 }
 
+# The metrics of queues have no series without a queue.
+create_queue() { cairn consume orders --queue workers --count 1 >/dev/null; }
+
 start_canary() {
   start canary "$bin/cairn" --broker "$brokers" canary --listen "$canary_address"
 }

@@ -50,7 +50,7 @@ instances:
       - damaged_ranges
       - fsync_duration_seconds
       - fsync_in_flight_seconds
-      # Topics and groups
+      # Topics, groups and queues
       - topic_produced_bytes
       - topic_produced_records
       - topic_fetched_bytes
@@ -60,6 +60,12 @@ instances:
       - group_lag_seconds
       - group_members
       - group_rebalances
+      - queue_workers
+      - queue_waiting_records
+      - queue_unfinished_records
+      - queue_oldest_record_seconds
+      - queue_record_failures_max
+      - queue_dead_records
       # Process
       - process_cpu_seconds
       - process_resident_memory_bytes

@@ -1,4 +1,4 @@
-"""Writes the Grafana dashboards cluster.json, topics.json and groups.json.
+"""Writes the Grafana dashboards cluster.json, topics.json, groups.json and queues.json.
 
 Usage:
     pip install -r requirements.txt
@@ -211,6 +211,27 @@ def group_rows() -> Rows:
     }
 
 
+def queue_rows() -> Rows:
+    chosen = '{group=~"$group"}'
+
+    def by_topic(title: str, unit: str, name: str) -> timeseries.Panel:
+        return graph(title, unit, {"{{group}} in {{topic}}": f"max by (group, topic) (cairn_queue_{name}{chosen})"})
+
+    dead = f"sum by (group) (increase(cairn_queue_dead_records_total{chosen}[10m]))"
+    return {
+        "Backlog": [
+            by_topic("Waiting records", "short", "waiting_records"),
+            by_topic("Age of the oldest record", "s", "oldest_record_seconds"),
+            graph("Workers", "short", {"{{group}}": f"max by (group) (cairn_queue_workers{chosen})"}),
+        ],
+        "Failures": [
+            by_topic("Unfinished records", "short", "unfinished_records"),
+            by_topic("Most failures of one record", "short", "record_failures_max"),
+            graph("Dead records in ten minutes", "short", {"{{group}}": dead}),
+        ],
+    }
+
+
 def variable(name: str, label: str, selector: str) -> dashboard.QueryVariable:
     """Returns a variable that offers the values of a label."""
     return (
@@ -262,6 +283,7 @@ def main() -> None:
         ("cluster", cluster_rows(), []),
         ("topics", topic_rows(), [filter_variable("topic", "cairn_topic_size_bytes")]),
         ("groups", group_rows(), [filter_variable("group", "cairn_group_members")]),
+        ("queues", queue_rows(), [filter_variable("group", "cairn_queue_workers")]),
     ]:
         (Path(sys.argv[1]) / f"{name}.json").write_text(render(name, rows, filters))
 

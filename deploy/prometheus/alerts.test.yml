@@ -280,6 +280,41 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnConsumerLag", cairn_cluster="a", group="g", topic="t"}', value: 1}
 
+  - name: queues alert on lasting faults, and not on an empty queue, a restart or old dead records
+    interval: 1m
+    input_series:
+      - {series: 'cairn_queue_workers{job="cairn", cairn_cluster="a", instance="b1", group="alone"}', values: 0x30}
+      - {series: 'cairn_queue_oldest_record_seconds{job="cairn", cairn_cluster="a", instance="b1", group="alone", topic="t"}', values: 0+60x30}
+      - {series: 'cairn_queue_workers{job="cairn", cairn_cluster="a", instance="b1", group="empty"}', values: 0x30}
+      - {series: 'cairn_queue_oldest_record_seconds{job="cairn", cairn_cluster="a", instance="b1", group="empty", topic="t"}', values: 0x30}
+      - {series: 'cairn_queue_workers{job="cairn", cairn_cluster="a", instance="b1", group="restarted"}', values: 1x8 0x2 1x18}
+      - {series: 'cairn_queue_oldest_record_seconds{job="cairn", cairn_cluster="a", instance="b1", group="restarted", topic="t"}', values: 0+60x30}
+      - {series: 'cairn_queue_record_failures_max{job="cairn", cairn_cluster="a", instance="b1", group="failing", topic="t"}', values: 0x4 3x25}
+      - {series: 'cairn_queue_record_failures_max{job="cairn", cairn_cluster="a", instance="b1", group="restarted", topic="t"}', values: 2x30}
+      - {series: 'cairn_queue_dead_records_total{job="cairn", cairn_cluster="a", instance="b1", group="dying", topic="t"}', values: 7x7 8x22}
+      - {series: 'cairn_queue_dead_records_total{job="cairn", cairn_cluster="a", instance="b1", group="empty", topic="t"}', values: 7x30}
+      - {series: 'cairn_queue_pending_dead_letters{job="cairn", cairn_cluster="a", instance="b1", group="blocked", topic="t"}', values: 1x30}
+      - {series: 'cairn_queue_lost_records_total{job="cairn", cairn_cluster="a", instance="b1", group="slow", topic="t"}', values: 0x7 5x22}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="CairnQueueWithoutWorkers", cairn_cluster="a", group="alone"}', value: 1}
+          - {labels: '{alertname="CairnRecordFailing", cairn_cluster="a", group="failing", topic="t"}', value: 1}
+          - {labels: '{alertname="CairnDeadLettersBlocked", cairn_cluster="a", group="blocked"}', value: 1}
+          - {labels: '{alertname="CairnQueueRecordsLost", cairn_cluster="a", group="slow", topic="t"}', value: 1}
+          - {labels: '{alertname="CairnDeadLettersGrowing", cairn_cluster="a", group="dying"}', value: 1}
+      - expr: *firing
+        eval_time: 28m
+        exp_samples:
+          - {labels: '{alertname="CairnQueueWithoutWorkers", cairn_cluster="a", group="alone"}', value: 1}
+          - {labels: '{alertname="CairnRecordFailing", cairn_cluster="a", group="failing", topic="t"}', value: 1}
+          - {labels: '{alertname="CairnDeadLettersBlocked", cairn_cluster="a", group="blocked"}', value: 1}
+          - {labels: '{alertname="CairnQueueRecordsLost", cairn_cluster="a", group="slow", topic="t"}', value: 1}
+
   - name: continuous rebalances alert, and one deployment does not
     interval: 1m
     input_series:

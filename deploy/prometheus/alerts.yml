@@ -311,3 +311,51 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} rebalances repeatedly"
           runbook: docs/operate/runbook.md#rebalance-storm
+
+  - name: cairn-queues
+    rules:
+      - alert: CairnQueueWithoutWorkers
+        expr: |
+          max by (cairn_cluster, group) (cairn_queue_oldest_record_seconds) > 300
+          and max by (cairn_cluster, group) (cairn_queue_workers) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.group }} has no workers, and its oldest record is {{ $value | humanizeDuration }} old"
+          runbook: docs/operate/runbook.md#queue-without-workers
+
+      - alert: CairnRecordFailing
+        expr: max by (cairn_cluster, group, topic) (cairn_queue_record_failures_max) >= 3
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A record of topic {{ $labels.topic }} has failed {{ $value }} times in queue {{ $labels.group }}"
+          runbook: docs/operate/runbook.md#record-failing
+
+      - alert: CairnDeadLettersGrowing
+        expr: sum by (cairn_cluster, group) (increase(cairn_queue_dead_records_total[15m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.group }} has given up on records in the last 15 minutes"
+          runbook: docs/operate/runbook.md#dead-letters-growing
+
+      - alert: CairnDeadLettersBlocked
+        expr: max by (cairn_cluster, group) (cairn_queue_pending_dead_letters) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.group }} cannot write its dead letters"
+          runbook: docs/operate/runbook.md#dead-letters-blocked
+
+      - alert: CairnQueueRecordsLost
+        expr: sum by (cairn_cluster, group, topic) (increase(cairn_queue_lost_records_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Retention deleted records of topic {{ $labels.topic }} before queue {{ $labels.group }} finished them"
+          runbook: docs/operate/runbook.md#retention-risk
