@@ -1,7 +1,7 @@
 //! One error type for applications that do not need to distinguish the client's operations.
 
 use crate::{
-    AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SchemaError,
+    AckError, AdminError, ConnectError, ConsumeError, GroupError, PayloadError, ProduceError, SchemaError,
     SecurityError, TransactionError,
 };
 
@@ -39,6 +39,9 @@ pub enum Error {
     /// A request to the schema registry failed.
     #[error(transparent)]
     Schema(#[from] SchemaError),
+    /// A queue's message was not acknowledged, or the outcome is unknown.
+    #[error(transparent)]
+    Ack(#[from] AckError),
 }
 
 impl Error {
@@ -55,7 +58,7 @@ impl Error {
             Self::Security(error) => error.retryable(),
             Self::Transaction(error) => error.retryable(),
             Self::Schema(error) => error.retryable(),
-            Self::Payload(_) => false,
+            Self::Payload(_) | Self::Ack(_) => false,
         }
     }
 }

@@ -261,6 +261,11 @@ impl Client {
         ConsumerBuilder::new(Arc::clone(&self.handle))
     }
 
+    /// Returns a builder for a member of the queue `group`.
+    pub fn queue(&self, group: impl Into<String>) -> crate::QueueConsumerBuilder {
+        crate::QueueConsumerBuilder::new(Arc::clone(&self.handle), group.into())
+    }
+
     /// Returns a handle for managing topics, groups and the cluster.
     #[must_use]
     pub fn admin(&self) -> Admin {

@@ -7,13 +7,13 @@
 use crate::{
     BrokerChannel, Channel, ConnectError, Security,
     clock::FOREVER,
-    config::{DECODED_MESSAGE_BYTES_MAX, Timeouts},
+    config::{DECODED_MESSAGE_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX, Timeouts},
     socket::Connector,
 };
 use cairn_proto::identity::is_misrouted;
 use cairn_proto::v1::{
     admin_client::AdminClient, cluster_client::ClusterClient, groups_client::GroupsClient,
-    log_client::LogClient, transactions_client::TransactionsClient,
+    log_client::LogClient, queues_client::QueuesClient, transactions_client::TransactionsClient,
 };
 use parking_lot::Mutex;
 use std::{
@@ -228,6 +228,11 @@ pub(crate) fn cluster_client(channel: BrokerChannel) -> ClusterClient<BrokerChan
 
 pub(crate) fn groups_client(channel: BrokerChannel) -> GroupsClient<BrokerChannel> {
     GroupsClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX)
+}
+
+/// The broker decompresses a queue's records, so one of them can be as large as a decompressed batch.
+pub(crate) fn queues_client(channel: BrokerChannel) -> QueuesClient<BrokerChannel> {
+    QueuesClient::new(channel).max_decoding_message_size(DECOMPRESSED_BATCH_BYTES_MAX)
 }
 
 pub(crate) fn transactions_client(channel: BrokerChannel) -> TransactionsClient<BrokerChannel> {

@@ -175,6 +175,16 @@ impl Coordinator {
         }
     }
 
+    /// Like [`group_error`](Self::group_error), for a queue. [`GroupError::OtherKind`] is for callers that expect a consumer group.
+    pub(crate) fn queue_error(&self, error: RequestError) -> GroupError {
+        match error {
+            RequestError::Rejected(code @ ErrorCode::GroupOfOtherKind, reason) => {
+                GroupError::Refused { code: rejection_code(code, &reason), reason }
+            }
+            error => self.group_error(error),
+        }
+    }
+
     /// Converts a rejection to the error that the application sees.
     pub(crate) fn rejection(&self, code: ErrorCode, reason: String) -> GroupError {
         let group = self.name.clone();

@@ -291,9 +291,9 @@ pub enum GroupError {
         /// The group name.
         group: String,
     },
-    /// The group's members use the Kafka protocol.
+    /// The group is a queue, or its members use the Kafka protocol.
     #[error(
-        "group {group:?} has members that use the Kafka protocol: stop them first, or choose another name"
+        "group {group:?} is a queue or has members that use the Kafka protocol: stop them first, or choose another name"
     )]
     OtherKind {
         /// The group name.

@@ -1,6 +1,7 @@
 //! The Rust client for Cairn. One [`Client`] provides a [`Producer`] that is idempotent by default, a [`Consumer`] that
 //! is a stream, a [`GroupConsumer`] that shares partitions with the other members of its group, and [`Admin`].
 //! A [`TransactionalProducer`] writes records and a group's offsets atomically, and [`SchemaRegistry`] manages schemas.
+//! A [`QueueConsumer`] receives and acknowledges single records of a work queue.
 //!
 //! ```no_run
 //! use cairn_client::{Client, NewTopic, Record, StartAt};
@@ -51,6 +52,7 @@ mod hedge;
 mod partitioner;
 mod payload;
 mod producer;
+mod queue;
 mod reconnect_log;
 mod record;
 mod response;
@@ -81,6 +83,7 @@ pub use admin::{
 pub use admin::{
     BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,
 };
+pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use admin::{
     RegisterOptions, Registration, ResolvedSchema, Schema, SchemaError, SchemaReference, SchemaRegistry,
     SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,
@@ -105,6 +108,7 @@ pub use consumer::{
 pub use error::{AdminError, ConnectError, ConsumeError, GroupError, ProduceError};
 pub use payload::PayloadError;
 pub use producer::{Delivered, Delivery, Producer, ProducerBuilder};
+pub use queue::{Ack, AckError, QueueConsumer, QueueConsumerBuilder, QueueMessage};
 pub use record::Record;
 pub use security::{SecureClientBuilder, Security, SecurityError};
 #[cfg(feature = "tls")]

@@ -12,7 +12,7 @@ use crate::{
 use cairn_proto::v1::{
     self, CommitOffsetsRequest, CommitOffsetsResponse, DeleteGroupRequest, DeleteGroupResponse,
     DeleteOffsetsRequest, DeleteOffsetsResponse, DescribeGroupRequest, DescribeGroupResponse,
-    ListGroupsRequest, ListGroupsResponse, OffsetToCommit, groups_client::GroupsClient,
+    ListGroupsRequest, OffsetToCommit, groups_client::GroupsClient,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 use tonic::{Response, Status};
@@ -94,34 +94,56 @@ pub struct GroupDescription {
 }
 
 impl Admin {
-    /// Lists all groups, sorted by name.
+    /// Lists all consumer groups, sorted by name. [`list_queues`](Self::list_queues) lists the queues.
     ///
     /// # Errors
     /// See [`GroupError`].
     pub async fn list_groups(&self) -> Result<Vec<GroupSummary>, GroupError> {
+        let lists = self.list_at_coordinators(|channel| async move {
+            groups_client(channel).list_groups(ListGroupsRequest {}).await
+        });
+        let groups = Box::pin(lists).await?.into_iter().flat_map(|list| list.groups);
+        let by_name: BTreeMap<_, _> = groups.map(|group| (group.group.clone(), summary(group))).collect();
+        Ok(by_name.into_values().collect())
+    }
+
+    /// Sends a request to every broker that may coordinate groups.
+    pub(super) async fn list_at_coordinators<T: Answer, F>(
+        &self,
+        request: fn(BrokerChannel) -> F,
+    ) -> Result<Vec<T>, GroupError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let status =
             self.merged_status().await.map_err(|error| GroupError::Unreachable(error.to_string()))?;
-        let mut groups = BTreeMap::new();
+        let mut lists = Vec::new();
         for broker in status.brokers.into_iter().filter(|broker| !broker.fenced) {
             if broker.grpc_address.is_empty() {
                 let subject = format!("broker {} may coordinate groups", broker.broker_id);
                 return Err(GroupError::Unreachable(no_grpc_message(&subject)));
             }
-            let response = self.list_groups_at(broker.broker_id, &broker.grpc_address).await?;
-            groups.extend(response.groups.into_iter().map(|group| (group.group.clone(), summary(group))));
+            lists.push(self.list_at(broker.broker_id, &broker.grpc_address, request).await?);
         }
-        Ok(groups.into_values().collect())
+        Ok(lists)
     }
 
-    /// Lists the groups that one broker coordinates.
-    async fn list_groups_at(&self, broker: u32, address: &str) -> Result<ListGroupsResponse, GroupError> {
+    async fn list_at<T: Answer, F>(
+        &self,
+        broker: u32,
+        address: &str,
+        request: fn(BrokerChannel) -> F,
+    ) -> Result<T, GroupError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
         let mut backoff = Backoff::retrying();
         loop {
             let channel = core.connections.channel_to(broker, address);
             let channel = channel.map_err(|error| GroupError::Unreachable(error.to_string()))?;
-            let call = async { groups_client(channel).list_groups(ListGroupsRequest {}).await };
+            let call = request(channel);
             let result = tokio::select! {
                 () = core.stop.cancelled() => return Err(GroupError::Closed),
                 result = crate::connection::call(address, core.options.request_timeout, call) => result,
@@ -160,7 +182,7 @@ impl Admin {
         })
     }
 
-    /// Deletes an empty group and all its committed offsets.
+    /// Deletes an empty group and all its committed offsets, or an empty queue and its state.
     ///
     /// The client retries a request whose outcome is unknown, and treats a missing group on the retry as deleted. In
     /// that case the call can succeed for a group that never existed.
@@ -264,7 +286,7 @@ impl Admin {
     }
 
     /// Returns a handle for the group's coordinator and the deadline for requests to it.
-    fn coordinator(&self, name: &str) -> (Coordinator, Instant) {
+    pub(super) fn coordinator(&self, name: &str) -> (Coordinator, Instant) {
         let core = &self.handle.core;
         let deadline = clock::after(core.options.request_timeout);
         (Coordinator::new(Arc::clone(core), name.to_owned()), deadline)
@@ -293,7 +315,7 @@ pub(super) fn flatten(topics: Vec<v1::TopicPartitions>) -> impl Iterator<Item = 
     })
 }
 
-fn member(member: v1::GroupMember) -> GroupMember {
+pub(super) fn member(member: v1::GroupMember) -> GroupMember {
     GroupMember {
         member_id: member.member_id,
         instance_id: Some(member.instance_id).filter(|instance| !instance.is_empty()),

@@ -11,6 +11,7 @@ mod groups;
 mod lag;
 mod leaders;
 mod offsets;
+mod queues;
 mod reassignments;
 mod routes;
 mod schemas;
@@ -30,6 +31,7 @@ pub use configuration::{Change, ThrottleRates, Validation};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
+pub use queues::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use reassignments::{
     DrainProgress, LossyElection, OngoingReassignment, PartitionOutcome, Placement, PlacementLimits,
     Reassignment,
