@@ -3,6 +3,7 @@
 
 pub mod history;
 pub mod object_server;
+pub mod queue_workload;
 pub mod relay;
 #[doc(hidden)]
 pub mod stopwatch;
