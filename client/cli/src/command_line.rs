@@ -14,6 +14,7 @@ use crate::{
         mirror::{self, MirrorArgs},
         produce::ProduceArgs,
         profile::{self, ProfileCommand},
+        queue::{self, QueueCommand},
         quota::{self, QuotaCommand},
         schema::{self, SchemaCommand},
         security::SecurityCommand,
@@ -70,9 +71,12 @@ pub(crate) enum Command {
     Produce(ProduceArgs),
     /// Print the records of one or more topics
     Consume(ConsumeArgs),
-    /// List, describe and delete consumer groups, and reset or delete their offsets
+    /// List, describe and delete consumer groups and queues, and reset or delete their offsets
     #[command(subcommand, arg_required_else_help = true, alias = "groups", after_help = GROUP_EXAMPLES)]
     Group(GroupCommand),
+    /// Change the settings of a queue, and send its dead letters back
+    #[command(subcommand, arg_required_else_help = true, alias = "queues", after_help = queue::EXAMPLES)]
+    Queue(QueueCommand),
     /// List, describe and abort transactions, and show which ones hold back consumers
     #[command(subcommand, arg_required_else_help = true, alias = "transactions", after_help = transaction::EXAMPLES)]
     Transaction(TransactionCommand),

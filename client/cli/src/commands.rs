@@ -13,6 +13,7 @@ pub(crate) mod group;
 pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod profile;
+pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod schema;
 pub(crate) mod security;

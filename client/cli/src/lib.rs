@@ -6,7 +6,7 @@ mod command_line;
 mod commands;
 mod support;
 
-pub use cairn_checker::{history, object_server, relay, transaction_workload, workload};
+pub use cairn_checker::{history, object_server, queue_workload, relay, transaction_workload, workload};
 
 use cairn_values::text::is_control;
 use clap::CommandFactory;
@@ -14,8 +14,8 @@ use command_line::{Command, CommandLine};
 use commands::{
     acl, apply, bench, canary, chaos,
     cluster::{self, ClusterCommand},
-    consume, doctor, group, mirror, produce, profile, quota, schema, security, tier, topic, transaction,
-    user, verify,
+    consume, doctor, group, mirror, produce, profile, queue, quota, schema, security, tier, topic,
+    transaction, user, verify,
 };
 use std::process::ExitCode;
 use support::{
@@ -158,6 +158,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         Command::Produce(args) => Box::pin(produce::run(args, session)).await,
         Command::Consume(args) => Box::pin(consume::run(args, session)).await,
         Command::Group(command) => session.unless_interrupted(Box::pin(group::run(command, session))).await,
+        Command::Queue(command) => session.unless_interrupted(Box::pin(queue::run(command, session))).await,
         Command::Transaction(command) => {
             session.unless_interrupted(Box::pin(transaction::run(command, session))).await
         }

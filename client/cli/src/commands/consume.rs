@@ -7,6 +7,7 @@ mod decode;
 mod group_end;
 mod grouped;
 mod limit;
+mod queued;
 mod render;
 
 use crate::support::{closed_pipe, exit::Exit, failure::Failure, position, session::Session, values};
@@ -28,6 +29,9 @@ pub(crate) async fn run(args: &ConsumeArgs, session: &Session) -> Result<(), Fai
     let selection = session.unless_interrupted(select(args, session)).await?;
     if let Some(group) = &args.group {
         return Box::pin(grouped::run(args, group, &selection, session)).await;
+    }
+    if let Some(group) = &args.queue {
+        return Box::pin(queued::run(args, group, &selection, session)).await;
     }
     let mut consumer = session.client.consumer().from(start_at(args.from)).isolation(args.isolation());
     for (topic, partitions) in &selection {

@@ -1,33 +1,35 @@
-//! `cairn group`: lists, describes and deletes consumer groups, and resets or deletes their offsets.
+//! `cairn group`: lists, describes and deletes consumer groups and queues, and resets or deletes their offsets.
 
 mod delete_offsets;
 mod describe;
+mod describe_queue;
 mod reset;
 mod summary;
 
 use crate::support::{
+    exit::Exit,
     failure::Failure,
     session::Session,
     table::{Align, Table},
 };
-use cairn_client::{GroupError, GroupLag, GroupSummary};
+use cairn_client::{GroupError, GroupLag};
 use cairn_values::text::printable;
 use clap::Subcommand;
 use reset::ResetArgs;
 use serde_json::json;
-use summary::{kind, summary_json};
+use summary::Row;
 
 /// Subcommands of `group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List all consumer groups
+    /// List all consumer groups and queues
     #[command(visible_alias = "ls")]
     List {
         /// Also show each group's total lag in records, which takes several requests per group
         #[arg(short, long)]
         lag: bool,
     },
-    /// Show a group's members and its lag in each partition, in records and in time
+    /// Show a group's members and its lag in each partition, in records and in time, or a queue's waiting, unfinished and dead records
     Describe {
         /// Group name
         name: String,
@@ -38,7 +40,7 @@ pub(crate) enum GroupCommand {
         /// Group name
         name: String,
     },
-    /// Set a group's committed offsets; the group must have no active members
+    /// Set a group's committed offsets, or a queue's start offsets; the group must have no active members
     ResetOffsets(ResetArgs),
     /// Delete a group's committed offsets for topics that its members do not subscribe to
     DeleteOffsets(delete_offsets::DeleteOffsetsArgs),
@@ -48,7 +50,10 @@ pub(crate) enum GroupCommand {
 pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(), Failure> {
     match command {
         GroupCommand::List { lag } => list(*lag, session).await,
-        GroupCommand::Describe { name } => describe::run(name, session).await,
+        GroupCommand::Describe { name } => match session.client.admin().describe_group(name).await {
+            Err(GroupError::OtherKind { .. }) => describe_queue::run(name, session).await,
+            group => describe::run(&group?, session).await,
+        },
         GroupCommand::Delete { name } => {
             session.client.admin().delete_group(name).await?;
             session.output.print(&json!({ "group": name, "deleted": true }), || {
@@ -62,22 +67,21 @@ pub(crate) async fn run(command: &GroupCommand, session: &Session) -> Result<(),
 
 async fn list(with_lag: bool, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
+    let (consumers, queues) = tokio::try_join!(Box::pin(admin.list_groups()), Box::pin(admin.list_queues()))?;
     let mut groups = Vec::new();
-    for group in admin.list_groups().await? {
-        if !with_lag {
-            groups.push((group, None));
-            continue;
-        }
-        match admin.describe_group(&group.name).await {
-            Ok(description) => groups.push((group, total_lag(&admin.group_lag(&description).await?))),
+    for group in consumers.iter().map(Row::from).chain(queues.iter().map(Row::from)) {
+        let lag = if with_lag { Box::pin(lag_of(&group.name, session)).await } else { Ok(None) };
+        match lag {
+            Ok(lag) => groups.push((group, lag)),
             // The group was deleted after it was listed.
-            Err(GroupError::Unknown { .. }) => {}
-            Err(error) => return Err(error.into()),
+            Err(failure) if failure.details.contains_key("group") && failure.exit == Exit::NotFound => {}
+            Err(failure) => return Err(failure),
         }
     }
+    groups.sort_by(|(left, _), (right, _)| left.name.cmp(&right.name));
     if session.output.is_json() {
         for (group, lag) in &groups {
-            let mut value = summary_json(group);
+            let mut value = group.json();
             if let Some(fields) = value.as_object_mut().filter(|_| with_lag) {
                 fields.insert("lag_records".into(), (*lag).into());
             }
@@ -88,6 +92,14 @@ async fn list(with_lag: bool, session: &Session) -> Result<(), Failure> {
     session.output.print(&(), || list_text(&groups, with_lag))
 }
 
+async fn lag_of(name: &str, session: &Session) -> Result<Option<u64>, Failure> {
+    let admin = session.client.admin();
+    match admin.describe_group(name).await {
+        Err(GroupError::OtherKind { .. }) => Ok(describe_queue::lag(&admin.describe_queue(name).await?)),
+        group => Ok(total_lag(&admin.group_lag(&group?).await?)),
+    }
+}
+
 /// The lag in all partitions with a committed offset. `None` if there is no such partition, or one has no reachable leader.
 fn total_lag(lags: &[GroupLag]) -> Option<u64> {
     let mut committed = lags.iter().filter(|lag| lag.committed.is_some()).peekable();
@@ -95,7 +107,7 @@ fn total_lag(lags: &[GroupLag]) -> Option<u64> {
     committed.map(|lag| lag.records).sum()
 }
 
-fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
+fn list_text(groups: &[(Row, Option<u64>)], with_lag: bool) -> String {
     if groups.is_empty() {
         return "no groups yet; create one with: cairn consume TOPIC --group NAME\n".into();
     }
@@ -108,7 +120,7 @@ fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
     columns.extend(with_lag.then_some(("LAG", Align::Right)));
     let mut table = Table::new(&columns);
     for (group, lag) in groups {
-        let cells = [group.name.clone(), kind(group).into(), group.state.clone(), group.members.to_string()];
+        let cells = [group.name.clone(), group.kind.into(), group.state.clone(), group.members.to_string()];
         let lag = with_lag.then(|| lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()));
         table.row(cells.into_iter().chain(lag));
     }
@@ -118,7 +130,7 @@ fn list_text(groups: &[(GroupSummary, Option<u64>)], with_lag: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_client::GroupKind;
+    use cairn_client::{GroupKind, GroupSummary};
 
     #[test]
     fn list_is_a_table_and_empty_list_shows_a_hint() {
@@ -131,7 +143,7 @@ mod tests {
             members: 2,
         };
         let expected = "GROUP    KIND    STATE   MEMBERS\nbilling  native  Stable        2\n";
-        assert_eq!(list_text(&[(group, None)], false), expected);
+        assert_eq!(list_text(&[(Row::from(&group), None)], false), expected);
         assert!(list_text(&[], false).contains("cairn consume TOPIC --group NAME"));
     }
 }

@@ -157,11 +157,11 @@ impl From<GroupError> for Failure {
             GroupError::NotEmpty { group } => Failure::failed(format!("group '{group}' has active members"))
                 .advise(format!("stop them first; list them with: cairn group describe {}", operand(&group)))
                 .detail("group", group),
-            GroupError::OtherKind { group } => {
-                Failure::failed(format!("group '{group}' has members that use the Kafka protocol"))
-                    .advise("stop them first, or use a different group name")
-                    .detail("group", group)
-            }
+            GroupError::OtherKind { group } => Failure::failed(format!(
+                "group '{group}' is a queue or has members that use the Kafka protocol"
+            ))
+            .advise("stop them first, or use a different group name")
+            .detail("group", group),
             GroupError::Unreachable(_) => unreachable(text),
             _ => Failure::failed(text),
         }

@@ -49,6 +49,10 @@ pub(crate) struct ConsumeArgs {
     /// printed records
     #[arg(short, long, value_name = "NAME", conflicts_with_all = ["partition", "until"])]
     pub(super) group: Option<String>,
+    /// Join this queue: share single records with its members, in no particular order, and accept each printed record. With
+    /// --exit-at-end, exit once the queue is empty
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "until", "isolation"])]
+    pub(super) queue: Option<String>,
     /// With --group: static member ID; a process that restarts with the same ID keeps its partitions
     #[arg(long, value_name = "ID", requires = "group")]
     pub(super) instance_id: Option<String>,
@@ -57,7 +61,8 @@ pub(crate) struct ConsumeArgs {
     pub(super) session_timeout: Option<Duration>,
     /// Start position in each partition: beginning (earliest), end (latest), an offset, -N for the last N records, an age
     /// such as 2h, a date or time such as 2026-01-31T09:30 (UTC unless it has an offset), or @UNIX_MILLISECONDS. With
-    /// --group, only beginning and end are allowed, and they apply to partitions without a committed offset
+    /// --group or --queue, only beginning and end are allowed, and they apply to partitions without a committed offset or to
+    /// a new queue
     #[arg(
         short = 'o',
         long,
@@ -112,6 +117,12 @@ impl ConsumeArgs {
                 "with --group, --from must be beginning or end; it applies to partitions without a committed offset",
             )
             .advise("to change a group's offsets, use: cairn group reset-offsets"));
+        }
+        if self.queue.is_some() && !matches!(self.from, Position::Beginning | Position::End) {
+            return Err(Failure::usage(
+                "with --queue, --from must be beginning or end; it applies to a new queue",
+            )
+            .advise("to change a queue's offsets, use: cairn group reset-offsets"));
         }
         if self.format.as_ref().is_some_and(Template::may_expect_kcat_value) {
             output.print_note("note: %s prints the value's size; write %v for the value, or %S for the size");

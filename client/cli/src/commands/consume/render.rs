@@ -31,6 +31,8 @@ pub(super) struct Renderer {
     decoder: Option<Decoder>,
     /// Whether control characters in records are replaced. A pipe or a file gets the exact bytes.
     is_terminal: bool,
+    /// The delivery count of the next record, if it comes from a queue.
+    pub(super) delivery_count: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -54,7 +56,7 @@ impl Renderer {
         } else {
             Layout::Template(template.unwrap_or_else(Template::value_line))
         };
-        Self { layout, output, decoder: None, is_terminal }
+        Self { layout, output, decoder: None, is_terminal, delivery_count: None }
     }
 
     /// Decodes keys and values by their schemas.
@@ -120,12 +122,15 @@ impl Renderer {
                 Ok(())
             }
             Layout::Json(encoding) if self.is_terminal => {
-                into.extend(json_line(&JsonRecord::new(record, decoded, *encoding))?);
+                into.extend(json_line(&JsonRecord::new(record, decoded, *encoding, self.delivery_count))?);
                 Ok(())
             }
             Layout::Json(encoding) => {
-                serde_json::to_writer(&mut *into, &JsonRecord::new(record, decoded, *encoding))
-                    .map_err(|error| Failure::failed(format!("cannot write the record as JSON: {error}")))?;
+                serde_json::to_writer(
+                    &mut *into,
+                    &JsonRecord::new(record, decoded, *encoding, self.delivery_count),
+                )
+                .map_err(|error| Failure::failed(format!("cannot write the record as JSON: {error}")))?;
                 into.push(b'\n');
                 Ok(())
             }
@@ -146,12 +151,19 @@ struct JsonRecord<'a> {
     key: Option<Encoded>,
     value: Option<Encoded>,
     headers: Vec<JsonHeader>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delivery_count: Option<u32>,
     #[serde(flatten)]
     decoded: DecodedRecord,
 }
 
 impl<'a> JsonRecord<'a> {
-    fn new(record: &'a ConsumedRecord, decoded: DecodedRecord, option: Option<EncodingOption>) -> Self {
+    fn new(
+        record: &'a ConsumedRecord,
+        decoded: DecodedRecord,
+        option: Option<EncodingOption>,
+        delivery_count: Option<u32>,
+    ) -> Self {
         let encoding = option.map(|option| match option {
             EncodingOption::Text => Encoding::Text,
             EncodingOption::Auto if is_text(record) => Encoding::Text,
@@ -170,6 +182,7 @@ impl<'a> JsonRecord<'a> {
             headers: headers
                 .map(|header| JsonHeader { key: encode(header.key), value: header.value.map(encode) })
                 .collect(),
+            delivery_count,
             decoded,
         }
     }

@@ -1,6 +1,6 @@
 //! `cairn group describe`: shows a group's members and lag.
 
-use super::summary::{kind, summary_json};
+use super::summary::Row;
 use crate::support::{
     failure::Failure,
     session::Session,
@@ -10,11 +10,9 @@ use cairn_client::{GroupDescription, GroupLag, GroupMember};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-pub(super) async fn run(name: &str, session: &Session) -> Result<(), Failure> {
-    let admin = session.client.admin();
-    let group = admin.describe_group(name).await?;
-    let lags = admin.group_lag(&group).await?;
-    session.output.print(&json(&group, &lags), || text(&group, &lags))
+pub(super) async fn run(group: &GroupDescription, session: &Session) -> Result<(), Failure> {
+    let lags = session.client.admin().group_lag(group).await?;
+    session.output.print(&json(group, &lags), || text(group, &lags))
 }
 
 /// The member that the partition is assigned to.
@@ -30,7 +28,7 @@ fn text(group: &GroupDescription, lags: &[GroupLag]) -> String {
     let mut text = format!(
         "group '{}': {}, {}, {}, epoch {}, coordinated by broker {}\n",
         table::printable(&summary.name),
-        kind(summary),
+        Row::from(summary).kind,
         summary.state,
         table::counted(summary.members.into(), "member"),
         summary.epoch,
@@ -49,7 +47,7 @@ fn text(group: &GroupDescription, lags: &[GroupLag]) -> String {
     text
 }
 
-fn members(members: &[GroupMember]) -> String {
+pub(super) fn members(members: &[GroupMember]) -> String {
     let columns = [
         ("MEMBER", Align::Left),
         ("INSTANCE", Align::Left),
@@ -150,22 +148,24 @@ fn time_lag_text(time: Duration) -> String {
     table::duration(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
+pub(super) fn member_json(member: &GroupMember) -> Value {
+    let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for (topic, partition) in &member.partitions {
+        topics.entry(topic).or_default().push(*partition);
+    }
+    json!({
+        "member_id": member.member_id,
+        "instance_id": member.instance_id,
+        "client_id": member.client_id,
+        "client_host": member.client_host,
+        "topics": member.topics,
+        "partitions": topics,
+    })
+}
+
 fn json(group: &GroupDescription, lags: &[GroupLag]) -> Value {
-    let mut value = summary_json(&group.summary);
-    let members = group.members.iter().map(|member| {
-        let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-        for (topic, partition) in &member.partitions {
-            topics.entry(topic).or_default().push(*partition);
-        }
-        json!({
-            "member_id": member.member_id,
-            "instance_id": member.instance_id,
-            "client_id": member.client_id,
-            "client_host": member.client_host,
-            "topics": member.topics,
-            "partitions": topics,
-        })
-    });
+    let mut value = Row::from(&group.summary).json();
+    let members = group.members.iter().map(member_json);
     let offsets: BTreeMap<(&str, u32), &cairn_client::GroupOffset> =
         group.offsets.iter().map(|entry| ((entry.topic.as_str(), entry.partition), entry)).collect();
     let partitions = lags.iter().map(|lag| {

@@ -35,6 +35,9 @@ pub(crate) struct ResetArgs {
     /// Positions outside the log are clamped to its start or end
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse_target)]
     to: Target,
+    /// If the group does not exist, create a queue instead of a consumer group
+    #[arg(long)]
+    queue: bool,
     /// Print the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
@@ -44,7 +47,7 @@ pub(crate) struct ResetArgs {
 type Committed = BTreeMap<String, BTreeMap<u32, i64>>;
 
 pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failure> {
-    let committed = committed(args, session).await?;
+    let (committed, is_queue) = committed(args, session).await?;
     let topics: Vec<&String> =
         if args.all_topics { committed.keys().collect() } else { args.topic.iter().collect() };
     if topics.is_empty() {
@@ -62,7 +65,10 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
     })?;
     if !args.dry_run {
         let offsets = plan.iter().map(|entry| (entry.topic.to_owned(), entry.partition, entry.to));
-        session.client.admin().set_group_offsets(&args.name, offsets).await?;
+        match is_queue {
+            true => session.client.admin().reset_queue(&args.name, offsets).await?,
+            false => session.client.admin().set_group_offsets(&args.name, offsets).await?,
+        }
     }
     if session.output.is_json() {
         for entry in &plan {
@@ -92,22 +98,35 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns the group's committed offsets, or none if the group does not exist yet. Fails if the group has members, so
+/// Returns the committed offsets or a queue's start offsets, and whether the group is a queue. Fails if the group has members, so
 /// that a dry run fails in the same way as a real reset.
-async fn committed(args: &ResetArgs, session: &Session) -> Result<Committed, Failure> {
-    let mut committed = Committed::new();
-    let group = match session.client.admin().describe_group(&args.name).await {
-        Ok(group) => group,
-        Err(GroupError::Unknown { .. }) => return Ok(committed),
+async fn committed(args: &ResetArgs, session: &Session) -> Result<(Committed, bool), Failure> {
+    let (admin, mut committed) = (session.client.admin(), Committed::new());
+    let mut insert = |topic, partition, offset| committed.entry(topic).or_default().insert(partition, offset);
+    let (members, is_queue) = match admin.describe_group(&args.name).await {
+        Ok(group) => {
+            for entry in group.offsets {
+                insert(entry.topic, entry.partition, entry.offset);
+            }
+            (group.summary.members, false)
+        }
+        Err(GroupError::OtherKind { .. }) => {
+            let queue = admin.describe_queue(&args.name).await?;
+            for entry in queue.partitions {
+                insert(entry.topic, entry.partition, entry.start_offset);
+            }
+            (queue.summary.members, true)
+        }
+        Err(GroupError::Unknown { .. }) => (0, args.queue),
         Err(error) => return Err(error.into()),
     };
-    if group.summary.members > 0 {
+    if args.queue && !is_queue {
+        return Err(Failure::failed(format!("group '{}' is a consumer group, not a queue", args.name)));
+    }
+    if members > 0 {
         return Err(GroupError::NotEmpty { group: args.name.clone() }.into());
     }
-    for entry in group.offsets {
-        committed.entry(entry.topic).or_default().insert(entry.partition, entry.offset);
-    }
-    Ok(committed)
+    Ok((committed, is_queue))
 }
 
 /// Looks up the offsets of the selected partitions of one topic.

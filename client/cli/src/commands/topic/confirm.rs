@@ -4,7 +4,7 @@
 //! membership. It does not see an idle producer, or a consumer outside a group.
 
 use crate::support::{exit::Exit, failure::Failure, prompt, session::Session, table, values};
-use cairn_client::{Admin, GroupDescription, GroupError, OffsetAt};
+use cairn_client::{Admin, GroupError, GroupMember, OffsetAt};
 use std::time::Duration;
 
 /// A record whose timestamp is this close to the current time indicates an active producer.
@@ -40,7 +40,7 @@ pub(crate) async fn deletion(names: &[String], session: &Session) -> Result<(), 
 fn warnings_for(
     topic: &str,
     producers: &Result<bool, Failure>,
-    groups: &Result<Vec<GroupDescription>, Failure>,
+    groups: &Result<Vec<(String, Vec<GroupMember>)>, Failure>,
 ) -> Vec<String> {
     let unknown = |users: &str, failure: &Failure| {
         format!("cannot check whether topic '{topic}' has {users}: {}", failure.message)
@@ -53,8 +53,8 @@ fn warnings_for(
         Err(failure) => vec![unknown("producers", failure)],
     };
     warnings.extend(groups.as_ref().err().map(|failure| unknown("consumers", failure)));
-    for group in groups.iter().flatten() {
-        let readers = group.members.iter().filter(|member| {
+    for (group, members) in groups.iter().flatten() {
+        let readers = members.iter().filter(|member| {
             member
                 .topics
                 .iter()
@@ -64,7 +64,7 @@ fn warnings_for(
         let count = readers.count() as u64;
         if count > 0 {
             let consumers = table::counted(count, "active consumer");
-            warnings.push(format!("topic '{topic}' has {consumers} in group '{}'", group.summary.name));
+            warnings.push(format!("topic '{topic}' has {consumers} in group '{group}'"));
         }
     }
     warnings
@@ -89,11 +89,18 @@ async fn has_producers(topic: &str, session: &Session) -> Result<bool, Failure> 
     Ok(before.iter().zip(&after).any(|(before, after)| before.offset != after.offset))
 }
 
-async fn active_groups(admin: &Admin) -> Result<Vec<GroupDescription>, Failure> {
+/// Returns the name and the members of each consumer group or queue that has some.
+async fn active_groups(admin: &Admin) -> Result<Vec<(String, Vec<GroupMember>)>, Failure> {
+    let consumers = admin.list_groups().await?.into_iter().map(|group| (group.name, group.members));
+    let queues = admin.list_queues().await?.into_iter().map(|queue| (queue.name, queue.members));
     let mut groups = Vec::new();
-    for group in admin.list_groups().await?.iter().filter(|group| group.members > 0) {
-        match admin.describe_group(&group.name).await {
-            Ok(description) => groups.push(description),
+    for (name, _) in consumers.chain(queues).filter(|(_, members)| *members > 0) {
+        let members = match admin.describe_group(&name).await {
+            Err(GroupError::OtherKind { .. }) => admin.describe_queue(&name).await.map(|queue| queue.members),
+            group => group.map(|group| group.members),
+        };
+        match members {
+            Ok(members) => groups.push((name, members)),
             // The group was deleted after it was listed.
             Err(GroupError::Unknown { .. }) => {}
             Err(error) => return Err(error.into()),

@@ -32,6 +32,10 @@ pub(crate) struct VerifyClusterArgs {
     /// purpose; the check looks for aborted reads, torn transactions, losses and duplicates
     #[arg(long)]
     pub(super) transactions: bool,
+    /// Test queues instead: the members accept, release and reject records; the check looks for lost records, lost dead letters
+    /// and forgotten acknowledgements
+    #[arg(long, conflicts_with = "transactions")]
+    pub(super) queues: bool,
     /// Keep the test topic and group for inspection
     #[arg(long)]
     pub(super) keep: bool,

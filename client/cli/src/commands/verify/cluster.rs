@@ -3,6 +3,7 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod outcome;
+mod queues;
 mod transactions;
 
 use super::args::VerifyClusterArgs;
@@ -36,6 +37,9 @@ pub(crate) async fn run(args: &VerifyClusterArgs, session: &Session) -> Result<(
     };
     if args.transactions {
         return Box::pin(transactions::run(args, &options.topic, session)).await;
+    }
+    if args.queues {
+        return Box::pin(queues::run(args, &options.topic, session)).await;
     }
     let name = options.topic.to_string();
     let mut topic = workload::topic(&options);

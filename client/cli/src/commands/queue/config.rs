@@ -1,0 +1,96 @@
+//! `cairn queue config`: shows and changes a queue's settings.
+
+use crate::{
+    commands::topic::config::{plain_value, with_units},
+    support::{
+        failure::Failure,
+        session::Session,
+        table::{self, Align, Table},
+        values::key_value,
+    },
+};
+use cairn_client::{AdminError, NewTopic, TopicAlteration};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
+/// The topic setting that allows dead letters.
+const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
+
+/// Arguments of `queue config`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfigArgs {
+    /// Group name of the queue
+    name: String,
+    /// Set a setting, such as share.record.lock.duration.ms=2m; may be repeated
+    #[arg(long, visible_alias = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    set: Vec<(String, String)>,
+    /// Return a setting to its default; may be repeated
+    #[arg(long, value_name = "KEY")]
+    reset: Vec<String>,
+    /// Copy rejected records, and those at the delivery limit, to this topic; creates it or allows dead letters in it
+    #[arg(long, value_name = "TOPIC")]
+    dead_letter_topic: Option<String>,
+}
+
+pub(super) async fn run(args: &ConfigArgs, session: &Session) -> Result<(), Failure> {
+    let mut values = BTreeMap::new();
+    for (name, value) in &args.set {
+        values.insert(name.as_str(), plain_value(name, value)?);
+    }
+    if let Some(topic) = &args.dead_letter_topic {
+        prepare_topic(topic, session).await?;
+        values.insert(DEAD_LETTER_TOPIC, topic.clone());
+        values.entry(COPY_RECORDS).or_insert_with(|| "true".into());
+    }
+    if values.is_empty() && args.reset.is_empty() {
+        return show(&args.name, session).await;
+    }
+    let set: Vec<(&str, &str)> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let reset: Vec<&str> = args.reset.iter().map(String::as_str).collect();
+    session.client.admin().alter_queue_settings(&args.name, &set, &reset).await?;
+    session.output.print(&json!({ "group": args.name, "set": values, "reset": reset }), || {
+        let set = set.iter().map(|(name, value)| format!("set {name} to {}", with_units(name, value)));
+        let reset = reset.iter().map(|name| format!("reset {name}"));
+        set.chain(reset).map(|line| table::printable(&line) + "\n").collect()
+    })
+}
+
+/// Creates the dead-letter topic, or allows dead letters in an existing one.
+async fn prepare_topic(topic: &str, session: &Session) -> Result<(), AdminError> {
+    let admin = session.client.admin();
+    match admin.describe_topic(topic).await {
+        Ok(found)
+            if found
+                .configs
+                .iter()
+                .any(|entry| entry.name == DEAD_LETTERS_ENABLE && entry.value == "true") =>
+        {
+            Ok(())
+        }
+        Ok(_) => admin.alter_topic(TopicAlteration::of(topic).config(DEAD_LETTERS_ENABLE, "true")).await,
+        Err(AdminError::UnknownTopic { .. }) => {
+            admin.create_topic(NewTopic::named(topic).config(DEAD_LETTERS_ENABLE, "true")).await.map(drop)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn show(name: &str, session: &Session) -> Result<(), Failure> {
+    let settings = session.client.admin().queue_settings(name).await?;
+    let mut table = Table::new(&["CONFIG", "VALUE", "SOURCE"].map(|column| (column, Align::Left)));
+    let mut rows: Vec<Value> = Vec::new();
+    for setting in settings {
+        let source = if setting.is_default { "default" } else { "group" };
+        table.row([setting.name.clone(), with_units(&setting.name, &setting.value), source.into()]);
+        rows.push(json!({
+            "group": name,
+            "name": setting.name,
+            "value": setting.value,
+            "source": source,
+            "documentation": setting.documentation,
+        }));
+    }
+    session.output.print_list(&rows, &table, "queues need feature level 3; see: cairn cluster feature-level")
+}

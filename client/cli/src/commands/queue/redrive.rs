@@ -1,0 +1,183 @@
+//! `cairn queue redrive`: appends a queue's dead letters to the partitions that they came from.
+//!
+//! The consumer group `GROUP.redrive` stores the position in the dead-letter topic. The command commits it after the copies are
+//! acknowledged, so an interrupted run may repeat some records, but loses none.
+
+use crate::support::{
+    exit::Exit,
+    failure::Failure,
+    session::Session,
+    table::{counted, printable},
+};
+use cairn_client::{
+    Client, ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetAt, Producer, Record, RecordRun,
+    StartAt,
+};
+use serde_json::json;
+use std::time::Duration;
+
+const HEADER_PREFIX: &str = "__dlq.errors.";
+/// How long a read of existing records may wait.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Arguments of `queue redrive`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RedriveArgs {
+    /// Group name of the queue
+    name: String,
+    /// Count the dead letters without sending them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+struct Redrive<'a> {
+    args: &'a RedriveArgs,
+    client: &'a Client,
+    producer: Producer,
+    redriven: u64,
+    /// Dead letters without a copy, whose originals no longer exist.
+    missing: u64,
+}
+
+pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Failure> {
+    let (client, admin) = (&session.client, session.client.admin());
+    let topic = admin.describe_queue(&args.name).await?.dead_letter_topic.ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("queue '{}' has no dead-letter topic", args.name))
+            .advise("to keep dead records from now on, see: cairn queue config --help")
+    })?;
+    let position_group = format!("{}.redrive", args.name);
+    let committed = match admin.describe_group(&position_group).await {
+        Ok(group) => group.offsets,
+        Err(GroupError::Unknown { .. }) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let partitions: Vec<u32> = (0..session.describe(&topic, None).await?.summary.partitions).collect();
+    // Fix the ends first: a record that fails again must wait for the next run.
+    let ends = admin.last_stable_offsets(&topic, &partitions).await?;
+    let starts = admin.list_offsets(&topic, &partitions, OffsetAt::Earliest).await?;
+    let mut redrive =
+        Redrive { args, client, producer: client.producer().build().await?, redriven: 0, missing: 0 };
+    for (start, end) in starts.iter().zip(&ends) {
+        let (partition, end) = (start.partition, end.offset.unwrap_or(0));
+        let committed = committed.iter().find(|entry| entry.topic == topic && entry.partition == partition);
+        let mut position = committed.map(|entry| entry.offset).max(start.offset).unwrap_or(0);
+        let reader = client.consumer().assign(&topic, [partition]).from(StartAt::Offset(position));
+        let mut reader = reader.build().await?;
+        while position < end {
+            let letters = within_timeout(reader.next_batch()).await?;
+            position = letters.next_offset().min(end);
+            Box::pin(redrive.send(letters, end))
+                .await
+                .map_err(|failure| failure.detail("redriven", redrive.redriven))?;
+            if !args.dry_run {
+                admin.set_group_offsets(&position_group, [(topic.clone(), partition, position)]).await?;
+            }
+        }
+    }
+    let Redrive { redriven, missing, .. } = redrive;
+    let value = json!({
+        "group": args.name,
+        "dead_letter_topic": topic,
+        "redriven": redriven,
+        "missing": missing,
+        "dry_run": args.dry_run,
+    });
+    session.output.print(&value, || {
+        let done = if args.dry_run { "would send" } else { "sent" };
+        let text = format!("{done} back {} from '{}'\n", counted(redriven, "dead letter"), printable(&topic));
+        match missing {
+            0 => text,
+            _ => {
+                text + &format!(
+                    "skipped {}: no copy was kept, and the original is gone\n",
+                    counted(missing, "dead letter")
+                )
+            }
+        }
+    })
+}
+
+async fn within_timeout<T>(
+    next: impl Future<Output = Option<Result<T, ConsumeError>>>,
+) -> Result<T, ConsumeError> {
+    let late = ConsumeError::Unreachable(format!("no record arrived within {READ_TIMEOUT:?}"));
+    tokio::time::timeout(READ_TIMEOUT, next).await.or(Err(late))?.ok_or(ConsumeError::Closed)?
+}
+
+impl Redrive<'_> {
+    /// Sends this queue's letters before `end`, and waits for their acknowledgements.
+    async fn send(&mut self, letters: RecordRun, end: i64) -> Result<(), Failure> {
+        let mut deliveries = Vec::new();
+        for letter in letters {
+            let letter = letter?;
+            let Some(origin) = Origin::of(&letter, &self.args.name).filter(|_| letter.offset < end) else {
+                continue;
+            };
+            let record = match (&letter.key, &letter.value) {
+                (None, None) => origin.read(self.client).await?,
+                _ => Some(letter),
+            };
+            match record {
+                None => self.missing += 1,
+                Some(_) if self.args.dry_run => self.redriven += 1,
+                Some(record) => deliveries.push(self.producer.send(origin.copy(record)).await?),
+            }
+        }
+        for delivery in deliveries {
+            delivery.await?;
+            self.redriven += 1;
+        }
+        Ok(())
+    }
+}
+
+/// The record that a dead letter stands for.
+struct Origin {
+    topic: String,
+    partition: u32,
+    offset: i64,
+}
+
+impl Origin {
+    /// Returns `None` unless the record is a dead letter of `group`. Queues may share a dead-letter topic.
+    fn of(letter: &ConsumedRecord, group: &str) -> Option<Self> {
+        let header = |name: &str| {
+            String::from_utf8(letter.headers.last(&format!("{HEADER_PREFIX}{name}"))?.value?.into()).ok()
+        };
+        header("group").filter(|found| found == group)?;
+        let (partition, offset) = (header("partition")?.parse().ok()?, header("offset")?.parse().ok()?);
+        Some(Self { topic: header("topic")?, partition, offset })
+    }
+
+    /// Reads the original record. Returns `None` if it was deleted.
+    async fn read(&self, client: &Client) -> Result<Option<ConsumedRecord>, ConsumeError> {
+        let reader =
+            client.consumer().assign(&self.topic, [self.partition]).from(StartAt::Offset(self.offset));
+        let first = async {
+            let mut reader = reader.isolation(Isolation::ReadUncommitted).buffer_bytes(1).build().await?;
+            within_timeout(reader.next_record()).await
+        };
+        match Box::pin(first).await {
+            Ok(record) => Ok(Some(record).filter(|record| record.offset == self.offset)),
+            Err(ConsumeError::OffsetOutOfRange { .. } | ConsumeError::UnknownTopic { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Copies a record for the original partition, without the headers of a dead letter.
+    fn copy(self, source: ConsumedRecord) -> Record {
+        let mut record = Record::to(self.topic).partition(self.partition);
+        if let Some(key) = source.key {
+            record = record.key(key);
+        }
+        if let Some(value) = source.value {
+            record = record.value(value);
+        }
+        let headers =
+            source.headers.iter().filter(|header| !header.key.starts_with(HEADER_PREFIX.as_bytes()));
+        headers.fold(record, |record, header| match (String::from_utf8_lossy(&header.key), header.value) {
+            (key, Some(value)) => record.header(key, value),
+            (key, None) => record.null_header(key),
+        })
+    }
+}
