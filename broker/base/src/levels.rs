@@ -60,6 +60,8 @@ pub enum Feature {
     Tiering,
     /// The schema registry: its internal topic, its ids in commands and snapshots, and the validation settings.
     Schemas,
+    /// Share groups: their records in the offsets topic, their settings, and the internal `SharePeer` service.
+    ShareGroups,
 }
 
 impl Feature {
@@ -86,6 +88,7 @@ impl Feature {
             | Self::MutationQuota
             | Self::Tiering
             | Self::Schemas
+            | Self::ShareGroups
             | Self::StreamKeepalives => 3,
         })
     }

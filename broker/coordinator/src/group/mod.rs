@@ -72,8 +72,8 @@ impl Default for GroupOptions {
             session_timeout_max: Duration::from_secs(30 * 60),
             initial_rebalance_delay: Duration::from_secs(3),
             members_max: 10_000,
-            consumer_session_timeout: group_config::SESSION_TIMEOUT.default,
-            consumer_heartbeat_interval: group_config::HEARTBEAT_INTERVAL.default,
+            consumer_session_timeout: group_config::SESSION_TIMEOUT.default_duration(),
+            consumer_heartbeat_interval: group_config::HEARTBEAT_INTERVAL.default_duration(),
             planted: crate::Planted::default(),
         }
     }

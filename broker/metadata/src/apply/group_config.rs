@@ -1,4 +1,4 @@
-//! Applies changes to the settings of consumer groups. A group need not exist to have settings, and keeps them when it is
+//! Applies changes to the settings of groups. A group need not exist to have settings, and keeps them when it is
 //! deleted.
 
 use crate::{ClusterState, Outcome, Rejection, group_config, topic_config::Values};
@@ -67,6 +67,50 @@ mod tests {
         assert_eq!(restored, state);
         alter(&mut state, &[], &[session]).expect("valid");
         assert!(state.group_configs.is_empty());
+    }
+
+    #[test]
+    fn share_settings_are_validated_and_parsed() {
+        let mut state = cluster(FeatureLevel::LATEST);
+        let set = [
+            (DELIVERY_LIMIT.name, "7"),
+            (OFFSET_RESET.name, "earliest"),
+            (ISOLATION_LEVEL.name, "READ_COMMITTED"),
+            (RENEW_ENABLE.name, " False"),
+            (DEAD_LETTER_TOPIC.name, "dead"),
+        ];
+        alter(&mut state, &set, &[]).expect("valid");
+        for invalid in [
+            (DELIVERY_LIMIT.name, "0"),
+            (OFFSET_RESET.name, "none"),
+            (DEAD_LETTER_TOPIC.name, "__consumer_offsets"),
+            (DEAD_LETTER_TOPIC.name, "a b"),
+            (SHARE_HEARTBEAT_INTERVAL.name, "45000"),
+        ] {
+            assert!(matches!(alter(&mut state, &[invalid], &[]), Err(Rejection::Config(_))), "{invalid:?}");
+        }
+        let expected = ShareSettings {
+            delivery_limit: 7,
+            offset_reset: OffsetReset::Earliest,
+            read_committed: true,
+            allows_renew: false,
+            dead_letter_topic: Some("dead".into()),
+            ..ShareSettings::default()
+        };
+        assert_eq!(state.share_settings("g"), expected);
+    }
+
+    #[test]
+    fn share_settings_need_level_3() {
+        for setting in SETTINGS {
+            let state = &mut cluster(FeatureLevel(2));
+            for result in
+                [alter(state, &[(setting.name, setting.default)], &[]), alter(state, &[], &[setting.name])]
+            {
+                let needs_level = matches!(result, Err(Rejection::Config(ConfigError::NeedsLevel { .. })));
+                assert_eq!(needs_level, !setting.name.starts_with("consumer."), "{}", setting.name);
+            }
+        }
     }
 
     #[test]

@@ -329,6 +329,11 @@ impl Topic {
         self.defaults.effective(name, &self.configs) == "true"
     }
 
+    /// Whether share groups may write their dead letters to the topic.
+    pub fn accepts_dead_letters(&self) -> bool {
+        self.is_enabled(topic_config::DEAD_LETTERS_ENABLE)
+    }
+
     /// `min.insync.replicas`, not yet limited by the number of replicas.
     pub(crate) fn configured_min_isr(&self) -> u32 {
         self.defaults.effective(topic_config::MIN_INSYNC_REPLICAS, &self.configs).parse().unwrap_or(1)

@@ -1,4 +1,4 @@
-//! Describes and changes the settings of consumer groups. They are in the metadata, so any broker serves these calls.
+//! Describes and changes the settings of groups. They are in the metadata, so any broker serves these calls.
 
 use super::config_changes::check_unique;
 use crate::{
@@ -8,13 +8,13 @@ use crate::{
 use cairn_access::Operation;
 use cairn_base::levels::Feature;
 use cairn_metadata::{
-    Command, ProposeError,
-    group_config::{self, GroupSetting, SETTINGS},
-    topic_config::Values,
+    ClusterState, Command, ConfigError, ProposeError,
+    group_config::{self, DEAD_LETTER_TOPIC, GroupSetting, Kind, SETTINGS},
+    topic_config::{DEAD_LETTERS_ENABLE, Values},
 };
 
 impl Broker {
-    /// Returns all settings of a group, which need not exist.
+    /// Returns all settings that a group can have at the cluster's feature level. The group need not exist.
     ///
     /// # Errors
     /// The caller may not describe them, or the broker is shutting down.
@@ -26,20 +26,30 @@ impl Broker {
         self.admission().admit(context, Access::group(Operation::DescribeConfigs, group))?;
         let image = self.image();
         let describe = |setting: &GroupSetting| {
-            let own = image.group_configs.get(group).and_then(|values| setting.value_in(values));
-            let sources = [(ConfigSource::Group, own), (ConfigSource::Default, Some(setting.default))];
+            let own = image.group_configs.get(group).and_then(|values| values.get(setting.name));
+            let sources = [
+                (ConfigSource::Group, own.map(String::as_str)),
+                (ConfigSource::Default, Some(setting.default)),
+            ];
             let synonyms = sources.into_iter().filter_map(|(source, value)| {
-                Some(ConfigSynonym { name: setting.name, value: value?.as_millis().to_string(), source })
+                Some(ConfigSynonym { name: setting.name, value: value?.to_owned(), source })
             });
             DescribedConfig {
                 name: setting.name,
                 synonyms: synonyms.collect(),
                 read_only: false,
-                config_type: ConfigType::Int,
+                config_type: match setting.kind {
+                    Kind::Number(..) => ConfigType::Int,
+                    Kind::Boolean => ConfigType::Boolean,
+                    Kind::Choice(_) | Kind::OffsetReset | Kind::Topic => ConfigType::Text,
+                },
                 documentation: setting.documentation,
             }
         };
-        Ok(SETTINGS.into_iter().map(describe).collect())
+        let is_known = |setting: &&GroupSetting| {
+            setting.feature == Feature::ConsumerGroups || image.feature_level.allows(setting.feature)
+        };
+        Ok(SETTINGS.into_iter().filter(is_known).map(describe).collect())
     }
 
     /// Changes a group's settings atomically. With `validate_only`, only checks the changes.
@@ -54,10 +64,19 @@ impl Broker {
         validate_only: bool,
     ) -> Result<(), TopicError> {
         let timeout = self.admission().admit(context, Access::group(Operation::AlterConfigs, group))?;
-        let ((set, reset), image) = (resolve(changes)?, self.image());
-        // Below the feature level there is no setting to reset.
-        if set.is_empty() && (reset.is_empty() || !image.feature_level.allows(Feature::ConsumerGroups)) {
+        let ((set, mut reset), image) = (resolve(changes)?, self.image());
+        // Below its feature level a setting cannot be set, so there is nothing to reset.
+        reset.retain(|name| {
+            group_config::setting(name).is_ok_and(|setting| image.feature_level.allows(setting.feature))
+        });
+        if set.is_empty() && reset.is_empty() {
             return Ok(());
+        }
+        let dead_letter_topic = set.get(DEAD_LETTER_TOPIC.name).map(|name| name.trim());
+        if let Some(topic) = dead_letter_topic.filter(|name| !name.is_empty()) {
+            // The brokers will write to that topic on the caller's behalf.
+            self.admission().admit(context, Access::topic(Operation::Write, topic))?;
+            check_dead_letter_topic(&image, topic).map_err(|error| ProposeError::Rejected(error.into()))?;
         }
         let command = Command::AlterGroup { group: group.to_owned(), set, reset };
         match validate_only {
@@ -66,6 +85,18 @@ impl Broker {
         };
         Ok(())
     }
+}
+
+/// The metadata state machine does not check this, because a restore sets group settings before it creates topics.
+fn check_dead_letter_topic(image: &ClusterState, name: &str) -> Result<(), ConfigError> {
+    let allowed = match image.topic_by_name(name) {
+        // The state machine rejects the setting itself, with a better message.
+        _ if !image.feature_level.allows(Feature::ShareGroups) => return Ok(()),
+        Some(topic) if topic.accepts_dead_letters() => return Ok(()),
+        Some(_) => format!("a topic that has {DEAD_LETTERS_ENABLE}=true"),
+        None => format!("a topic that exists, and create it with {DEAD_LETTERS_ENABLE}=true"),
+    };
+    Err(ConfigError::Value { name: DEAD_LETTER_TOPIC.name, value: name.chars().take(64).collect(), allowed })
 }
 
 /// Returns the values to set and the names to reset. Ignores the reset of an unknown setting, as Kafka does.

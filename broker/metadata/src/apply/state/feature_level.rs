@@ -59,7 +59,11 @@ impl ClusterState {
             Command::AlterTopicDefaults { set, reset } => self.check_settings(set, reset),
             Command::ReportTopicDefaults { values, .. } => self.check_settings(values, &[]),
             Command::AlterThrottles { .. } => self.require(Feature::ReplicationThrottles, "a throttle"),
-            Command::AlterGroup { .. } => self.require(Feature::ConsumerGroups, "a group setting"),
+            Command::AlterGroup { set, reset, .. } => {
+                self.require(Feature::ConsumerGroups, "a group setting")?;
+                let check = |name: &String| crate::group_config::check_level(name, self.feature_level);
+                Ok(set.keys().chain(reset).try_for_each(check)?)
+            }
             Command::AlterSecurity(_) | Command::ReportListeners { .. }
                 if !self.feature_level.allows(Feature::Security) =>
             {

@@ -14,12 +14,12 @@ pub enum ConfigError {
         nearest: Option<&'static str>,
     },
     /// No such group setting.
-    #[error(
-        "there is no group setting {name:?}: use consumer.session.timeout.ms or consumer.heartbeat.interval.ms"
-    )]
+    #[error("there is no group setting {name:?}{}", nearest.map(|nearest| format!(": did you mean {nearest:?}?")).unwrap_or_default())]
     UnknownForGroups {
         /// The requested name.
         name: String,
+        /// The closest known name, if one is close.
+        nearest: Option<&'static str>,
     },
     /// The value is invalid.
     #[error("{name} cannot be {value:?}: use {allowed}")]

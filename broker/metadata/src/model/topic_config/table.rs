@@ -43,6 +43,8 @@ pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
 pub(crate) const REMOTE_DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 pub(super) const REMOTE_COPY_LAG_MS: &str = "remote.copy.lag.ms";
 pub(super) const REMOTE_COPY_LAG_BYTES: &str = "remote.copy.lag.bytes";
+/// Lets share groups name the topic as their dead-letter topic.
+pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// Makes the leader check the schema id of each key.
 pub const KEY_SCHEMA_VALIDATION: &str = "confluent.key.schema.validation";
 /// Makes the leader check the schema id of each value.
@@ -179,6 +181,9 @@ pub const SETTINGS: &[Setting] = &[
     new(VALUE_SCHEMA_VALIDATION, Boolean, "false",
         "Whether a batch is rejected unless each value is null or starts with the id of a schema in the subject TOPIC-value.")
         .needs(Schemas).hidden(),
+    new(DEAD_LETTERS_ENABLE, Boolean, "false",
+        "Whether share groups may write their dead letters to the topic.")
+        .needs(Kafka44Settings),
     new(LEADER_REPLICAS, Replicas, "",
         "While one of these replicas leads, its broker's leader.replication.throttled.rate limits what it sends to replicas outside the ISR; PARTITION:BROKER pairs, or *."),
     new(FOLLOWER_REPLICAS, Replicas, "",
@@ -226,9 +231,6 @@ pub const SETTINGS: &[Setting] = &[
     new("max.decompressed.message.bytes", Number { min: 1, max: 2_147_483_639 }, "2147483639",
         "No effect: the broker's decompressed-bytes-max limits the batches of all topics.")
         .same_broker_name().needs(Kafka44Settings),
-    new("errors.deadletterqueue.group.enable", Boolean, "false",
-        "No effect: it applies only to share groups.")
-        .needs(Kafka44Settings),
     new("internal.segment.bytes", int_from(i32::MIN as i64), "0",
         "No effect: Kafka has it for its own tests; use segment.bytes.")
         .hidden(),
