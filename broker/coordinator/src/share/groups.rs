@@ -1,0 +1,224 @@
+//! All share groups of one coordinator shard. Takes requests, the time and write results; returns responses and writes.
+//!
+//! Invariants:
+//! * The caller submits each [`ShareWrite`] before it releases the shard's lock, responds only once that write is durable,
+//!   and reports the result to [`ShareGroups::on_written`].
+//! * A group exists while it has a record or a write in flight. It never expires, because a new group of the same name
+//!   would skip the waiting records.
+
+mod members;
+mod partitions;
+#[cfg(test)]
+mod tests;
+
+use super::{
+    DurableState, ShareGroupDescription, ShareRecord,
+    membership::{Member, Membership},
+    state::Slot,
+};
+use crate::{
+    CoordinatorError, GroupOptions,
+    batch::Record,
+    group::{self, DescribedMember, Description, GroupKind, MemberIdentity},
+    groups::{DeleteGroupError, GroupSummary},
+    native::Lookup,
+};
+use bytes::Bytes;
+use cairn_base::{clock::Monotonic, ids::TopicPartition};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Records of one group, to append as one batch.
+#[derive(Debug)]
+pub(crate) struct ShareWrite {
+    group: String,
+    records: Vec<ShareRecord>,
+}
+
+impl ShareWrite {
+    pub(crate) fn encode(&self) -> Vec<Record> {
+        self.records.iter().map(|record| record.encode(&self.group)).collect()
+    }
+}
+
+#[derive(Default)]
+struct ShareGroup {
+    membership: Membership,
+    partitions: BTreeMap<TopicPartition, Slot>,
+    /// Whether the log has the group's own record.
+    is_stored: bool,
+    /// Whether that record's tombstone is in flight.
+    is_deleting: bool,
+    writes_in_flight: usize,
+    epoch_at_load: i32,
+}
+
+/// The share groups of one shard.
+pub(crate) struct ShareGroups {
+    options: GroupOptions,
+    groups: BTreeMap<String, ShareGroup>,
+    /// When each session expires, with its group and member.
+    sessions: BTreeSet<(Monotonic, String, Arc<str>)>,
+}
+
+impl ShareGroups {
+    pub(crate) fn new(options: GroupOptions) -> Self {
+        Self { options, groups: BTreeMap::new(), sessions: BTreeSet::new() }
+    }
+
+    pub(crate) fn contains(&self, group: &str) -> bool {
+        self.groups.contains_key(group)
+    }
+
+    /// Applies a record that this or an earlier coordinator wrote.
+    pub(crate) fn replay(&mut self, group: String, record: ShareRecord) {
+        let group = self.groups.entry(group).or_default();
+        match record {
+            ShareRecord::Group(epoch) => {
+                (group.is_stored, group.membership.epoch) = (epoch.is_some(), epoch.unwrap_or(0));
+            }
+            ShareRecord::Member(id, Some(profile)) => group.membership.insert(&id, profile, true),
+            ShareRecord::Member(id, None) => drop(group.membership.remove(&id)),
+            ShareRecord::State(partition, state) => group.end_state_write(partition, state, true),
+        }
+    }
+
+    /// Ends the replay: drops deleted groups, and starts the members' sessions.
+    pub(crate) fn finish_replay(&mut self, now: Monotonic, session_timeout: impl Fn(&str) -> Duration) {
+        // A deleted group can have a member's record left, if the write of that member's tombstone failed.
+        self.groups.retain(|_, group| group.is_stored || !group.partitions.is_empty());
+        for (name, group) in &mut self.groups {
+            let (epoch, expires) = (group.membership.epoch, Monotonic(now.0 + session_timeout(name)));
+            group.epoch_at_load = epoch;
+            for (id, member) in &mut group.membership.members {
+                (member.epoch, member.expires) = (epoch, expires);
+                self.sessions.insert((expires, name.clone(), Arc::clone(id)));
+            }
+        }
+    }
+
+    /// Registers a write, and creates its group if needed. Adds the group's own record if the log may lack it.
+    fn begin_write(&mut self, name: &str, mut records: Vec<ShareRecord>) -> ShareWrite {
+        let group = self.groups.entry(name.to_owned()).or_default();
+        let has_group_record = records.iter().any(|record| matches!(record, ShareRecord::Group(_)));
+        if !group.is_stored && !group.is_deleting && !has_group_record {
+            records.push(ShareRecord::Group(Some(group.membership.epoch)));
+        }
+        for record in &records {
+            if let ShareRecord::State(partition, state) = record {
+                group.partitions.entry(*partition).or_default().begin_write(state.clone());
+            }
+        }
+        group.writes_in_flight += 1;
+        ShareWrite { group: name.to_owned(), records }
+    }
+
+    /// Reports the result of a write.
+    pub(crate) fn on_written(&mut self, write: ShareWrite, is_durable: bool) {
+        let Some(group) = self.groups.get_mut(&write.group) else { return };
+        for record in write.records {
+            match record {
+                ShareRecord::Group(epoch) => {
+                    group.is_deleting &= epoch.is_some();
+                    group.is_stored = if is_durable { epoch.is_some() } else { group.is_stored };
+                }
+                ShareRecord::Member(id, profile) => {
+                    if let (Some(member), Some(profile)) = (group.membership.members.get_mut(&id), profile) {
+                        member.is_stored |= is_durable && Arc::ptr_eq(&member.profile, &profile);
+                    }
+                }
+                ShareRecord::State(partition, state) => group.end_state_write(partition, state, is_durable),
+            }
+        }
+        group.writes_in_flight -= 1;
+        let is_empty = group.partitions.is_empty() && group.membership.members.is_empty();
+        if is_empty && !group.is_stored && group.writes_in_flight == 0 {
+            self.groups.remove(&write.group);
+        }
+    }
+
+    /// Fails while the group is being deleted, so that no record follows its tombstones before their result is known.
+    fn check_not_deleting(&self, group: &str) -> Result<(), CoordinatorError> {
+        match self.groups.get(group) {
+            Some(group) if group.is_deleting => {
+                Err(CoordinatorError::NotAvailable("the group is being deleted".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless the group has no members. It need not exist.
+    fn check_empty(&self, group: &str) -> Result<(), CoordinatorError> {
+        match self.groups.get(group) {
+            Some(group) if !group.membership.members.is_empty() => Err(DeleteGroupError::NotEmpty.into()),
+            _ => self.check_not_deleting(group),
+        }
+    }
+
+    pub(crate) fn describe(&self, group: &str, lookup: Lookup<'_>) -> Option<ShareGroupDescription> {
+        Some(self.groups.get(group)?.membership.describe(lookup))
+    }
+
+    /// Describes all groups for a list. The members have no subscriptions or assignments.
+    pub(crate) fn list(&self) -> impl Iterator<Item = (&str, Description)> {
+        let describe = |(id, member): (&Arc<str>, &Member)| {
+            let (client_id, client_host) =
+                (member.profile.client_id.clone(), member.profile.client_host.clone());
+            let identity = MemberIdentity { instance_id: None, client_id, client_host };
+            let (unset, expires) = (Duration::ZERO, member.expires);
+            let member = group::Member::restored(identity, unset, unset, Vec::new(), Bytes::new(), expires);
+            DescribedMember { id: id.to_string(), member }
+        };
+        self.groups.iter().map(move |(name, ShareGroup { membership, .. })| {
+            let description = Description {
+                kind: GroupKind::Share,
+                state: membership.state(),
+                generation: membership.epoch,
+                protocol_type: Some("share".into()),
+                protocol: None,
+                leader: None,
+                members: membership.members.iter().map(describe).collect(),
+            };
+            (name.as_str(), description)
+        })
+    }
+
+    /// Summarizes all groups, in name order.
+    pub(crate) fn summaries(&self) -> impl Iterator<Item = GroupSummary> {
+        self.groups.keys().filter_map(|group| self.summary(group))
+    }
+
+    pub(crate) fn summary(&self, name: &str) -> Option<GroupSummary> {
+        let group = self.groups.get(name)?;
+        let snapshots = || group.states().map(|(partition, state)| (partition, Arc::clone(&state.snapshot)));
+        Some(GroupSummary {
+            group: name.to_owned(),
+            members: group.membership.members.len(),
+            rebalances: u64::try_from(group.membership.epoch - group.epoch_at_load).unwrap_or(0),
+            offsets: snapshots().map(|(partition, snapshot)| (partition, snapshot.start())).collect(),
+            queue: Some(snapshots().collect()),
+        })
+    }
+
+    /// Returns a group's durable states, or `None` if it does not exist.
+    pub(crate) fn states(&self, group: &str) -> Option<BTreeMap<TopicPartition, DurableState>> {
+        Some(self.groups.get(group)?.states().map(|(partition, state)| (partition, state.clone())).collect())
+    }
+}
+
+impl ShareGroup {
+    fn states(&self) -> impl Iterator<Item = (TopicPartition, &DurableState)> {
+        self.partitions.iter().filter_map(|(partition, slot)| Some((*partition, slot.durable.as_ref()?)))
+    }
+
+    fn end_state_write(&mut self, partition: TopicPartition, state: Option<DurableState>, is_durable: bool) {
+        let slot = self.partitions.entry(partition).or_default();
+        slot.end_write(state, is_durable);
+        if slot.is_blank() {
+            self.partitions.remove(&partition);
+        }
+    }
+}

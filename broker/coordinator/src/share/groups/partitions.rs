@@ -1,0 +1,103 @@
+//! Changes to the partitions' states: the leaders' calls, resets and deletions.
+
+use super::{ShareGroups, ShareWrite};
+use crate::{
+    CoordinatorBug, CoordinatorError,
+    groups::DeleteGroupError,
+    shard::TOMBSTONES_PER_BATCH,
+    share::{DurableState, Opened, ShareRecord, StateError, Token, delivery::Snapshot},
+};
+use cairn_base::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+impl ShareGroups {
+    fn latest(&self, group: &str, partition: TopicPartition) -> Option<&DurableState> {
+        self.groups.get(group)?.partitions.get(&partition)?.latest.as_ref()
+    }
+
+    /// Gives a partition's state to its leader, with a new `token`.
+    pub(crate) fn open(
+        &mut self,
+        (group, partition): (&str, TopicPartition),
+        leader_epoch: LeaderEpoch,
+        start: Offset,
+        token: Token,
+    ) -> Result<(Opened, ShareWrite), StateError> {
+        self.check_not_deleting(group)?;
+        let state = DurableState::opened(self.latest(group, partition), leader_epoch, start, token)?;
+        let opened = Opened { token, snapshot: Snapshot::clone(&state.snapshot) };
+        Ok((opened, self.begin_write(group, vec![ShareRecord::State(partition, Some(state))])))
+    }
+
+    /// Replaces a partition's state. Without a snapshot, only checks the token.
+    pub(crate) fn write(
+        &mut self,
+        (group, partition): (&str, TopicPartition),
+        token: Token,
+        sequence: u64,
+        snapshot: Option<Arc<Snapshot>>,
+    ) -> Result<Option<ShareWrite>, StateError> {
+        let current = self.latest(group, partition).ok_or(StateError::Fenced)?;
+        let sequence = match current.token == Some(token) {
+            true if sequence > current.sequence || snapshot.is_none() => sequence,
+            false if self.options.planted.is(CoordinatorBug::StaleTokenAccepted) => current.sequence,
+            _ => return Err(StateError::Fenced),
+        };
+        let Some(snapshot) = snapshot else { return Ok(None) };
+        let state = DurableState { sequence, snapshot, ..*current };
+        Ok(Some(self.begin_write(group, vec![ShareRecord::State(partition, Some(state))])))
+    }
+
+    /// Sets the start offsets of an empty group, and creates it if it does not exist.
+    pub(crate) fn reset(
+        &mut self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<ShareWrite, CoordinatorError> {
+        self.check_empty(group)?;
+        let record = |(partition, start): (&TopicPartition, &Offset)| {
+            ShareRecord::State(*partition, Some(DurableState::reset(self.latest(group, *partition), *start)))
+        };
+        let records = offsets.iter().map(record).collect();
+        Ok(self.begin_write(group, records))
+    }
+
+    /// Deletes an empty group's states in these topics. Returns the topics that had one.
+    pub(crate) fn delete_topics(
+        &mut self,
+        name: &str,
+        topics: &BTreeSet<TopicId>,
+    ) -> Result<(BTreeSet<TopicId>, Vec<ShareWrite>), CoordinatorError> {
+        self.check_empty(name)?;
+        let group = self.groups.get(name).ok_or(DeleteGroupError::NotFound)?;
+        let found = group.partitions.keys().map(|partition| partition.topic);
+        let found = found.filter(|topic| topics.contains(topic)).collect();
+        Ok((found, self.delete_states(name, |topic| topics.contains(&topic))))
+    }
+
+    /// Deletes an empty group. Its own tombstone comes last, so a deletion that fails midway can be repeated.
+    pub(crate) fn delete(&mut self, name: &str) -> Result<Vec<ShareWrite>, CoordinatorError> {
+        self.check_empty(name)?;
+        self.groups.get_mut(name).ok_or(DeleteGroupError::NotFound)?.is_deleting = true;
+        let mut writes = self.delete_states(name, |_| true);
+        writes.push(self.begin_write(name, vec![ShareRecord::Group(None)]));
+        Ok(writes)
+    }
+
+    /// Deletes the states in topics that no longer exist, in all groups.
+    pub(crate) fn delete_orphans(&mut self, exists: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {
+        let groups = self.groups.iter().filter(|(_, group)| !group.is_deleting);
+        let names: Vec<String> = groups.map(|(name, _)| name.clone()).collect();
+        names.iter().flat_map(|name| self.delete_states(name, |topic| !exists(topic))).collect()
+    }
+
+    fn delete_states(&mut self, name: &str, is_selected: impl Fn(TopicId) -> bool) -> Vec<ShareWrite> {
+        let partitions = self.groups.get(name).into_iter().flat_map(|group| group.partitions.keys());
+        let selected = partitions.filter(|partition| is_selected(partition.topic));
+        let tombstones: Vec<_> = selected.map(|partition| ShareRecord::State(*partition, None)).collect();
+        tombstones.chunks(TOMBSTONES_PER_BATCH).map(|batch| self.begin_write(name, batch.to_vec())).collect()
+    }
+}

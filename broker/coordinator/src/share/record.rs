@@ -1,0 +1,216 @@
+//! The records of share groups in the offsets topic, in the notation of [`crate::record`]. Kafka has no such keys, and its
+//! tools skip them.
+//!
+//! ```text
+//! group   key    1001 (2), group, null string
+//!         value  0 (2), group epoch (4)
+//! member  key    1001 (2), group, member id
+//!         value  0 (2), rack?, client id, host, count (4), each: topic
+//! state   key    1002 (2), group, topic id (16), partition (4)
+//!         value  0 (2), leader epoch (4), token or 0 (8), sequence (8), snapshot (see `delivery::Snapshot`)
+//! ```
+
+use super::{DurableState, ShareProfile, Token, delivery::Snapshot};
+use crate::{
+    batch::Record,
+    record::{
+        RecordError, put_length, put_optional, put_text, take_i16, take_i32, take_i64, take_optional,
+        take_text,
+    },
+};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use std::sync::Arc;
+use uuid::Uuid;
+
+const MEMBERSHIP_KEY: i16 = 1001;
+const STATE_KEY: i16 = 1002;
+const VALUE_VERSION: i16 = 0;
+
+/// One record of a share group, without the group's name. `None` is a tombstone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ShareRecord {
+    /// The group exists, and has this epoch.
+    Group(Option<i32>),
+    /// A member, by its id.
+    Member(Arc<str>, Option<Arc<ShareProfile>>),
+    /// A partition's state.
+    State(TopicPartition, Option<DurableState>),
+}
+
+impl ShareRecord {
+    pub(crate) fn encode(&self, group: &str) -> Record {
+        let (mut key, mut value) = (BytesMut::new(), BytesMut::new());
+        key.put_i16(if matches!(self, Self::State(..)) { STATE_KEY } else { MEMBERSHIP_KEY });
+        put_text(&mut key, group);
+        value.put_i16(VALUE_VERSION);
+        let has_value = match self {
+            Self::Group(epoch) => {
+                put_optional(&mut key, None);
+                epoch.map(|epoch| value.put_i32(epoch))
+            }
+            Self::Member(id, profile) => {
+                put_text(&mut key, id);
+                profile.as_ref().map(|profile| put_profile(&mut value, profile))
+            }
+            Self::State(TopicPartition { topic, partition }, state) => {
+                key.put_slice(topic.0.as_bytes());
+                key.put_u32(partition.get());
+                state.as_ref().map(|state| put_state(&mut value, state))
+            }
+        };
+        Record { key: key.freeze(), value: has_value.map(|()| value.freeze()) }
+    }
+
+    /// Returns the group's name and the record, or `None` if the key is of another type.
+    ///
+    /// # Errors
+    /// The record has an unsupported version, or is truncated or malformed.
+    pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<(String, Self)>, RecordError> {
+        let mut key = key.clone();
+        let kind @ (MEMBERSHIP_KEY | STATE_KEY) = take_i16(&mut key)? else { return Ok(None) };
+        let (group, mut value) = (take_text(&mut key)?, value.cloned());
+        if value.as_mut().map(take_i16).transpose()?.is_some_and(|version| version != VALUE_VERSION) {
+            return Err(RecordError("unsupported share group version"));
+        }
+        let value = value.as_mut();
+        let record = if kind == STATE_KEY {
+            let topic = key.try_get_u128().map_err(|_short| RecordError("truncated"))?;
+            let partition = PartitionIndex(take_i32(&mut key)?.cast_unsigned());
+            let partition = TopicPartition { topic: TopicId(Uuid::from_u128(topic)), partition };
+            Self::State(partition, value.map(take_state).transpose()?)
+        } else if let Some(id) = take_optional(&mut key)? {
+            Self::Member(id.into(), value.map(take_profile).transpose()?.map(Arc::new))
+        } else {
+            Self::Group(value.map(take_i32).transpose()?)
+        };
+        Ok(Some((group, record)))
+    }
+}
+
+/// Decodes a partition's record into the group, the partition and the state. Returns `None` for any other record.
+pub fn decode_state_record(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Option<(String, TopicPartition, Option<DurableState>)> {
+    match ShareRecord::decode(key, value).ok()?? {
+        (group, ShareRecord::State(partition, state)) => Some((group, partition, state)),
+        _ => None,
+    }
+}
+
+/// Returns what a restored cluster gets in place of a record. `None` for a member, and for a record of another type.
+pub(crate) fn restored_record(
+    key: &Bytes,
+    value: Option<&Bytes>,
+    restored_end: impl Fn(TopicPartition) -> Offset,
+) -> Option<Record> {
+    let (group, record) = ShareRecord::decode(key, value).ok()??;
+    let restored = match record {
+        ShareRecord::Group(_) => record,
+        ShareRecord::Member(..) => return None,
+        ShareRecord::State(partition, state) => {
+            ShareRecord::State(partition, state.map(|state| state.restored(restored_end(partition))))
+        }
+    };
+    Some(restored.encode(&group))
+}
+
+fn put_profile(out: &mut BytesMut, profile: &ShareProfile) {
+    put_optional(out, profile.rack.as_deref());
+    put_text(out, &profile.client_id);
+    put_text(out, &profile.client_host);
+    put_length(out, profile.topics.len());
+    profile.topics.iter().for_each(|topic| put_text(out, topic));
+}
+
+fn take_profile(bytes: &mut Bytes) -> Result<ShareProfile, RecordError> {
+    let (rack, client_id, client_host) = (take_optional(bytes)?, take_text(bytes)?, take_text(bytes)?);
+    let topics = (0..take_i32(bytes)?).map(|_| take_text(bytes)).collect::<Result<_, _>>()?;
+    Ok(ShareProfile { rack, client_id, client_host, topics })
+}
+
+fn put_state(out: &mut BytesMut, state: &DurableState) {
+    out.put_i32(state.leader_epoch.get());
+    out.put_u64(state.token.map_or(0, |token| token.0));
+    out.put_u64(state.sequence);
+    let mut snapshot = Vec::new();
+    state.snapshot.encode(&mut snapshot);
+    out.put_slice(&snapshot);
+}
+
+fn take_state(bytes: &mut Bytes) -> Result<DurableState, RecordError> {
+    let leader_epoch = LeaderEpoch(take_i32(bytes)?);
+    let (token, sequence) = (take_i64(bytes)?.cast_unsigned(), take_i64(bytes)?.cast_unsigned());
+    let snapshot = Arc::new(Snapshot::decode(bytes).ok_or(RecordError("malformed delivery state"))?);
+    Ok(DurableState { leader_epoch, token: (token != 0).then_some(Token(token)), sequence, snapshot })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::share::delivery::{StoredRange, StoredState};
+
+    const PARTITION: TopicPartition =
+        TopicPartition { topic: TopicId(Uuid::from_u128(7)), partition: PartitionIndex(3) };
+
+    fn snapshot(end: i64, ranges: &[(i64, i64)], leader_epoch: Option<LeaderEpoch>) -> Arc<Snapshot> {
+        let range = |&(first, last): &(i64, i64)| StoredRange {
+            first: Offset(first),
+            last: Offset(last),
+            delivery_count: 2,
+            state: StoredState::Available,
+        };
+        let ranges = ranges.iter().map(range).collect();
+        Arc::new(Snapshot { end: Offset(end), ranges, leader_epoch, dead: 1, lost: 2 })
+    }
+
+    fn records() -> [ShareRecord; 3] {
+        let profile = ShareProfile {
+            rack: Some("a".into()),
+            client_id: "client".into(),
+            client_host: "/127.0.0.1".into(),
+            topics: ["jobs".to_owned(), "mail".to_owned()].into(),
+        };
+        let leader_epoch = LeaderEpoch(4);
+        let snapshot = snapshot(20, &[(2, 3), (8, 12), (15, 15)], Some(leader_epoch));
+        let state = DurableState { leader_epoch, token: Some(Token(9)), sequence: 5, snapshot };
+        [
+            ShareRecord::Group(Some(6)),
+            ShareRecord::Member("m".into(), Some(Arc::new(profile))),
+            ShareRecord::State(PARTITION, Some(state)),
+        ]
+    }
+
+    #[test]
+    fn records_round_trip_and_truncated_values_are_errors() {
+        let tombstones = [
+            ShareRecord::Group(None),
+            ShareRecord::Member("m".into(), None),
+            ShareRecord::State(PARTITION, None),
+        ];
+        for record in records().into_iter().chain(tombstones) {
+            let Record { key, value } = record.encode("g");
+            assert_eq!(ShareRecord::decode(&key, value.as_ref()), Ok(Some(("g".into(), record))));
+            let value = value.unwrap_or_default();
+            // A snapshot's ranges have no count, so only the part before them is checked.
+            for end in 0..value.len().min(51) {
+                assert!(ShareRecord::decode(&key, Some(&value.slice(..end))).is_err(), "{end} bytes");
+            }
+        }
+        assert_eq!(ShareRecord::decode(&Bytes::from_static(b"\0\x02\0\x01g"), None), Ok(None));
+    }
+
+    #[test]
+    fn restore_caps_the_state_and_drops_members_tokens_and_epochs() {
+        let restored = records().map(|record| {
+            let Record { key, value } = record.encode("g");
+            restored_record(&key, value.as_ref(), |_| Offset(10))
+        });
+        let snapshot = snapshot(10, &[(2, 3), (8, 9)], None);
+        let state = DurableState { leader_epoch: LeaderEpoch(0), token: None, sequence: 0, snapshot };
+        let expected =
+            [Some(ShareRecord::Group(Some(6))), None, Some(ShareRecord::State(PARTITION, Some(state)))];
+        assert_eq!(restored, expected.map(|record| record.map(|record| record.encode("g"))));
+    }
+}

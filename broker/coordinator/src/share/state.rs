@@ -1,0 +1,118 @@
+//! The state that the coordinator stores for one partition of a share group, and the rules for replacing it.
+
+use super::{StateError, Token, delivery::Snapshot};
+use cairn_base::ids::{LeaderEpoch, Offset};
+use std::sync::Arc;
+
+/// The value of a partition's record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DurableState {
+    /// The highest leader epoch that has opened the state, or 0.
+    pub leader_epoch: LeaderEpoch,
+    /// The token that may write. `None` after a reset.
+    pub token: Option<Token>,
+    /// The number of the token's latest write, or 0.
+    pub sequence: u64,
+    /// The delivery state.
+    pub snapshot: Arc<Snapshot>,
+}
+
+/// The figures of one partition's durable state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// Every record before this offset is finished.
+    pub start: Offset,
+    /// Records that have had a failed delivery and are not finished.
+    pub unfinished: u64,
+    /// Those of the unfinished records that wait for their dead letter.
+    pub archiving: u64,
+    /// Records that were rejected or reached the delivery limit, in total.
+    pub dead: u64,
+    /// Records that retention deleted before they were finished, in total.
+    pub lost: u64,
+    /// The unfinished record with the highest delivery count, and that count.
+    pub most_failed: Option<(Offset, u16)>,
+}
+
+impl From<&Snapshot> for Progress {
+    fn from(snapshot: &Snapshot) -> Self {
+        Self {
+            start: snapshot.start(),
+            unfinished: snapshot.unfinished(),
+            archiving: snapshot.archiving(),
+            dead: snapshot.dead,
+            lost: snapshot.lost,
+            most_failed: snapshot.most_delivered(),
+        }
+    }
+}
+
+impl DurableState {
+    /// Returns the state after an open.
+    pub(super) fn opened(
+        current: Option<&Self>,
+        leader_epoch: LeaderEpoch,
+        start: Offset,
+        token: Token,
+    ) -> Result<Self, StateError> {
+        let snapshot = match current {
+            Some(current) if leader_epoch < current.leader_epoch => return Err(StateError::Fenced),
+            Some(current) => Arc::clone(&current.snapshot),
+            None => Arc::new(Snapshot::at(start)),
+        };
+        Ok(Self { leader_epoch, token: Some(token), sequence: 0, snapshot })
+    }
+
+    /// Returns the state after a reset. It keeps the totals, which metrics report as counters.
+    pub(super) fn reset(current: Option<&Self>, start: Offset) -> Self {
+        let (dead, lost) = current.map_or((0, 0), |current| (current.snapshot.dead, current.snapshot.lost));
+        Self {
+            leader_epoch: current.map(|current| current.leader_epoch).unwrap_or_default(),
+            token: None,
+            sequence: 0,
+            snapshot: Arc::new(Snapshot { dead, lost, ..Snapshot::at(start) }),
+        }
+    }
+
+    /// Returns the state for a restored cluster, whose log ends at `end` and has other leader epochs.
+    pub(super) fn restored(&self, end: Offset) -> Self {
+        let mut snapshot = Snapshot::clone(&self.snapshot);
+        (snapshot.end, snapshot.leader_epoch) = (snapshot.end.min(end), None);
+        snapshot.ranges.retain(|range| range.first < end);
+        if let Some(range) = snapshot.ranges.last_mut() {
+            range.last = range.last.min(Offset(end.get() - 1));
+        }
+        Self { leader_epoch: LeaderEpoch(0), token: None, sequence: 0, snapshot: Arc::new(snapshot) }
+    }
+}
+
+/// One partition's state in the log, and as it will be once the writes in flight have succeeded. Calls are checked against
+/// the latter, so an open includes a write that the previous leader is about to see succeed.
+#[derive(Default)]
+pub(super) struct Slot {
+    pub(super) durable: Option<DurableState>,
+    pub(super) latest: Option<DurableState>,
+    writes_in_flight: usize,
+}
+
+impl Slot {
+    pub(super) fn begin_write(&mut self, state: Option<DurableState>) {
+        self.latest = state;
+        self.writes_in_flight += 1;
+    }
+
+    /// Successful writes end in log order. Each record is complete, so none depends on an earlier one that failed.
+    pub(super) fn end_write(&mut self, state: Option<DurableState>, is_durable: bool) {
+        if is_durable {
+            self.durable = state;
+        }
+        self.writes_in_flight = self.writes_in_flight.saturating_sub(1);
+        if self.writes_in_flight == 0 {
+            self.latest.clone_from(&self.durable);
+        }
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.durable.is_none() && self.writes_in_flight == 0
+    }
+}
