@@ -1,6 +1,6 @@
 //! Errors that the group coordinator returns.
 
-use crate::{group::GroupError, groups::DeleteGroupError, native::NativeError};
+use crate::{group::GroupError, groups::DeleteGroupError, native::NativeError, share::ShareError};
 use cairn_record::BatchError;
 use cairn_replication::{ProduceError, TransactionRejection};
 use thiserror::Error;
@@ -45,6 +45,9 @@ pub enum CoordinatorError {
     /// A group whose coordinator assigns the partitions rejected the request.
     #[error(transparent)]
     Native(#[from] NativeError),
+    /// A share group rejected the request, or the group is of the other type.
+    #[error(transparent)]
+    Share(#[from] ShareError),
     /// The group or its offsets cannot be deleted or reset.
     #[error(transparent)]
     Delete(#[from] DeleteGroupError),

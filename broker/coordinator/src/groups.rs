@@ -98,6 +98,11 @@ impl Groups {
         }
     }
 
+    /// Whether the group exists, or a transaction may create it.
+    pub(crate) fn contains(&self, group: &str) -> bool {
+        self.groups.contains_key(group) || self.pending.has_group(group)
+    }
+
     /// Handles a join request. Creates the group if it does not exist.
     pub(crate) fn join(&mut self, group: &str, request: JoinRequest, now: Monotonic) -> Vec<Effect> {
         let options = &self.options;
@@ -378,10 +383,7 @@ impl Entry {
     }
 
     fn describe(&self) -> Description {
-        match self.kind {
-            GroupKind::Classic => self.group.describe(),
-            GroupKind::Native => self.native.describe(),
-        }
+        if self.kind == GroupKind::Native { self.native.describe() } else { self.group.describe() }
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {

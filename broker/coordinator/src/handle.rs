@@ -3,6 +3,7 @@
 
 mod consumer_groups;
 mod native_groups;
+mod share_groups;
 mod transactions;
 
 pub use transactions::StableOffsets;
@@ -14,12 +15,12 @@ use crate::{
     groups::{GroupSummary, Groups, MemberRef, PartitionKey},
     native::{Cluster, NativeEffect},
     record::CommittedOffset,
-    shard::{AfterWrite, ResponseReceiver, Shard, ShardContext, ShardState},
+    shard::{ResponseReceiver, Shard, ShardContext, ShardState},
+    share::ShareError,
 };
 use cairn_base::{clock::Monotonic, ids::PartitionIndex, levels::Feature};
 use cairn_metadata::group_config::{GroupSetting, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::oneshot;
 
 /// Maximum length of a group name in bytes. Record keys store it with a signed 16-bit length, as in Kafka.
 const GROUP_BYTES_MAX: usize = 32_767;
@@ -67,10 +68,14 @@ impl Coordinator {
     /// Another broker coordinates the group, or may do so. See [`CoordinatorError`].
     pub async fn prove(&self, group: &str) -> Result<(), CoordinatorError> {
         let shard = self.shard(group)?;
+        self.prove_shard(&shard).await
+    }
+
+    async fn prove_shard(&self, shard: &Shard) -> Result<(), CoordinatorError> {
         if self.context.options.groups.planted.is(crate::CoordinatorBug::GroupWithoutProof) {
             return Ok(());
         }
-        self.context.prove(&shard).await.then_some(()).ok_or(CoordinatorError::NotCoordinator)
+        self.context.prove(shard).await.then_some(()).ok_or(CoordinatorError::NotCoordinator)
     }
 
     /// Runs a commit. Its write proves that this broker coordinates the group, so only a rejection waits for a proof.
@@ -83,7 +88,9 @@ impl Coordinator {
         commit: impl Future<Output = Result<T, CoordinatorError>>,
     ) -> Result<T, CoordinatorError> {
         let result = commit.await;
-        if let Err(CoordinatorError::Group(_) | CoordinatorError::Native(_)) = result {
+        if let Err(CoordinatorError::Group(_) | CoordinatorError::Native(_) | CoordinatorError::Share(_)) =
+            result
+        {
             self.prove(group).await?;
         }
         result
@@ -99,12 +106,17 @@ impl Coordinator {
         group: &str,
         mut request: JoinRequest,
     ) -> Result<impl Future<Output = Result<Joined, CoordinatorError>> + use<>, CoordinatorError> {
-        let receiver = self.with_shard(group, |state, cluster, now| {
+        let submitted = self.with_shard(group, |state, cluster, now| {
             let (waiter, receiver) = state.register_join();
             request.waiter = waiter;
             (receiver, state.groups.route_join(group, request, cluster, now))
-        })?;
-        Ok(await_response(receiver))
+        });
+        match submitted {
+            Err(CoordinatorError::Share(ShareError::IsShareGroup)) => {
+                Err(GroupError::InconsistentProtocol.into())
+            }
+            submitted => Ok(await_response(submitted?)),
+        }
     }
 
     /// Submits a sync request and sets its `waiter`. The group has received the request when this returns; the returned
@@ -181,17 +193,16 @@ impl Coordinator {
     ) -> Result<(), CoordinatorError> {
         check_commit(group, &offsets)?;
         let shard = self.shard(group)?;
-        let (responder, receiver) = oneshot::channel();
-        {
+        let receiver = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
+            state.check_not_share_group(group)?;
             let records = check(&mut state.groups, &offsets)?;
             if records.is_empty() {
                 return Ok(());
             }
-            let action = AfterWrite::Commit { group: group.to_string(), offsets, responder };
-            shard.write(&self.context, &records, action);
-        }
+            shard.commit(&mut state, &self.context, group, (&records, offsets))
+        };
         await_response(receiver).await
     }
 
@@ -210,7 +221,7 @@ impl Coordinator {
         Ok(state.groups.copy_offsets(group, wanted))
     }
 
-    /// Deletes an empty group and all its committed offsets.
+    /// Deletes an empty group, with all its committed offsets or delivery states.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -219,8 +230,11 @@ impl Coordinator {
         let receivers = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
-            let deletion = state.groups.delete(group)?;
-            shard.delete_group(&self.context, group, deletion)
+            if state.shares.contains(group) {
+                shard.write_shares(&self.context, state.shares.delete(group)?)
+            } else {
+                shard.delete_group(&self.context, group, state.groups.delete(group)?)
+            }
         };
         await_all(receivers).await
     }
@@ -254,7 +268,7 @@ impl Coordinator {
         Ok(result)
     }
 
-    /// Describes a group. Returns `None` if it does not exist.
+    /// Describes a consumer group. Returns `None` if there is none of this name.
     ///
     /// # Errors
     /// See [`CoordinatorError`].
@@ -275,7 +289,8 @@ impl Coordinator {
         for shard in shards {
             let state = shard.state.lock();
             state.check_loaded()?;
-            all.extend(state.groups.list().map(|(group, description)| (group.to_string(), description)));
+            let groups = state.groups.list().chain(state.shares.list());
+            all.extend(groups.map(|(group, description)| (group.to_string(), description)));
         }
         Ok(all)
     }
@@ -287,7 +302,7 @@ impl Coordinator {
         for shard in shards {
             let state = shard.state.lock();
             if state.is_loaded {
-                all.extend(state.groups.summaries());
+                all.extend(state.groups.summaries().chain(state.shares.summaries()));
             }
         }
         all
@@ -330,11 +345,12 @@ impl Coordinator {
         let context = &self.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
+        state.check_not_share_group(group)?;
         let before = state.groups.next_deadline();
         // Read under the lock, so that a group never sees an older image after a newer one.
         let image = Arc::clone(&context.host.images.borrow());
         let options = &context.options.groups;
-        let configured = |setting: &GroupSetting| setting.value_in(image.group_configs.get(group)?);
+        let configured = |setting: &GroupSetting| setting.duration_in(image.group_configs.get(group)?);
         let cluster = Cluster {
             index: image.index,
             lookup: &|name| {

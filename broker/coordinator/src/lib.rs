@@ -3,7 +3,7 @@
 //!
 //! [`group`] is the state machine of one classic group and uses no clock or disk. [`groups`] holds all groups with their
 //! offsets, and [`record`] defines how both are stored. [`Coordinator`] is a thin layer on top: it finds the shard, takes
-//! its lock and waits for the response. [`transaction`] has the same layers.
+//! its lock and waits for the response. [`transaction`] has the same layers, and [`share`] holds the share groups.
 
 mod batch;
 mod error;
@@ -18,6 +18,7 @@ pub mod record;
 mod restore;
 pub mod schemas;
 mod shard;
+pub mod share;
 pub mod subscription;
 pub mod transaction;
 mod worker;

@@ -24,6 +24,16 @@ pub enum CoordinatorBug {
     ConfirmationNotPersisted,
     /// The members of a converted classic group own no partitions.
     MigrationForgetsHoldings,
+    /// A share group's accept is confirmed before it is durable.
+    AcceptBeforeDurable,
+    /// A share group's durable start offset passes delayed records.
+    StartPassesDelayed,
+    /// A record is stored as archived before its dead letter is durable.
+    ArchiveBeforeDeadLetter,
+    /// The deadline of a record's previous lock ends its new lock.
+    OldTimerReleasesLock,
+    /// The coordinator accepts a share group's state from a leader whose token is void.
+    StaleTokenAccepted,
 }
 
 /// The planted bug that a coordinator has enabled, if any.

@@ -10,6 +10,7 @@
 //!                then, if members are absent, for each member: the part of its session that has passed, ms (4)
 //! native  key    1000 (2), group: Kafka has no such record, and its tools skip it
 //!         value  see `native_record`
+//! share   key    1001 or 1002 (2): see `share::record`
 //! ```
 //!
 //! Sizes in parentheses are bytes, and numbers are big-endian. A string is a length (2) followed by its bytes. A
@@ -50,7 +51,7 @@ pub(crate) enum Key {
     Group(String),
     /// The state and members of the named group whose coordinator assigns the partitions.
     Native(String),
-    /// A key type from a newer version. Replay skips it.
+    /// A key of a share group, or a key type from a newer version.
     Unknown(i16),
 }
 

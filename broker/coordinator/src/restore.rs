@@ -1,6 +1,9 @@
 //! Rewrites the offsets topic of a lost cluster for the cluster that restores it.
 
-use crate::record::{Key, decode_key, decode_offset, encode_offset};
+use crate::{
+    record::{Key, decode_key, decode_offset, encode_offset},
+    share::restored_record,
+};
 use bytes::Bytes;
 use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
 use cairn_record::{Batch, BatchBuilder, BatchError, BatchOptions, DecompressLimit};
@@ -10,7 +13,8 @@ const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 64 << 20 
 
 /// Returns the batch to restore in place of `batch`, if any. It has the same base offset and at most as many records.
 ///
-/// * Each committed offset is capped at its partition's restored end. Otherwise its group would skip new records.
+/// * Each committed offset, and each delivery state of a share group, is capped at its partition's restored end. Otherwise
+///   its group would skip new records.
 /// * Leader epochs are removed, because a restored log can have other epochs.
 /// * Members are dropped, so that no rebalance waits for their sessions.
 /// * Each offset counts as committed at `now_ms`. Otherwise a group could expire before its members rejoin.
@@ -32,10 +36,15 @@ pub fn restored_offsets(
     builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
     for record in batch.records(DECOMPRESS_LIMIT)? {
         let record = record?;
-        let Some(Ok(Key::Offset { partition, .. })) = record.key.as_ref().map(decode_key) else { continue };
-        let value =
-            record.value.map(|value| capped(&value, partition, now_ms, &restored_end).unwrap_or(value));
-        builder.append(record.timestamp_ms, record.key.as_deref(), value.as_deref(), &[])?;
+        let Some(key) = record.key else { continue };
+        let value = if let Ok(Key::Offset { partition, .. }) = decode_key(&key) {
+            record.value.map(|value| capped(&value, partition, now_ms, &restored_end).unwrap_or(value))
+        } else if let Some(restored) = restored_record(&key, record.value.as_ref(), &restored_end) {
+            restored.value
+        } else {
+            continue;
+        };
+        builder.append(record.timestamp_ms, Some(&key), value.as_deref(), &[])?;
     }
     if builder.is_empty() {
         return Ok(None);
@@ -98,9 +107,16 @@ mod tests {
     fn restore_caps_offsets_keeps_tombstones_and_drops_members() {
         let members =
             Record { key: encode_key(&Key::Group("g".into())), value: Some(Bytes::from_static(b"x")) };
-        let source =
-            [commit(Some(9), Some(3)), members.clone(), commit(Some(11), Some(3)), commit(None, None)];
-        let expected = [commit(Some(9), None), commit(Some(10), None), commit(None, None)];
+        let queue = crate::share::ShareRecord::Group(Some(1)).encode("q");
+        let deleted = commit(None, None);
+        let source = [
+            commit(Some(9), Some(3)),
+            members.clone(),
+            commit(Some(11), Some(3)),
+            deleted.clone(),
+            queue.clone(),
+        ];
+        let expected = [commit(Some(9), None), commit(Some(10), None), deleted, queue];
         assert_eq!(restored_offsets(&batch(&source), 5, |_| Offset(10)).unwrap(), Some(batch(&expected)));
         assert_eq!(restored_offsets(&batch(&[members]), 5, |_| Offset(10)).unwrap(), None);
     }

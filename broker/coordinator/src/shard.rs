@@ -1,6 +1,7 @@
 //! A shard of the group coordinator: the groups stored in one partition of the offsets topic, and their pending requests.
 
 mod machine;
+mod share;
 
 use crate::{
     CommittedOffsets, GroupOptions,
@@ -10,8 +11,14 @@ use crate::{
     groups::{Effects, Groups, PartitionKey},
     native::{AssignmentUpdate, ConsumerUpdate, NativeEffect},
     partitioned::{self, Context, Locked},
+    share::{ShareGroups, ShareWrite},
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use share::Tokens;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU32},
+    time::Duration,
+};
 use tokio::sync::{oneshot, watch};
 
 pub(crate) type Shard = partitioned::Shard<ShardState>;
@@ -21,7 +28,7 @@ type Responder<T> = oneshot::Sender<Result<T, CoordinatorError>>;
 pub(crate) type ResponseReceiver<T> = oneshot::Receiver<Result<T, CoordinatorError>>;
 
 /// Maximum tombstones per batch. With the longest names, such a batch is half the topic's size limit.
-const TOMBSTONES_PER_BATCH: usize = 1000;
+pub(crate) const TOMBSTONES_PER_BATCH: usize = 1000;
 
 /// What to do when a write has become durable or has failed.
 pub(crate) enum AfterWrite {
@@ -39,6 +46,8 @@ pub(crate) enum AfterWrite {
     DeleteGroup { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
     /// Remove deleted offsets.
     DeleteOffsets { group: String, keys: Vec<PartitionKey>, responder: Responder<()> },
+    /// Report the write of a share group's records.
+    Share { write: ShareWrite, responder: Responder<()> },
 }
 
 /// The settings that all shards share.
@@ -46,11 +55,17 @@ pub(crate) struct ShardOptions {
     pub(crate) groups: GroupOptions,
     /// How long the offsets of an empty group are kept.
     pub(crate) retention: Duration,
+    /// Counts the tokens that this process has issued for share groups.
+    pub(crate) tokens_issued: Arc<AtomicU32>,
 }
 
 /// The state that the shard's lock protects.
 pub(crate) struct ShardState {
     pub(crate) groups: Groups,
+    pub(crate) shares: ShareGroups,
+    pub(crate) tokens: Tokens,
+    /// The number of offset commits in flight, for each group that has one.
+    commits_in_flight: BTreeMap<String, usize>,
     /// Signals that offsets may have become stable, or that the shard was unloaded.
     pub(crate) offsets_changed: watch::Sender<()>,
     joins: BTreeMap<Waiter, Responder<Joined>>,
@@ -130,6 +145,20 @@ impl Shard {
     ) {
         self.perform(state, context, effects.classic);
         self.perform_native(state, context, effects.native);
+    }
+
+    /// Writes the `records` of an offset commit. The caller holds the lock.
+    pub(crate) fn commit(
+        self: &Arc<Self>,
+        state: &mut ShardState,
+        context: &ShardContext,
+        group: &str,
+        (records, offsets): (&[Record], CommittedOffsets),
+    ) -> ResponseReceiver<()> {
+        let (responder, receiver) = oneshot::channel();
+        *state.commits_in_flight.entry(group.to_string()).or_default() += 1;
+        self.write(context, records, AfterWrite::Commit { group: group.to_string(), offsets, responder });
+        receiver
     }
 
     /// Writes the tombstones that delete a group, in as many batches as needed. Each batch removes its offsets, and the

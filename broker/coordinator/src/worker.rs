@@ -47,8 +47,10 @@ pub struct Worker(ShardWorker<ShardState>);
 impl Coordinator {
     /// Creates a coordinator with no shards, and the worker that loads them. The caller must run the worker.
     pub fn new(parts: CoordinatorParts) -> (Self, Worker) {
+        let host = parts.host();
+        let CoordinatorParts { groups, retention, .. } = parts;
         let worker =
-            ShardWorker::new(parts.host(), ShardOptions { groups: parts.groups, retention: parts.retention });
+            ShardWorker::new(host, ShardOptions { groups, retention, tokens_issued: Arc::default() });
         (Self { context: Arc::clone(&worker.context) }, Worker(worker))
     }
 }

@@ -15,6 +15,8 @@ pub enum GroupKind {
     Classic,
     /// The coordinator assigns partitions, to gRPC clients, KIP-848 clients and classic clients that have joined them.
     Native,
+    /// A share group. The coordinator assigns partitions, and members share them.
+    Share,
 }
 
 /// A snapshot of a group, used in admin responses and in the group's record.

@@ -1,7 +1,9 @@
 //! Summaries of groups for metrics and diagnosis. Unlike a description, a summary copies no member metadata.
 
 use super::{Entry, Groups};
+use crate::share::delivery::Snapshot;
 use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The size, rebalances and committed offsets of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,8 +15,10 @@ pub struct GroupSummary {
     pub members: usize,
     /// Generations or group epochs that have begun since this broker loaded the group.
     pub rebalances: u64,
-    /// The committed offsets. They may include offsets of deleted topics.
+    /// The committed offsets, or a share group's start offsets. They may include offsets of deleted topics.
     pub offsets: Vec<(TopicPartition, Offset)>,
+    /// For a share group, the durable state of each of those partitions.
+    pub queue: Option<BTreeMap<TopicPartition, Arc<Snapshot>>>,
 }
 
 impl Groups {
@@ -25,6 +29,7 @@ impl Groups {
             members: entry.group.member_count() + entry.native.member_count(),
             rebalances: entry.generations().saturating_sub(entry.generations_at_load),
             offsets: entry.committed().collect(),
+            queue: None,
         })
     }
 }

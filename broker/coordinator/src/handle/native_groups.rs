@@ -5,10 +5,8 @@ use crate::{
     CoordinatorError,
     groups::{NativeCommit, PartitionKey},
     native::{AssignmentUpdate, NativeHeartbeat},
-    shard::AfterWrite,
 };
 use std::collections::BTreeSet;
-use tokio::sync::oneshot;
 
 impl Coordinator {
     /// Handles a heartbeat and sets its `waiter`. Returns when the member has a new assignment or the heartbeat's wait
@@ -54,23 +52,17 @@ impl Coordinator {
     ) -> Result<BTreeSet<PartitionKey>, CoordinatorError> {
         check_commit(group, &commit.offsets)?;
         let shard = self.named_shard(group)?;
-        let (responder, receiver) = oneshot::channel();
-        let (rejected, writes) = {
+        let (rejected, write) = {
             let mut state = shard.state.lock();
             state.check_loaded()?;
             let checked = state.groups.native_commit(group, commit)?;
-            let writes = !checked.records.is_empty();
-            if writes {
-                let action =
-                    AfterWrite::Commit { group: group.to_string(), offsets: checked.offsets, responder };
-                shard.write(&self.context, &checked.records, action);
-            }
-            (checked.rejected, writes)
+            let write = (!checked.records.is_empty())
+                .then(|| shard.commit(&mut state, &self.context, group, (&checked.records, checked.offsets)));
+            (checked.rejected, write)
         };
-        if writes {
-            await_response(receiver).await?;
-        } else {
-            self.prove(group).await?;
+        match write {
+            Some(receiver) => await_response(receiver).await?,
+            None => self.prove(group).await?,
         }
         Ok(rejected)
     }

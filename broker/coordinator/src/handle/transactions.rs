@@ -39,6 +39,7 @@ impl Coordinator {
         {
             let mut state = shard.state.lock();
             state.check_loaded()?;
+            state.check_not_share_group(group)?;
             let records = state.groups.commit_in_transaction(group, member, &offsets)?;
             if records.is_empty() {
                 return Ok(());

@@ -1,7 +1,12 @@
 //! Connects the groups of a shard to their partition: loading, write results, deadlines and expiry.
 
-use super::{AfterWrite, Responder, Shard, ShardContext, ShardOptions, ShardState};
-use crate::{CoordinatorError, OFFSETS_TOPIC, groups::Groups, partitioned::Machine};
+use super::{AfterWrite, Responder, Shard, ShardContext, ShardOptions, ShardState, Tokens};
+use crate::{
+    CoordinatorError, OFFSETS_TOPIC,
+    groups::Groups,
+    partitioned::Machine,
+    share::{ShareGroups, ShareRecord},
+};
 use cairn_base::{
     clock::{Monotonic, SharedClock},
     ids::{LeaderEpoch, Offset, PartitionIndex},
@@ -17,9 +22,12 @@ impl Machine for ShardState {
     type Options = ShardOptions;
     type AfterWrite = AfterWrite;
 
-    fn new(options: &ShardOptions, _: PartitionIndex, _: LeaderEpoch) -> Self {
+    fn new(options: &ShardOptions, _: PartitionIndex, leader_epoch: LeaderEpoch) -> Self {
         Self {
             groups: Groups::new(options.groups.clone()),
+            shares: ShareGroups::new(options.groups.clone()),
+            tokens: Tokens { leader_epoch, issued: Arc::clone(&options.tokens_issued) },
+            commits_in_flight: BTreeMap::new(),
             offsets_changed: watch::Sender::new(()),
             joins: BTreeMap::new(),
             syncs: BTreeMap::new(),
@@ -32,6 +40,10 @@ impl Machine for ShardState {
     fn replay(&mut self, batch: &BatchHeader, record: &Record, clock: &SharedClock) -> Result<(), String> {
         let Some(key) = &record.key else { return Ok(()) };
         let entry = (key, record.value.as_ref());
+        if let Some((group, record)) = ShareRecord::decode(key, entry.1).map_err(|error| error.to_string())? {
+            self.shares.replay(group, record);
+            return Ok(());
+        }
         let replayed = match batch.is_transactional() {
             true => self.groups.replay_pending(entry, (batch.producer_id, Offset(batch.base_offset))),
             false => self.groups.replay(entry, record.timestamp_ms, clock.wall_ms()),
@@ -46,7 +58,9 @@ impl Machine for ShardState {
 
     /// Session timers start now, because members could not send heartbeats earlier.
     fn finish_loading(&mut self, _: &Arc<Shard>, context: &ShardContext) {
-        self.groups.finish_replay(context.host.clock.now());
+        let (now, image) = (context.host.clock.now(), Arc::clone(&context.host.images.borrow()));
+        self.groups.finish_replay(now);
+        self.shares.finish_replay(now, |group| image.share_settings(group).session_timeout);
     }
 
     fn on_written(
@@ -84,6 +98,9 @@ impl Machine for ShardState {
                 if result.is_ok() {
                     self.groups.on_committed(&group, offsets, now_ms);
                 }
+                if let Some(count @ 2..) = self.commits_in_flight.remove(&group) {
+                    self.commits_in_flight.insert(group, count - 1);
+                }
                 respond(responder);
             }
             AfterWrite::Pending { group, producer_id, offsets, responder } => {
@@ -106,6 +123,10 @@ impl Machine for ShardState {
                 }
                 respond(responder);
             }
+            AfterWrite::Share { write, responder } => {
+                self.shares.on_written(write, result.is_ok());
+                respond(responder);
+            }
         }
         self.offsets_changed.send_replace(());
         // Only loading shows whether such a record is in the log.
@@ -113,15 +134,17 @@ impl Machine for ShardState {
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.groups.next_deadline()
+        self.groups.next_deadline().into_iter().chain(self.shares.next_deadline()).min()
     }
 
     fn tick(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
-        let effects = self.groups.tick(context.host.clock.now());
+        let now = context.host.clock.now();
+        let effects = self.groups.tick(now);
         shard.perform_all(self, context, effects);
+        let _ = shard.write_shares(context, self.shares.tick(now));
     }
 
-    /// Deletes the offsets of deleted topics, and unused groups. No request waits for the results.
+    /// Deletes the offsets and delivery states of deleted topics, and unused consumer groups. No request waits for the results.
     fn expire(&mut self, shard: &Arc<Shard>, context: &ShardContext) {
         // A topic that is missing from this image must have been deleted: a coordinator accepts commits only for topics in
         // its image, every later coordinator has a later image, and this one is read under the shard's lock.
@@ -130,6 +153,7 @@ impl Machine for ShardState {
             tracing::debug!(group, count = keys.len(), "removing committed offsets of deleted topics");
             let _ = shard.delete_offsets(self, context, &group, &keys);
         }
+        let _ = shard.write_shares(context, self.shares.delete_orphans(|topic| image.topic(topic).is_some()));
         let Some(age_ms) = context.ages() else { return };
         for group in self.groups.expired(context.options.retention, age_ms) {
             if let Ok(deletion) = self.groups.delete(&group) {

@@ -1,0 +1,237 @@
+//! The coordinator's API for share groups.
+
+use super::{Coordinator, await_all, await_response};
+use crate::{
+    CoordinatorError,
+    batch::WRITE_BYTES_MAX,
+    groups::GroupSummary,
+    shard::{ResponseReceiver, Shard, ShardState},
+    share::{
+        Catalog, DurableState, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, ShareWrite,
+        StateCall, StateCallKind, StateError, StateReply,
+    },
+};
+use cairn_base::{
+    ids::{Offset, TopicId, TopicPartition},
+    levels::Feature,
+};
+use cairn_metadata::{ClusterState, Topic, group_config::ShareSettings};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// A request that the state machine has accepted.
+struct Submitted<T> {
+    shard: Arc<Shard>,
+    /// The response, which is valid once all writes are durable.
+    response: T,
+    writes: Vec<ResponseReceiver<()>>,
+}
+
+impl<T> Submitted<T> {
+    async fn durable(self) -> Result<T, CoordinatorError> {
+        await_all(self.writes).await.map(|()| self.response)
+    }
+}
+
+impl Coordinator {
+    /// Handles a share group member's heartbeat. Returns once the member's state is durable.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn share_heartbeat(
+        &self,
+        group: &str,
+        heartbeat: ShareHeartbeat,
+    ) -> Result<ShareUpdate, CoordinatorError> {
+        let submitted = self.submit_share::<_, CoordinatorError>(group, |state, image| {
+            let (settings, now) = (image.share_settings(group), self.context.host.clock.now());
+            let lookup = |name: &str| readable_topic(image, &settings, name);
+            let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
+            let (update, write) = state.shares.heartbeat(group, &heartbeat, &catalog, now)?;
+            Ok((update, Vec::from_iter(write)))
+        });
+        submitted?.durable().await
+    }
+
+    /// Submits the call of a partition's leader. The group has received it when this returns; the returned future yields
+    /// the response.
+    ///
+    /// # Errors
+    /// See [`StateError`].
+    pub fn share_state(
+        &self,
+        call: StateCall,
+    ) -> impl Future<Output = Result<StateReply, StateError>> + Send + use<> {
+        let StateCall { group, partition, kind } = call;
+        let submitted = self.submit_share::<_, StateError>(&group, |state, image| match kind {
+            StateCallKind::Open { leader_epoch, start } => {
+                let missing =
+                    || StateError::Unavailable("the coordinator does not know the partition".into());
+                let topic = topic_of(image, partition).ok_or_else(missing)?;
+                check_start(topic, &image.share_settings(&group), start).map_err(CoordinatorError::from)?;
+                let token = state.tokens.next();
+                let (opened, write) = state.shares.open((&group, partition), leader_epoch, start, token)?;
+                Ok((StateReply::Opened(opened), vec![write]))
+            }
+            StateCallKind::Write { token, sequence, snapshot } => {
+                let write = state.shares.write((&group, partition), token, sequence, snapshot)?;
+                Ok((StateReply::Written, Vec::from_iter(write)))
+            }
+        });
+        let coordinator = self.clone();
+        async move {
+            let Submitted { shard, response, mut writes } = submitted?;
+            match writes.pop() {
+                Some(write) => await_response(write).await?,
+                // A successor may have voided the token.
+                None => coordinator.prove_shard(&shard).await?,
+            }
+            Ok(response)
+        }
+    }
+
+    /// Sets the start offsets of an empty share group, and creates it if it does not exist. The offsets change together, and
+    /// are durable when this returns.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn reset_share_offsets(
+        &self,
+        group: &str,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> Result<(), CoordinatorError> {
+        if group.len().saturating_mul(offsets.len()) > WRITE_BYTES_MAX {
+            return Err(CoordinatorError::TooLarge);
+        }
+        let submitted = self.submit_share::<_, CoordinatorError>(group, |state, image| {
+            let settings = image.share_settings(group);
+            for (partition, start) in &offsets {
+                let missing = || ShareError::Invalid(format!("there is no partition {partition}"));
+                check_start(topic_of(image, *partition).ok_or_else(missing)?, &settings, *start)?;
+            }
+            let write = (!offsets.is_empty()).then(|| state.shares.reset(group, &offsets));
+            Ok(((), Vec::from_iter(write.transpose()?)))
+        });
+        submitted?.durable().await
+    }
+
+    /// Deletes an empty share group's state in these topics. Returns the topics that had state.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub async fn delete_share_offsets(
+        &self,
+        group: &str,
+        topics: BTreeSet<TopicId>,
+    ) -> Result<BTreeSet<TopicId>, CoordinatorError> {
+        self.submit_share(group, |state, _| state.shares.delete_topics(group, &topics))?.durable().await
+    }
+
+    /// Describes a share group. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn describe_share_group(
+        &self,
+        group: &str,
+    ) -> Result<Option<ShareGroupDescription>, CoordinatorError> {
+        self.read_share(group, |state, image| {
+            let settings = image.share_settings(group);
+            state.shares.describe(group, &|name| readable_topic(image, &settings, name))
+        })
+    }
+
+    /// Returns a share group's durable states, or `None` if it does not exist. They may include those of deleted topics.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn share_states(
+        &self,
+        group: &str,
+    ) -> Result<Option<BTreeMap<TopicPartition, DurableState>>, CoordinatorError> {
+        self.read_share(group, |state, _| state.shares.states(group))
+    }
+
+    /// Summarizes a share group. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn share_summary(&self, group: &str) -> Result<Option<GroupSummary>, CoordinatorError> {
+        self.read_share(group, |state, _| state.shares.summary(group))
+    }
+
+    /// Returns whether a share group of this name exists.
+    ///
+    /// # Errors
+    /// See [`CoordinatorError`].
+    pub fn is_share_group(&self, group: &str) -> Result<bool, CoordinatorError> {
+        let shard = self.shard(group)?;
+        let state = shard.state.lock();
+        state.check_loaded()?;
+        Ok(state.shares.contains(group))
+    }
+
+    fn read_share<T>(
+        &self,
+        group: &str,
+        read: impl FnOnce(&ShardState, &ClusterState) -> T,
+    ) -> Result<T, CoordinatorError> {
+        let read = |state: &mut ShardState, image: &ClusterState| Ok((read(state, image), Vec::new()));
+        self.submit_share(group, read).map(|submitted| submitted.response)
+    }
+
+    /// Runs `update` under the shard's lock, unless the name belongs to a consumer group, and submits its writes.
+    fn submit_share<T, E: From<CoordinatorError>>(
+        &self,
+        group: &str,
+        update: impl FnOnce(&mut ShardState, &ClusterState) -> Result<(T, Vec<ShareWrite>), E>,
+    ) -> Result<Submitted<T>, E> {
+        let (shard, context) = (self.named_shard(group)?, &self.context);
+        let mut state = shard.state.lock();
+        state.check_loaded()?;
+        // Read under the lock, so that a group never sees an older image after a newer one.
+        let image = Arc::clone(&context.host.images.borrow());
+        if !image.feature_level.allows(Feature::ShareGroups) {
+            return Err(CoordinatorError::from(ShareError::NeedsLevel).into());
+        }
+        if state.is_consumer_group(group) {
+            return Err(CoordinatorError::from(ShareError::IsConsumerGroup).into());
+        }
+        let before = state.shares.next_deadline();
+        let (response, writes) = update(&mut state, &image)?;
+        let writes = shard.write_shares(context, writes);
+        context.wake_if_earlier(before, state.shares.next_deadline());
+        drop(state);
+        Ok(Submitted { shard, response, writes })
+    }
+}
+
+fn topic_of(image: &ClusterState, partition: TopicPartition) -> Option<&Topic> {
+    let topic: &Topic = image.topic(partition.topic)?;
+    topic.partition(partition.partition).map(|_| topic)
+}
+
+/// Returns the id and partition count of a topic that the group may read.
+fn readable_topic(image: &ClusterState, settings: &ShareSettings, name: &str) -> Option<(TopicId, u32)> {
+    let topic = image.topic_by_name(name).filter(|topic| check_readable(topic, settings).is_ok())?;
+    Some((topic.id, u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)))
+}
+
+fn check_readable(topic: &Topic, settings: &ShareSettings) -> Result<(), ShareError> {
+    if topic.internal {
+        return Err(ShareError::Invalid(format!("a queue cannot read the internal topic {:?}", topic.name)));
+    }
+    if settings.dead_letter_topic.as_ref() == Some(&topic.name) {
+        return Err(ShareError::reads_dead_letters(&topic.name));
+    }
+    Ok(())
+}
+
+fn check_start(topic: &Topic, settings: &ShareSettings, start: Offset) -> Result<(), ShareError> {
+    if start < Offset::ZERO {
+        return Err(ShareError::Invalid(format!("a start offset must not be negative, got {start}")));
+    }
+    check_readable(topic, settings)
+}
