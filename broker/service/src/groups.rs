@@ -54,12 +54,17 @@ impl Broker {
         self.ensure_offsets_topic(timeout).await?;
         // Name the coordinator even if it is another broker or not ready. A client that arrives too early retries.
         let _ = with_timeout(timeout.min(READY_TIMEOUT), self.coordinator().ready(group)).await;
+        Ok(self.coordinator_of(group)?)
+    }
+
+    /// The leader of the group's partition of the offsets topic, in this broker's image.
+    pub(super) fn coordinator_of(&self, group: &str) -> Result<BrokerId, CoordinatorError> {
         let partition = self.coordinator().partition_of(group)?;
         let image = self.image();
         let topic = image.topic_by_name(OFFSETS_TOPIC);
         let record = partition.and_then(|partition| topic?.partition(partition));
         let leader = record.and_then(|record| record.leader);
-        Ok(leader.ok_or_else(|| CoordinatorError::NotAvailable("its partition has no leader".into()))?)
+        leader.ok_or_else(|| CoordinatorError::NotAvailable("its partition has no leader".into()))
     }
 
     /// Joins a client to a group. Returns when the next generation begins. `memory` is the request's permit.
@@ -252,7 +257,7 @@ impl Broker {
         Ok(found)
     }
 
-    /// Describes a group, with the topics that the caller may describe. Returns `None` if it does not exist.
+    /// Describes a consumer group, with the topics that the caller may describe. Returns `None` if there is none.
     ///
     /// # Errors
     /// See [`GroupCallError`].
@@ -282,7 +287,7 @@ impl Broker {
         Ok(groups)
     }
 
-    /// Deletes an empty group and its committed offsets.
+    /// Deletes an empty group of any type, with its offsets.
     ///
     /// # Errors
     /// See [`GroupCallError`].

@@ -214,6 +214,7 @@ impl Services {
                 GroupCallError::Coordinator(
                     CoordinatorError::Group(_)
                         | CoordinatorError::Native(_)
+                        | CoordinatorError::Share(_)
                         | CoordinatorError::Transaction(_)
                 )
             );

@@ -8,17 +8,20 @@
 mod appenders;
 mod channels;
 mod convert;
+mod dead_letters;
 mod delegation;
 mod dialer;
 mod leaders;
 mod messages;
 mod ranges;
 mod replication_streams;
+pub(crate) mod share;
 mod transactions;
 mod transport;
 mod waker;
 
 pub(crate) use convert::{decode_report, encode_push};
+pub use dead_letters::DeadLetterClient;
 pub use delegation::Delegator;
 pub(crate) use leaders::{ForwardError, LeaderClient};
 pub(crate) use messages::Messages;

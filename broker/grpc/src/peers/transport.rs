@@ -5,6 +5,7 @@ mod balancing;
 mod lag;
 mod probe;
 mod schemas;
+mod share;
 mod transactions;
 
 use super::{

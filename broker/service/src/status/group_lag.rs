@@ -10,6 +10,7 @@ pub use measurements::{GroupStats, PartitionLag};
 
 use crate::{Broker, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
+use cairn_coordinator::groups::GroupSummary;
 use cairn_metadata::ClusterState;
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
@@ -70,11 +71,16 @@ impl Broker {
     /// Measures the lag of those of the named groups that this broker coordinates. It uses no earlier measurement.
     #[doc(hidden)]
     pub async fn measure_lag(&self, names: BTreeSet<String>) -> Vec<GroupStats> {
-        let (broker, image) = (self.clone(), self.image());
+        let broker = self.clone();
         let all = tokio::task::spawn_blocking(move || broker.coordinator().summaries());
         let mut groups = all.await.unwrap_or_default();
         groups.retain(|group| names.contains(&group.group));
-        let mut measurements = Measurements::default();
+        self.measure_groups(groups).await
+    }
+
+    /// Measures the lag of these groups. It uses no earlier measurement.
+    pub(crate) async fn measure_groups(&self, groups: Vec<GroupSummary>) -> Vec<GroupStats> {
+        let (image, mut measurements) = (self.image(), Measurements::default());
         let requests = measurements.begin_requests(&groups, &image);
         let query = |request: &LeaderRequest| {
             with_timeout(MEASURE_TIMEOUT, self.query_leader(&image, request.leader, &request.queries))

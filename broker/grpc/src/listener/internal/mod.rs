@@ -10,6 +10,7 @@ mod forwarded_log;
 mod lag_service;
 mod replica_service;
 mod schema_service;
+mod share_service;
 mod transaction_service;
 
 pub use forwarded_log::ForwardedLog;
@@ -30,6 +31,7 @@ use cairn_proto::internal_v1::{
     lag_server::LagServer,
     peer_server::{Peer, PeerServer},
     schema_leader_server::SchemaLeaderServer,
+    share_peer_server::SharePeerServer,
     transaction_peer_server::TransactionPeerServer,
 };
 use cairn_quorum::{BoxStream, Handle};
@@ -143,6 +145,7 @@ async fn run_server(
         .add_service(
             TransactionPeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
         )
+        .add_service(SharePeerServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
         .add_service(ReplicaService::new(services, stop.clone()));
     let outcome = Server::builder()
         .accept_http1(false)

@@ -4,7 +4,10 @@ use cairn_base::{
     clock::Monotonic,
     ids::{BrokerId, Offset, TopicPartition},
 };
-use cairn_coordinator::groups::GroupSummary;
+use cairn_coordinator::{
+    groups::GroupSummary,
+    share::{Progress, delivery::Snapshot},
+};
 use cairn_metadata::ClusterState;
 use cairn_replication::{Unread, UnreadQuery};
 use std::{
@@ -32,6 +35,10 @@ pub struct GroupStats {
     pub partitions: Vec<PartitionLag>,
     /// The partitions that have a committed offset but no recent measurement.
     pub unknown: Vec<TopicPartition>,
+    /// Whether this is a share group. Its start offsets then stand for committed offsets.
+    pub is_queue: bool,
+    /// For a share group, the figures of each partition in `partitions` and `unknown`.
+    pub progress: Vec<(TopicPartition, Progress)>,
 }
 
 /// A group's position in one partition, as of one measurement.
@@ -48,12 +55,21 @@ pub struct PartitionLag {
     pub high_watermark: Offset,
     /// The timestamp of the first unread batch, in ms. `None` if there is no such batch or the leader has not read it.
     pub oldest_unread_ms: Option<i64>,
+    /// The records after the first unread one that a share group has finished.
+    pub finished: u64,
 }
 
 impl PartitionLag {
     /// The number of offsets that the group can still read. Records that were deleted unread do not count.
     pub fn records(&self) -> u64 {
-        u64::try_from(self.high_watermark.get() - self.first_unread().get()).unwrap_or(0)
+        u64::try_from(self.high_watermark.get() - self.first_unread().get())
+            .map_or(0, |offsets| offsets.saturating_sub(self.finished))
+    }
+
+    /// Returns the lag of a share group that has this state.
+    fn without_finished(self, snapshot: &Snapshot) -> Self {
+        let unfinished = snapshot.lag(self.log_start..self.high_watermark);
+        Self { finished: self.records().saturating_sub(unfinished), ..self }
     }
 
     /// The age of the oldest unread record, if it is known. Zero if there is none, or its timestamp is in the future.
@@ -152,8 +168,14 @@ impl Measurements {
                 continue;
             };
             let Unread { log_start, high_watermark, timestamp_ms } = unread;
-            let mut lag =
-                PartitionLag { partition, committed, log_start, high_watermark, oldest_unread_ms: None };
+            let mut lag = PartitionLag {
+                partition,
+                committed,
+                log_start,
+                high_watermark,
+                oldest_unread_ms: None,
+                finished: 0,
+            };
             let earlier = entry.measured.filter(|(earlier, _)| earlier.first_unread() == lag.first_unread());
             lag.oldest_unread_ms = timestamp_ms.or(earlier.and_then(|(earlier, _)| earlier.oldest_unread_ms));
             entry.measured = Some((lag, now));
@@ -162,17 +184,28 @@ impl Measurements {
 
     /// Combines the groups with their recent measurements.
     pub(super) fn stats(&self, groups: Vec<GroupSummary>, now: Monotonic) -> Vec<GroupStats> {
-        let combine = |GroupSummary { group, members, rebalances, offsets, .. }| {
+        let combine = |GroupSummary { group, members, rebalances, offsets, queue, .. }| {
             let name: Arc<str> = String::as_str(&group).into();
-            let mut stats =
-                GroupStats { group, members, rebalances, partitions: Vec::new(), unknown: Vec::new() };
+            let (mut partitions, mut unknown, mut progress) = (Vec::new(), Vec::new(), Vec::new());
             for (partition, _) in offsets {
+                let snapshot = queue.as_ref().and_then(|queue| queue.get(&partition)).map(Arc::as_ref);
+                progress.extend(snapshot.map(|snapshot| (partition, Progress::from(snapshot))));
                 match self.recent(&(Arc::clone(&name), partition), now) {
-                    Some(lag) => stats.partitions.push(lag),
-                    None => stats.unknown.push(partition),
+                    Some(lag) => {
+                        partitions.push(snapshot.map_or(lag, |snapshot| lag.without_finished(snapshot)))
+                    }
+                    None => unknown.push(partition),
                 }
             }
-            stats
+            GroupStats {
+                group,
+                members,
+                rebalances,
+                partitions,
+                unknown,
+                is_queue: queue.is_some(),
+                progress,
+            }
         };
         groups.into_iter().map(combine).collect()
     }
@@ -227,6 +260,22 @@ mod tests {
         );
         assert_eq!(measure(measurements, 6, 5, Some(99_000)), (None, 4, seconds(0)), "a future timestamp");
         assert_eq!(measure(measurements, 12, 5, None), (Some(Offset(6)), 0, seconds(0)));
+    }
+
+    #[test]
+    fn lag_of_a_share_group_excludes_finished_records() {
+        use cairn_coordinator::share::delivery::{StoredRange, StoredState};
+        let measurements = &mut Measurements::default();
+        measure(measurements, 3, 0, None);
+        let stuck = StoredRange {
+            first: Offset(3),
+            last: Offset(3),
+            delivery_count: 2,
+            state: StoredState::Available,
+        };
+        let snapshot = Snapshot { ranges: vec![stuck], ..Snapshot::at(Offset(8)) };
+        let lag = measurements.recent(&key(), START).expect("measured");
+        assert_eq!(lag.without_finished(&snapshot).records(), 3, "offsets 3, 8 and 9");
     }
 
     #[test]

@@ -1,0 +1,105 @@
+//! Converts the calls from partition leaders to the coordinators of share groups to and from their protobuf messages.
+//! Decoding returns `None` for a message that no broker sends.
+
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use cairn_coordinator::share::{
+    Opened, StateCall, StateCallKind, StateError, StateReply, Token, delivery::Snapshot,
+};
+use cairn_proto::internal_v1::{self as wire, share_call::Call, share_result::Kind};
+use std::sync::Arc;
+
+pub(super) fn encode_call(StateCall { group, partition, kind }: StateCall) -> wire::ShareCall {
+    let call = match kind {
+        StateCallKind::Open { leader_epoch, start } => {
+            Call::Open(wire::ShareOpen { leader_epoch: leader_epoch.get(), start_offset: start.get() })
+        }
+        StateCallKind::Write { token, sequence, snapshot } => {
+            let snapshot = snapshot.as_deref().map(encode_snapshot).unwrap_or_default();
+            Call::Write(wire::ShareWrite { token: token.0, sequence, snapshot })
+        }
+    };
+    let topic_id = Bytes::copy_from_slice(partition.topic.as_bytes());
+    wire::ShareCall { group, topic_id, partition: partition.partition.get(), call: Some(call) }
+}
+
+pub(crate) fn decode_call(call: wire::ShareCall) -> Option<StateCall> {
+    let kind = match call.call? {
+        Call::Open(open) => StateCallKind::Open {
+            leader_epoch: LeaderEpoch(open.leader_epoch),
+            start: Offset(open.start_offset),
+        },
+        Call::Write(wire::ShareWrite { token, sequence, snapshot }) => {
+            let snapshot =
+                if snapshot.is_empty() { None } else { Some(Arc::new(Snapshot::decode(&snapshot)?)) };
+            StateCallKind::Write { token: Token(token), sequence, snapshot }
+        }
+    };
+    let topic = TopicId::from_slice(&call.topic_id)?;
+    let partition = TopicPartition { topic, partition: PartitionIndex(call.partition) };
+    Some(StateCall { group: call.group, partition, kind })
+}
+
+pub(crate) fn encode_result(result: Result<StateReply, StateError>) -> wire::ShareResult {
+    let of = |kind: Kind| wire::ShareResult { kind: kind.into(), ..wire::ShareResult::default() };
+    match result {
+        Ok(StateReply::Opened(Opened { token, snapshot })) => {
+            wire::ShareResult { token: token.0, snapshot: encode_snapshot(&snapshot), ..of(Kind::Opened) }
+        }
+        Ok(StateReply::Written) => of(Kind::Written),
+        Err(StateError::Fenced) => of(Kind::Fenced),
+        Err(StateError::IsConsumerGroup) => of(Kind::ConsumerGroup),
+        Err(StateError::Rejected(message)) => wire::ShareResult { message, ..of(Kind::Rejected) },
+        Err(StateError::Unavailable(message)) => wire::ShareResult { message, ..of(Kind::Unavailable) },
+    }
+}
+
+pub(super) fn decode_result(result: wire::ShareResult) -> Option<Result<StateReply, StateError>> {
+    Some(match result.kind() {
+        Kind::Opened => {
+            let snapshot = Snapshot::decode(&result.snapshot)?;
+            Ok(StateReply::Opened(Opened { token: Token(result.token), snapshot }))
+        }
+        Kind::Written => Ok(StateReply::Written),
+        Kind::Fenced => Err(StateError::Fenced),
+        Kind::ConsumerGroup => Err(StateError::IsConsumerGroup),
+        Kind::Rejected => Err(StateError::Rejected(result.message)),
+        Kind::Unavailable => Err(StateError::Unavailable(result.message)),
+    })
+}
+
+fn encode_snapshot(snapshot: &Snapshot) -> Bytes {
+    let mut out = Vec::new();
+    snapshot.encode(&mut out);
+    out.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_and_results_round_trip() {
+        let topic = TopicId::from_slice(&[7; 16]).expect("16 bytes");
+        let partition = TopicPartition { topic, partition: PartitionIndex(3) };
+        let (token, snapshot) = (Token(9), Snapshot::at(Offset(5)));
+        for kind in [
+            StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5) },
+            StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },
+            StateCallKind::Write { token, sequence: 5, snapshot: None },
+        ] {
+            let call = StateCall { group: "g".into(), partition, kind };
+            assert_eq!(decode_call(encode_call(call.clone())), Some(call));
+        }
+        for result in [
+            Ok(StateReply::Opened(Opened { token, snapshot })),
+            Ok(StateReply::Written),
+            Err(StateError::Fenced),
+            Err(StateError::IsConsumerGroup),
+            Err(StateError::Rejected("a".into())),
+            Err(StateError::Unavailable("b".into())),
+        ] {
+            assert_eq!(decode_result(encode_result(result.clone())), Some(result));
+        }
+    }
+}
