@@ -1,0 +1,299 @@
+//! The delivery state machine of one share group and partition, which runs on the partition's leader (decision 071). Does
+//! no I/O and reads no clock.
+//!
+//! ```text
+//! available ─acquire─► acquired ─accept──────────────────────────────────────────────────────► finished
+//!     ▲                 │  │  └──reject, or release at the limit─► archiving ─dead letter──► finished
+//!     ├─────return──────┘  │
+//!     └─durable and due─ released ◄─release, expiry or closed session
+//! ```
+//!
+//! After any call that changes the machine, its driver sends [`Delivery::take_write`] to the coordinator, produces
+//! [`Delivery::dead_letters`], sets its timer to [`Delivery::next_deadline`], and reads at [`Delivery::next_read`] for the
+//! members that wait.
+//!
+//! Invariants:
+//! * A record has at most one lock (Q1).
+//! * Only acquisition, renewal and return are not written. Every other change is durable before it is confirmed, before
+//!   the record is delivered again, and before its dead letter is sent.
+//! * One write is in flight. It is a complete snapshot, so a later write makes up for a failed one.
+
+mod acknowledge;
+mod acquire;
+mod dead_letters;
+mod snapshot;
+mod spans;
+#[cfg(test)]
+mod tests;
+
+pub use acknowledge::{Ack, AckError, AckKind};
+pub use acquire::{Acquired, AcquiredRange};
+pub use dead_letters::{DeadLetter, Origin, dead_letter_batch};
+pub use snapshot::{Cause, Snapshot, StoredRange, StoredState};
+
+use crate::{CoordinatorBug, Planted};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{LeaderEpoch, Offset},
+};
+use cairn_replication::Isolation;
+use spans::{Span, Spans, State};
+use std::{ops::Range, time::Duration};
+
+/// The longest delay before a redelivery.
+pub const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// The group's settings that concern delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// How long a lock lasts, from the acquisition and from each renewal.
+    pub lock_duration: Duration,
+    /// How often a record is delivered at most.
+    pub delivery_limit: u16,
+    /// No new record is acquired while this many are locked, released, available again or archiving.
+    pub unfinished_max: u32,
+    /// The delay before the second delivery. It doubles for each further one.
+    pub backoff: Duration,
+    /// Whether aborted records are delivered.
+    pub isolation: Isolation,
+    /// Whether members may renew their locks.
+    pub may_renew: bool,
+    /// Whether the group has a dead-letter topic.
+    pub has_dead_letters: bool,
+}
+
+/// One moment, by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Decides when locks and delays end.
+    pub monotonic: Monotonic,
+    /// Carries delays from one leader to the next.
+    pub wall_ms: i64,
+}
+
+/// The holder of a lock: a session on this broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner(pub u64);
+
+impl Owner {
+    /// Holds the locks of all workers that have no connection.
+    pub const DETACHED: Self = Self(0);
+}
+
+/// A call to the coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// Counts from 1.
+    pub sequence: u64,
+    /// The state to store. With `None`, the coordinator only checks that the leader's token is current.
+    pub snapshot: Option<Snapshot>,
+}
+
+/// The progress of the writes. One is in flight while `sent > ended`.
+#[derive(Clone, Debug, Default)]
+struct Writes {
+    /// The sequence numbers of the last write that was taken, that has ended, and that has succeeded.
+    sent: u64,
+    ended: u64,
+    durable: u64,
+    /// Whether the last write had a snapshot.
+    sent_snapshot: bool,
+    /// Whether the next write needs a snapshot.
+    is_dirty: bool,
+    needs_check: bool,
+}
+
+impl Writes {
+    /// Records a change, and returns the sequence number of the write that will store it.
+    fn change(&mut self) -> u64 {
+        self.is_dirty = true;
+        self.sent + 1
+    }
+}
+
+/// The records of one partition, as one group sees them.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    settings: Settings,
+    leader_epoch: LeaderEpoch,
+    /// The unfinished records below `end`.
+    spans: Spans,
+    /// No record from this offset on has been delivered.
+    end: Offset,
+    dead: u64,
+    lost: u64,
+    writes: Writes,
+    planted: Planted,
+}
+
+impl Delivery {
+    /// Loads the state that the coordinator has returned.
+    ///
+    /// `log` ends at the high watermark, or at the end of the snapshot's leader epoch if that is lower. After an unclean
+    /// election the offsets from there on may hold other records, so their state is dropped.
+    pub fn open(
+        snapshot: &Snapshot,
+        leader_epoch: LeaderEpoch,
+        log: Range<Offset>,
+        settings: Settings,
+        planted: Planted,
+        now: Now,
+    ) -> Self {
+        let (end, mut spans) = (snapshot.end.min(log.end), Spans::default());
+        let mut is_dirty = end < snapshot.end;
+        for range in snapshot.ranges.iter().take_while(|range| range.first < end) {
+            let state = match range.state {
+                StoredState::Available => State::Available,
+                StoredState::Delayed { due_ms } => {
+                    let left_ms = u64::try_from(due_ms.saturating_sub(now.wall_ms)).unwrap_or(0);
+                    let due = acknowledge::due_after(Duration::from_millis(left_ms), now);
+                    // Otherwise a due time from a wrong clock would start a full delay on every new leader.
+                    is_dirty |= due.wall_ms < due_ms;
+                    State::Released { write: 0, due: Some(due) }
+                }
+                StoredState::Archiving(cause) => State::Archiving { write: 0, cause },
+            };
+            let span = Span::available(range.first..range.last.next().min(end));
+            spans.push(Span { state, delivery_count: range.delivery_count, ..span });
+        }
+        let (dead, lost, writes) = (snapshot.dead, snapshot.lost, Writes { is_dirty, ..Writes::default() });
+        let mut delivery = Self { settings, leader_epoch, spans, end, dead, lost, writes, planted };
+        delivery.end_delays(now);
+        delivery.configure(settings);
+        delivery.on_log_start(log.start);
+        delivery
+    }
+
+    /// Adopts new settings. Records at a lowered delivery limit are archived, and so are archiving records once the group
+    /// has no dead-letter topic. Existing locks and delays keep their deadlines.
+    pub fn configure(&mut self, settings: Settings) {
+        self.settings = settings;
+        let (spans, mut failures) = self.spans_and_failures();
+        for span in &mut spans.0 {
+            match span.state {
+                State::Available | State::Released { .. }
+                    if span.delivery_count >= settings.delivery_limit =>
+                {
+                    failures.archive(span, Cause::DeliveryLimit);
+                }
+                State::Archiving { cause, .. } if !settings.has_dead_letters => failures.archive(span, cause),
+                _ => {}
+            }
+        }
+        spans.compact();
+    }
+
+    /// The current settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The leader epoch in which the state was opened. Reads must name it.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
+    /// Whether the machine can be dropped without losing a lock, a write or a pending dead letter.
+    pub fn is_idle(&self) -> bool {
+        let is_busy = |span: &Span| matches!(span.state, State::Acquired(_) | State::Archiving { .. });
+        !self.writes.is_dirty && self.writes.sent == self.writes.ended && !self.spans.0.iter().any(is_busy)
+    }
+
+    /// Requests a check of the token, which a reset or a deletion voids without notice. It has passed once
+    /// [`Self::is_durable`] holds for the result.
+    pub fn request_check(&mut self) -> u64 {
+        self.writes.needs_check = true;
+        self.writes.sent + 1
+    }
+
+    /// Whether the write with this sequence number, or a later one, has succeeded.
+    pub fn is_durable(&self, sequence: u64) -> bool {
+        sequence <= self.writes.durable
+    }
+
+    /// Whether a write is needed and none is in flight.
+    pub fn has_write(&self) -> bool {
+        self.writes.sent == self.writes.ended && (self.writes.is_dirty || self.writes.needs_check)
+    }
+
+    /// Returns the next write, if [`Self::has_write`] holds.
+    pub fn take_write(&mut self) -> Option<Write> {
+        if !self.has_write() {
+            return None;
+        }
+        let Writes { sent, is_dirty, .. } = self.writes;
+        self.writes = Writes {
+            sent: sent + 1,
+            sent_snapshot: is_dirty,
+            is_dirty: false,
+            needs_check: false,
+            ..self.writes
+        };
+        Some(Write { sequence: sent + 1, snapshot: is_dirty.then(|| self.snapshot()) })
+    }
+
+    /// Records that the write in flight has succeeded.
+    pub fn on_written(&mut self, now: Now) {
+        let sent = self.writes.sent;
+        (self.writes.ended, self.writes.durable) = (sent, sent);
+        self.end_delays(now);
+        self.spans.compact();
+        if self.planted.is(CoordinatorBug::ArchiveBeforeDeadLetter) {
+            let is_new = |span: &Span| matches!(span.state, State::Archiving { write, .. } if write == sent);
+            self.writes.is_dirty |= self.spans.0.iter().any(is_new);
+        }
+    }
+
+    /// Records that the write in flight may or may not have succeeded. The next write replaces it. If the coordinator has
+    /// fenced the token, drop the machine instead.
+    pub fn on_write_failed(&mut self) {
+        self.writes.ended = self.writes.sent;
+        self.writes.is_dirty |= self.writes.sent_snapshot;
+        self.writes.needs_check = true;
+    }
+
+    /// The state as the next write would store it.
+    pub fn snapshot(&self) -> Snapshot {
+        let mut ranges: Vec<StoredRange> = Vec::with_capacity(self.spans.0.len());
+        for span in &self.spans.0 {
+            let (state, delivery_count) = match span.state {
+                State::Released { due: Some(_), .. }
+                    if ranges.is_empty() && self.planted.is(CoordinatorBug::StartPassesDelayed) =>
+                {
+                    continue;
+                }
+                State::Archiving { write, .. }
+                    if self.planted.is(CoordinatorBug::ArchiveBeforeDeadLetter) && self.is_durable(write) =>
+                {
+                    continue;
+                }
+                State::Available | State::Released { due: None, .. } => {
+                    (StoredState::Available, span.delivery_count)
+                }
+                State::Acquired(_) => (StoredState::Available, span.delivery_count - 1),
+                State::Released { due: Some(due), .. } => {
+                    (StoredState::Delayed { due_ms: due.wall_ms }, span.delivery_count)
+                }
+                State::Archiving { cause, .. } => (StoredState::Archiving(cause), span.delivery_count),
+                State::Finished => continue,
+            };
+            let (first, last) = (span.first, span.end.advance(-1));
+            match ranges.last_mut() {
+                Some(range)
+                    if (range.last.next(), range.state, range.delivery_count)
+                        == (first, state, delivery_count) =>
+                {
+                    range.last = last;
+                }
+                _ => ranges.push(StoredRange { first, last, delivery_count, state }),
+            }
+        }
+        Snapshot {
+            end: self.end,
+            ranges,
+            leader_epoch: Some(self.leader_epoch),
+            dead: self.dead,
+            lost: self.lost,
+        }
+    }
+}
