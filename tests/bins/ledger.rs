@@ -112,6 +112,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
     let transactions = Scenario { transactions: true, ..plain };
     let lasting = |fault| Scenario { lasting_fault: Some(fault), ..plain };
     let tiered = |scenario| Scenario { tiering: true, ..scenario };
+    let queues = |scenario| Scenario { queues: true, ..scenario };
     let cut_off = Scenario { stale_resolvers: true, ..transactions };
     let full_disks = Scenario { full_disks: true, ..transactions };
     let directories = Scenario { several_directories: true, ..plain };
@@ -122,6 +123,9 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("full-disks", full_disks),
         ("conditional", Scenario { conditional: true, ..plain }),
         ("conditional-cut-off", Scenario { conditional: true, stale_resolvers: true, ..plain }),
+        ("queues", queues(transactions)),
+        ("queues-cut-off", queues(cut_off)),
+        ("queues-full-disks", queues(full_disks)),
         ("directories", directories),
         ("rebalance", Scenario { after_rebuild: Some(AfterRebuild::Rebalance), ..plain }),
         ("recovery", recovery),
@@ -154,6 +158,12 @@ fn simulate(first: u64, count: u64, name: Option<&str>) -> Result<()> {
             let [tiers, backups, reads] = [TierPath::Commit, TierPath::Backup, TierPath::RemoteRead]
                 .map(|path| report.tiering.count(path));
             format!("ok; {} uploads committed; {reads} remote reads", tiers + backups)
+        }
+        (Ok(report), _) if scenario.queues => {
+            format!(
+                "ok; {} records accepted; {} dead letters",
+                report.queues.accepted, report.queues.dead_letters
+            )
         }
         (Ok(report), _) if scenario.transactions => {
             format!("ok; {} transactions committed", report.transactions)

@@ -34,7 +34,10 @@ impl World {
         self.operate_tiering();
         self.delete_first_topic()?;
         let latest = self.env.quorum.latest();
-        let wants_topic = if self.env.settings.transactions {
+        let wants_topic = if self.env.settings.queues {
+            self.run_queue_clients()?;
+            false
+        } else if self.env.settings.transactions {
             self.create_transactional_topics()?;
             self.run_transactional_clients();
             false
@@ -167,7 +170,7 @@ impl World {
         }
     }
 
-    fn new_topic(&mut self, latest: &ClusterState, compacted_fraction: f64) -> Option<Command> {
+    pub(super) fn new_topic(&mut self, latest: &ClusterState, compacted_fraction: f64) -> Option<Command> {
         let live = latest.brokers.values().filter(|record| record.is_live()).count();
         let factor_max =
             u32::try_from(live).ok().filter(|live| *live > 0)?.min(self.env.settings.replicas_max);

@@ -6,6 +6,7 @@ use super::{
     event_queue::EventQueue,
     network::{ConnectionId, Network, SendOutcome},
     oracle::Oracle,
+    queues::SharedHistory,
     quorum::Quorum,
     settings::Settings,
     tiering::Tiering,
@@ -26,6 +27,7 @@ pub(super) struct Env {
     pub(super) trace: Trace,
     pub(super) oracle: Oracle,
     pub(super) history: Rc<RefCell<History>>,
+    pub(super) queue_history: SharedHistory,
     pub(super) tiering: Tiering,
     pub(super) settings: Settings,
     /// Whether a topic is deleted before the others are created, so that producers may have outlived it.

@@ -17,8 +17,11 @@ impl World {
         }
         self.restart_failed_brokers();
         let unmet = self.unmet_conditions();
-        let has_ended =
-            !self.env.settings.transactions || self.has_transactional_workload_ended(unmet.is_empty())?;
+        let has_ended = if self.env.settings.queues {
+            self.has_queue_workload_ended(unmet.is_empty())?
+        } else {
+            !self.env.settings.transactions || self.has_transactional_workload_ended(unmet.is_empty())?
+        };
         if unmet.is_empty() {
             if !has_ended || !self.have_tiers_settled()? {
                 return Ok(false);

@@ -323,8 +323,9 @@ impl World {
                 machine.paused_until = env.now() + length;
             }
             Fault::Clock => {
-                let hours = [-24, -1, 1, 24];
-                let step_ms = hours.choose(&mut env.random).copied().unwrap_or(1) * 3_600_000;
+                // A step of hours could postpone a delayed record by 15 minutes, which no run would wait for.
+                let unit_ms = if env.settings.queues { 200 } else { 3_600_000 };
+                let step_ms = [-24, -1, 1, 24].choose(&mut env.random).copied().unwrap_or(1) * unit_ms;
                 machine.clock.step_wall(step_ms);
                 env.tiering.has_clock_fault = true;
                 machine.clock.set_rate(env.random.random_range(900_000..1_100_000));

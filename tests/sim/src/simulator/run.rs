@@ -1,6 +1,6 @@
 //! Runs one simulation, or many on all cores. A failed assertion in the broker counts as a failure of the run.
 
-use super::{Coverage, Scenario, world::World};
+use super::{Coverage, QueueCounts, Scenario, world::World};
 use anyhow::anyhow;
 use parking_lot::Mutex;
 use std::{
@@ -30,6 +30,8 @@ pub struct Report {
     pub transactions: u64,
     /// What happened in tiered storage.
     pub tiering: Coverage,
+    /// What happened in queues.
+    pub queues: QueueCounts,
 }
 
 impl Report {
@@ -45,6 +47,7 @@ impl Report {
             read: self.read + other.read,
             transactions: self.transactions + other.transactions,
             tiering: self.tiering.plus(other.tiering),
+            queues: self.queues.plus(other.queues),
         }
     }
 }
@@ -96,6 +99,7 @@ pub fn simulate(seed: u64, scenario: &Scenario) -> Result<Report, Failure> {
         read: env.oracle.reads,
         transactions: env.history.borrow().commits(),
         tiering: env.tiering.coverage,
+        queues: env.queue_history.borrow().counts,
     })
 }
 

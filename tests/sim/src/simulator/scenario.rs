@@ -55,6 +55,9 @@ pub struct Scenario {
     pub only_compacted: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.
     pub transactions: bool,
+    /// Whether the clients are the producers and workers of a share group instead. Requires `transactions`, and does not
+    /// combine with `tiering`.
+    pub queues: bool,
     /// Whether leaders check every open transaction with every broker, including replaced coordinators. The only fault
     /// is then the long isolation of a broker, which never notices that it is cut off.
     pub stale_resolvers: bool,

@@ -52,6 +52,8 @@ pub(super) struct Settings {
     pub(super) fences_without_majority: bool,
     /// See [`Scenario::transactions`].
     pub(super) transactions: bool,
+    /// See [`Scenario::queues`].
+    pub(super) queues: bool,
     /// See [`Scenario::stale_resolvers`].
     pub(super) stale_resolvers: bool,
     /// See [`Scenario::unclean_election`].
@@ -101,7 +103,7 @@ impl Settings {
             lasting_fault: None,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
-            fault_phase: Duration::from_secs(random.random_range(10..=25)),
+            fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),
             recovery_timeout: Duration::from_secs(60),
             level_held_until: Duration::from_secs(if random.random_bool(0.3) && !scenario.transactions {
                 random.random_range(1..=10)
@@ -115,6 +117,7 @@ impl Settings {
             coordinator_plant: plants.coordinators,
             fences_without_majority: plants.fences_without_majority,
             transactions: scenario.transactions,
+            queues: scenario.queues,
             stale_resolvers: scenario.stale_resolvers,
             unclean_election: scenario.unclean_election,
         }

@@ -15,6 +15,7 @@ use super::{
     network::{ConnectionId, Network},
     oracle::Oracle,
     outage::Script,
+    queues,
     quorum::Quorum,
     settings::Settings,
     tiering::{DataLoss, Tiering},
@@ -45,6 +46,7 @@ pub(super) struct World {
     pub(super) machines: BTreeMap<BrokerId, Machine>,
     pub(super) clients: Vec<Client>,
     pub(super) transactional: transactions::Clients,
+    pub(super) queues: queues::Workload,
     /// Partitions that have clients.
     pub(super) served: BTreeSet<TopicPartition>,
     pub(super) nemesis: Nemesis,
@@ -75,6 +77,7 @@ impl World {
             trace: Trace::new(scenario.full_trace),
             oracle: Oracle::default(),
             history: Default::default(),
+            queue_history: Default::default(),
             tiering: Tiering::default(),
             settings,
         };
@@ -98,6 +101,7 @@ impl World {
             machines,
             clients: Vec::new(),
             transactional: transactions::Clients::default(),
+            queues: queues::Workload::default(),
             served: BTreeSet::new(),
             nemesis: Nemesis::default(),
             script,
@@ -300,16 +304,19 @@ impl World {
             }
             self.check_transactions(id, false)?;
         }
+        self.env.queue_history.borrow_mut().check()?;
         self.env.history.borrow().check()
     }
 
-    /// Compares a partition's replicas with the model of its transactions.
+    /// Compares a partition's replicas with the model of its transactions, and its new batches with the queues' history.
     pub(super) fn check_transactions(&mut self, id: TopicPartition, is_final: bool) -> Result<()> {
         let history = self.env.settings.transactions.then(|| Rc::clone(&self.env.history));
         let Some(history) = history else { return Ok(()) };
         let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { return Ok(()) };
-        check_partition(&mut view, &mut history.borrow_mut(), is_final)
-            .with_context(|| format!("partition {id}"))
+        let committed = check_partition(&mut view, &mut history.borrow_mut(), is_final)
+            .with_context(|| format!("partition {id}"))?;
+        let log_start = view.replicas.iter().map(|replica| replica.status.log_start).max();
+        self.env.queue_history.borrow_mut().on_committed(id, &committed, log_start.unwrap_or_default())
     }
 }
 

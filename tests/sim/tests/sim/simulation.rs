@@ -7,6 +7,7 @@ mod lasting_faults;
 mod outages;
 mod planted;
 mod planted_transactions;
+mod queues;
 mod tiering;
 
 use cairn_sim::simulator::{FaultProfile, Report, Scenario, simulate, simulate_all};
@@ -38,7 +39,9 @@ fn run(scenario: Scenario, seeds: u64) -> Report {
         }
     };
     println!("{count} seeds in {:.1} s: {report:?}", started.elapsed().as_secs_f64());
-    let has_worked = if scenario.transactions {
+    let has_worked = if scenario.queues {
+        report.queues.accepted > 10 * count
+    } else if scenario.transactions {
         report.transactions > 3 * count
     } else {
         report.acknowledged > 20 * count

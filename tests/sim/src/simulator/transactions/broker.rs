@@ -10,6 +10,7 @@ use crate::simulator::{
     env::Env,
     event::{Datagram, Endpoint, Event, Incarnation},
     machine::Machine,
+    queues::Queues,
     tiering::{BrokerTier, TierService},
 };
 use cairn_base::ids::{BrokerId, Offset, ProducerId, TopicPartition};
@@ -44,6 +45,7 @@ pub(in crate::simulator) struct Coordinators {
     images: watch::Sender<Arc<ClusterState>>,
     groups: (Coordinator, Worker),
     transactions: (TransactionCoordinator, TransactionWorker),
+    queues: Queues,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// The calls in flight by number, with their deadlines.
     calls: BTreeMap<u64, (Outgoing, Duration)>,
@@ -85,11 +87,12 @@ impl Coordinators {
         };
         let (coordinator, worker, outgoing) = TransactionCoordinator::new(&parts);
         let (groups, transactions, replicas) =
-            (Coordinator::new(parts), (coordinator, worker), replicas.clone());
+            (Coordinator::new(parts.clone()), (coordinator, worker), replicas.clone());
         let (calls, serving, outbox, committing) = Default::default();
         Self {
             id: (machine.id, machine.incarnation),
             tier: tier.map(|tier| tier.service.clone()),
+            queues: Queues::new(parts, groups.0.clone(), Rc::clone(&env.queue_history)),
             replicas,
             images,
             groups,
@@ -151,6 +154,10 @@ impl Coordinators {
                     self.transactions.0.complete(outgoing, result);
                 }
             }
+            Packet::Response { number, response: Response::Queue(response) } => {
+                env.log(format_args!("b{} gets {response:?} for {number}", self.id.0));
+                self.queues.on_response(number, response);
+            }
             Packet::Result { .. } | Packet::Response { .. } => {}
         }
     }
@@ -158,7 +165,7 @@ impl Coordinators {
     fn serve(&self, request: Request, env: &mut Env) -> Pin<Box<dyn Future<Output = Response>>> {
         let (groups, transactions, replicas) =
             (self.groups.0.clone(), self.transactions.0.clone(), self.replicas.clone());
-        let tier = self.tier.clone();
+        let (tier, queues) = (self.tier.clone(), Rc::clone(&self.queues.service));
         let allocated = ProducerId(env.history.borrow_mut().next_number().cast_signed());
         let holders = match &request {
             Request::Commit { group: GROUP, offsets, .. } => env.history.borrow().holders(offsets),
@@ -218,6 +225,7 @@ impl Coordinators {
                 Request::ConsumerHeartbeat(heartbeat) => {
                     Response::ConsumerHeartbeat(groups.consumer_heartbeat(GROUP, heartbeat).await)
                 }
+                Request::Queue(request) => Response::Queue(queues.serve(request).await),
             }
         })
     }
@@ -230,6 +238,7 @@ impl Coordinators {
             .for_each(|(_, (outgoing, _))| self.transactions.0.complete(outgoing, PeerResult::Unavailable));
         let mut has_worked = false;
         loop {
+            self.run_queues();
             self.serving.retain_mut(|(from, task, pending)| {
                 match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                     Poll::Ready(packet) => {
@@ -245,10 +254,17 @@ impl Coordinators {
                 is_working = true;
             }
             if !is_working {
+                // The requests may have left something to write.
+                self.run_queues();
                 return has_worked;
             }
             has_worked = true;
         }
+    }
+
+    fn run_queues(&mut self) {
+        let calls = self.queues.run().into_iter();
+        self.outbox.extend(calls.map(|(broker, packet)| (Endpoint::Broker(broker), 0, packet)));
     }
 
     fn send(&mut self, outgoing: Outgoing, now: Duration) {
@@ -273,6 +289,9 @@ impl Coordinators {
         self.stale_resolver.run(self.id, &self.replicas, env);
         let from = Endpoint::Broker(self.id.0);
         for (to, task, packet) in self.outbox.drain(..) {
+            if let Packet::Request { number, request, .. } = &packet {
+                env.log(format_args!("{from} sends {number} to {to}: {request:?}"));
+            }
             match to {
                 Endpoint::Broker(broker) if stale_resolver::is_its_result(&packet) => {
                     stale_resolver::deliver(self.id.0, broker, packet, env);

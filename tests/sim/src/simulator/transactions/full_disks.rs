@@ -25,7 +25,7 @@ pub(super) struct FullDisks {
 impl World {
     /// Takes the next step of the scenario, in place of a random fault.
     pub(in crate::simulator) fn keep_disks_full(&mut self) -> Result<()> {
-        let output = self.transactional.layout.map(|layout| layout.outputs[0]);
+        let output = self.transactional.layout.map(|layout| layout.outputs[0]).or(self.queues.deletable());
         if let Some(output) = output.filter(|_| self.env.now() > self.env.settings.fault_phase / 2) {
             let mut full = self.transactional.full_disks.take().unwrap_or_else(|| self.choose_disks(output));
             // Another program takes all space that becomes free.

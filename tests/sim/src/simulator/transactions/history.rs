@@ -85,11 +85,11 @@ impl History {
     }
 
     /// Whether the faults are over, so that clients finish their work.
-    pub(super) fn is_ending(&self) -> bool {
+    pub(in crate::simulator) fn is_ending(&self) -> bool {
         self.is_ending
     }
 
-    pub(super) fn next_number(&mut self) -> u64 {
+    pub(in crate::simulator) fn next_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
     }

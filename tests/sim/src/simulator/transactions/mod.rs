@@ -15,7 +15,7 @@ mod stale_resolver;
 pub(super) use broker::Coordinators;
 pub(super) use history::History;
 pub(super) use model::{Model, check_partition};
-pub(super) use rpc::Packet;
+pub(super) use rpc::{Packet, Port, Request, Response};
 
 use super::{
     clients::Client,
@@ -30,7 +30,6 @@ use cairn_metadata::ClusterState;
 use member::{Member, Protocol};
 use rand::{Rng, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
-use rpc::{Port, Request};
 use std::{
     cell::RefCell,
     pin::Pin,
@@ -131,7 +130,8 @@ impl World {
         }
     }
 
-    fn spawn(
+    /// Starts a task of a client. Tasks with the same `image` share their metadata.
+    pub(super) fn spawn(
         &mut self,
         client: usize,
         image: &Rc<RefCell<Arc<ClusterState>>>,
@@ -144,7 +144,8 @@ impl World {
         self.transactional.tasks.push(Task { client, port, future, image });
     }
 
-    fn delete_output(&mut self, partition: TopicPartition) {
+    /// Sometimes deletes a partition's committed records.
+    pub(super) fn delete_output(&mut self, partition: TopicPartition) {
         if self.nemesis.is_over() || !self.env.random.random_bool(self.env.settings.delete_probability * 4.0)
         {
             return;

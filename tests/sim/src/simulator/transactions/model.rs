@@ -187,13 +187,13 @@ impl Model {
 }
 
 /// Extends a partition's model to its leaders' high watermarks, and compares the replicas with it. With `is_final`, it reads
-/// every replica.
+/// every replica. Returns the newly committed batches.
 pub(in crate::simulator) fn check_partition(
     view: &mut View<'_>,
     history: &mut History,
     is_final: bool,
-) -> Result<()> {
-    let (is_compacted, model) = (view.oracle.is_compacted, &mut view.oracle.model);
+) -> Result<Vec<Batch>> {
+    let (is_compacted, model, mut committed) = (view.oracle.is_compacted, &mut view.oracle.model, Vec::new());
     for replica in view.replicas.iter().filter(|replica| replica.status.leading) {
         while model.end < replica.status.high_watermark {
             let mut batches = replica
@@ -208,6 +208,7 @@ pub(in crate::simulator) fn check_partition(
             );
             while let Some(batch) = Batch::split_first(&mut batches)? {
                 model.add(view.id, &batch, history)?;
+                committed.push(batch);
             }
         }
     }
@@ -243,5 +244,5 @@ pub(in crate::simulator) fn check_partition(
             model.check_view(replica, is_compacted)?;
         }
     }
-    Ok(())
+    Ok(committed)
 }

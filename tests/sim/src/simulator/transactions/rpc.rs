@@ -1,7 +1,10 @@
 //! The messages of the transactional workload, and a client's access to time and the network.
 
 use super::History;
-use crate::simulator::event::{Incarnation, Produce};
+use crate::simulator::{
+    event::{Incarnation, Produce},
+    queues,
+};
 use cairn_base::ids::{BrokerId, Offset, PartitionIndex, TopicPartition};
 use cairn_coordinator::{
     CommittedOffsets, CoordinatorError, OFFSETS_TOPIC, StableOffsets,
@@ -71,6 +74,7 @@ pub(in crate::simulator) enum Request {
     ClassicHeartbeat(MemberRef),
     NativeHeartbeat(NativeHeartbeat),
     ConsumerHeartbeat(ConsumerHeartbeat),
+    Queue(queues::Request),
 }
 
 #[derive(Clone, Debug)]
@@ -89,6 +93,7 @@ pub(in crate::simulator) enum Response {
     ClassicHeartbeat(Result<(), CoordinatorError>),
     NativeHeartbeat(Result<AssignmentUpdate, CoordinatorError>),
     ConsumerHeartbeat(Result<ConsumerUpdate, CoordinatorError>),
+    Queue(queues::Response),
 }
 
 impl Request {
@@ -97,7 +102,7 @@ impl Request {
     pub(super) fn return_probability(&self) -> f64 {
         match self {
             Self::Transaction(_, transaction::Request::End { .. }) | Self::Latest(_) => 0.6,
-            Self::StableOffsets => 0.3,
+            Self::StableOffsets | Self::Queue(_) => 0.3,
             Self::Transaction(..) => 0.02,
             _ => 0.1,
         }
@@ -117,7 +122,7 @@ impl Request {
     }
 
     /// Returns the broker that handles the request, according to `image`.
-    pub(super) fn receiver(&self, image: &ClusterState) -> Option<BrokerId> {
+    pub(in crate::simulator) fn receiver(&self, image: &ClusterState) -> Option<BrokerId> {
         let record = match self {
             // The topic has two partitions, and the multiplier of the hash is odd.
             Self::Transaction(id, _) => {
@@ -128,6 +133,7 @@ impl Request {
             | Self::Fetch(partition, _)
             | Self::Latest(partition)
             | Self::DeleteRecords(partition) => image.partition(*partition),
+            Self::Queue(request) if let Some(partition) = request.partition() => image.partition(partition),
             _ => image.topic_by_name(OFFSETS_TOPIC)?.partition(PartitionIndex(0)),
         };
         record?.leader
@@ -136,7 +142,7 @@ impl Request {
 
 /// One task's access to the simulation. A task waits for one thing at a time.
 #[derive(Clone)]
-pub(super) struct Port {
+pub(in crate::simulator) struct Port {
     state: Rc<RefCell<PortState>>,
     history: Rc<RefCell<History>>,
 }
@@ -193,29 +199,29 @@ impl Port {
         wake_at
     }
 
-    pub(super) fn history(&self) -> RefMut<'_, History> {
+    pub(in crate::simulator) fn history(&self) -> RefMut<'_, History> {
         self.history.borrow_mut()
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub(in crate::simulator) fn now(&self) -> Duration {
         self.history.borrow().now()
     }
 
-    pub(super) fn chance(&self, probability: f64) -> bool {
+    pub(in crate::simulator) fn chance(&self, probability: f64) -> bool {
         self.state.borrow_mut().random.random_bool(probability)
     }
 
-    pub(super) fn pick(&self, range: Range<u64>) -> u64 {
+    pub(in crate::simulator) fn pick(&self, range: Range<u64>) -> u64 {
         self.state.borrow_mut().random.random_range(range)
     }
 
-    pub(super) async fn sleep_ms(&self, range: Range<u64>) {
+    pub(in crate::simulator) async fn sleep_ms(&self, range: Range<u64>) {
         self.wait(Duration::from_millis(self.pick(range))).await;
     }
 
     /// Sends a request and returns its response, or `None` after `timeout`. A *direct* request arrives at once or never, for
     /// protocols that do not survive a delayed one.
-    pub(super) async fn call(
+    pub(in crate::simulator) async fn call(
         &self,
         request: Request,
         is_direct: bool,

@@ -1,0 +1,303 @@
+//! What leaders granted, what workers received, and what the committed logs hold. Every new fact is checked against the
+//! others. A reset begins a new [`Pass`], and a token belongs to the pass in which the coordinator stored it.
+
+mod locks;
+mod log;
+mod pass;
+
+use super::{
+    GROUP, JOBS, Layout, QueueCounts,
+    rpc::{Confirmed, Delivered, offsets},
+};
+use anyhow::{Context as _, Result, bail, ensure};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{Offset, TopicPartition},
+};
+use cairn_coordinator::share::{
+    DurableState, Opened, Token, decode_state_record,
+    delivery::{Ack, AckError, AckKind, AcquiredRange, Now, Owner, StoredState},
+};
+use cairn_metadata::{ClusterState, group_config::ShareSettings};
+use cairn_record::{Batch, Record};
+use locks::Locks;
+use log::{Kind, Log, records};
+use pass::Pass;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+pub(in crate::simulator) type SharedHistory = Rc<RefCell<History>>;
+
+/// One opening of a queue's state by a leader.
+pub(super) type Opening = (TopicPartition, Token);
+
+/// The facts of one run.
+#[derive(Default)]
+pub(in crate::simulator) struct History {
+    layout: Option<Layout>,
+    settings: ShareSettings,
+    queues: BTreeMap<TopicPartition, Queue>,
+    /// Orders the arrivals of fetches and confirmations.
+    position: u64,
+    /// The first violation that a broker has shown.
+    violation: Option<anyhow::Error>,
+    /// Whether the operator waits for the workers to leave.
+    pub(super) wants_empty_group: bool,
+    pub(in crate::simulator) counts: QueueCounts,
+}
+
+#[derive(Default)]
+struct Queue {
+    log: Log,
+    passes: Vec<Pass>,
+    /// Whether the coordinator stores the last pass, and with which token.
+    has_state: bool,
+    token: Option<Token>,
+    /// The index of each token's pass, and its locks.
+    tokens: BTreeMap<Token, (usize, Locks)>,
+}
+
+impl Queue {
+    fn under(&mut self, token: Token) -> Result<(&mut Pass, &mut Locks)> {
+        let found =
+            self.tokens.get_mut(&token).and_then(|(pass, locks)| Some((self.passes.get_mut(*pass)?, locks)));
+        found.with_context(|| format!("Q4: {token:?} is used before it is durable"))
+    }
+}
+
+fn queue_of(queues: &mut BTreeMap<TopicPartition, Queue>, partition: TopicPartition) -> Result<&mut Queue> {
+    queues.get_mut(&partition).with_context(|| format!("{partition} is not a queue"))
+}
+
+/// Facts from the committed logs.
+impl History {
+    pub(super) fn begin(&mut self, layout: Layout, image: &ClusterState) {
+        (self.layout, self.settings) = (Some(layout), image.share_settings(GROUP));
+        for partition in layout.queues {
+            self.queues.entry(partition).or_default().log.is_compacted = image
+                .topics
+                .get(&partition.topic)
+                .is_some_and(|topic| topic.configs.contains_key("cleanup.policy"));
+        }
+    }
+
+    /// Takes a partition's newly committed batches, and the highest log start of its replicas.
+    pub(in crate::simulator) fn on_committed(
+        &mut self,
+        partition: TopicPartition,
+        batches: &[Batch],
+        log_start: Offset,
+    ) -> Result<()> {
+        let Some(layout) = self.layout else { return Ok(()) };
+        if let Some(queue) = self.queues.get_mut(&partition) {
+            queue.log.start = queue.log.start.max(log_start);
+            return batches.iter().try_for_each(|batch| queue.log.add(batch));
+        }
+        for batch in batches.iter().filter(|_| [layout.offsets, layout.dead_letters].contains(&partition)) {
+            for record in records(batch)? {
+                if partition == layout.dead_letters {
+                    self.on_dead_letter(layout, &record)
+                        .with_context(|| format!("Q3: the dead letter {record:?}"))?;
+                } else if let Some((_, queue, state)) =
+                    record.key.and_then(|key| decode_state_record(&key, record.value.as_ref()))
+                {
+                    self.on_stored(queue, state).with_context(|| format!("queue {queue}"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_stored(&mut self, partition: TopicPartition, state: Option<DurableState>) -> Result<()> {
+        let queue = queue_of(&mut self.queues, partition)?;
+        let token = state.as_ref().and_then(|state| state.token);
+        let had_state = std::mem::replace(&mut queue.has_state, state.is_some());
+        self.counts.resets += u64::from(token.is_none());
+        match (state, queue.passes.last_mut()) {
+            (Some(state), Some(pass)) if had_state && token.is_some() => {
+                pass.on_stored(state.snapshot, &queue.log, &self.settings, &mut self.counts)?;
+            }
+            (Some(state), _) => {
+                let start = state.snapshot.start();
+                ensure!(token.is_none() || start <= queue.log.start, "Q3: the group starts at {start}");
+                queue.passes.push(Pass::new(state.snapshot));
+            }
+            (None, _) => {}
+        }
+        let previous = std::mem::replace(&mut queue.token, token);
+        if let Some(token) = token.filter(|_| token != previous) {
+            let earlier = queue.tokens.insert(token, (queue.passes.len() - 1, Locks::default()));
+            ensure!(earlier.is_none(), "Q4: the void {token:?} is stored again");
+        }
+        Ok(())
+    }
+
+    /// Q3: a dead letter is a copy of a record that was rejected or at its limit, unless that record is gone.
+    fn on_dead_letter(&mut self, layout: Layout, letter: &Record) -> Result<()> {
+        let header = |name| {
+            let value = letter.headers.last(name).and_then(|header| header.value);
+            value
+                .and_then(|value| String::from_utf8(value.to_vec()).ok())
+                .with_context(|| format!("lacks {name}"))
+        };
+        let (topic, offset) =
+            (header("__dlq.errors.topic")?, Offset(header("__dlq.errors.offset")?.parse()?));
+        let named = JOBS.into_iter().zip(layout.queues).find(|(name, _)| *name == topic);
+        let Queue { log, passes, .. } = queue_of(&mut self.queues, named.context("names no queue")?.1)?;
+        let is_gone = offset < log.start || log.is_compactable(offset);
+        ensure!(
+            letter.value == log.entry(offset)?.value || (is_gone && letter.value.is_none()),
+            "is no copy"
+        );
+        let fates = passes.iter_mut().filter_map(|pass| pass.fates.get_mut(&offset));
+        let mut dead = fates.filter(|fate| fate.may_be_dead).peekable();
+        ensure!(dead.peek().is_some(), "is for a record that was not rejected or at its limit");
+        dead.for_each(|fate| fate.has_dead_letter = true);
+        self.counts.dead_letters += 1;
+        Ok(())
+    }
+
+    pub(super) fn log_end(&mut self, partition: TopicPartition) -> Result<Offset> {
+        Ok(queue_of(&mut self.queues, partition)?.log.end)
+    }
+
+    /// Describes a queue whose stored start offset has not reached the end of its log.
+    pub(super) fn unfinished(&self) -> Option<String> {
+        self.queues.iter().find_map(|(partition, Queue { log, passes, has_state, .. })| {
+            let stored = passes.last().filter(|_| *has_state).map(|pass| &pass.stored);
+            let is_finished =
+                stored.is_some_and(|stored| stored.start() >= log.end) && !log.has_open_transaction();
+            (!is_finished).then(|| format!("{partition} ends at {}, and its state is {stored:?}", log.end))
+        })
+    }
+}
+
+/// Facts from the workers.
+impl History {
+    /// Checks a fetch's records against the log (Q5). Returns the offsets that the batches hold.
+    pub(super) fn on_delivered(
+        &mut self,
+        partition: TopicPartition,
+        delivered: &Delivered,
+    ) -> Result<BTreeSet<Offset>> {
+        let queue = queue_of(&mut self.queues, partition)?;
+        let (mut batches, mut sent) = (delivered.batches.clone(), BTreeMap::new());
+        while let Some(batch) = Batch::split_first(&mut batches)? {
+            sent.extend(records(&batch)?.into_iter().map(|record| (Offset(record.offset), record.value)));
+        }
+        for (offset, count) in delivered.records() {
+            let entry = queue.log.entry(offset)?;
+            ensure!(
+                entry.kind == Kind::Committed
+                    || (entry.kind != Kind::Marker && !self.settings.read_committed),
+                "Q5: {offset} of {partition} is delivered, but is {entry:?}"
+            );
+            ensure!(
+                sent.get(&offset)
+                    .map_or_else(|| queue.log.is_compactable(offset), |value| *value == entry.value),
+                "Q3: {offset} of {partition} is acquired, but the batches do not hold {entry:?}"
+            );
+            let (pass, _) = queue.under(delivered.token)?;
+            pass.on_delivered((offset, count), delivered.arrival)
+                .with_context(|| format!("queue {partition}"))?;
+        }
+        Ok(sent.into_keys().collect())
+    }
+
+    pub(super) fn on_confirmed(&mut self, partition: TopicPartition, confirmed: &Confirmed) -> Result<()> {
+        let position = self.next_position();
+        let (pass, _) = queue_of(&mut self.queues, partition)?.under(confirmed.token)?;
+        for applied in &confirmed.applied {
+            pass.on_confirmed(*applied, position).with_context(|| format!("queue {partition}"))?;
+            self.counts.accepted += u64::from(applied.1 == AckKind::Accept);
+        }
+        Ok(())
+    }
+}
+
+/// Facts from the leaders. A broker cannot return an error, so [`History::check`] reports their violations.
+impl History {
+    pub(in crate::simulator) fn check(&mut self) -> Result<()> {
+        self.violation.take().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn next_position(&mut self) -> u64 {
+        self.position += 1;
+        self.position
+    }
+
+    /// Runs a check on an opening's pass and locks, and keeps its violation.
+    fn record<T: Default>(
+        &mut self,
+        (partition, token): Opening,
+        check: impl FnOnce((&mut Pass, &mut Locks), &ShareSettings) -> Result<T>,
+    ) -> T {
+        let opening = queue_of(&mut self.queues, partition).and_then(|queue| queue.under(token));
+        opening.and_then(|opening| check(opening, &self.settings)).unwrap_or_else(|error| {
+            self.violation.get_or_insert(error.context(format!("queue {partition}, {token:?}")));
+            T::default()
+        })
+    }
+
+    pub(super) fn on_opened(&mut self, partition: TopicPartition, opened: &Opened, now: Now) {
+        for range in &opened.snapshot.ranges {
+            self.counts.delays_resumed += u64::from(matches!(range.state, StoredState::Delayed { .. }));
+            self.counts.archiving_resumed += u64::from(matches!(range.state, StoredState::Archiving(_)));
+        }
+        self.record((partition, opened.token), |(_, locks), _| {
+            *locks = Locks::load(&opened.snapshot, now);
+            Ok(())
+        });
+    }
+
+    pub(super) fn on_acquired(
+        &mut self,
+        opening: Opening,
+        owner: Owner,
+        ranges: &[AcquiredRange],
+        now: Monotonic,
+    ) {
+        for range in ranges {
+            for record in offsets(range.first, range.last).map(|offset| (offset, range.delivery_count)) {
+                let had_expired = self.record(opening, |(pass, locks), settings| {
+                    let had_expired = locks.acquire(owner, record, settings, now)?;
+                    pass.on_acquired(opening.1, record, settings.delivery_limit).map(|()| had_expired)
+                });
+                self.counts.expired += u64::from(had_expired);
+            }
+        }
+    }
+
+    /// Takes the machine's result for some acknowledgements. Returns those that it has applied.
+    pub(super) fn on_acknowledged(
+        &mut self,
+        opening: Opening,
+        (owner, acks): (Owner, &[Ack]),
+        error: Option<&AckError>,
+        now: Monotonic,
+    ) -> Vec<(Offset, AckKind, u16)> {
+        let log_start = self.queues.get(&opening.0).map_or(Offset::ZERO, |queue| queue.log.start);
+        self.record(opening, |(pass, locks), settings| match error {
+            None => {
+                let applied = locks.acknowledge(owner, acks, settings, now)?;
+                applied.iter().for_each(|(offset, kind, _)| pass.on_applied(*offset, *kind));
+                Ok(applied)
+            }
+            Some(AckError::NotLocked(offset)) if *offset < log_start => Ok(Vec::new()),
+            Some(AckError::NotLocked(offset)) => {
+                locks.check_not_locked(owner, acks, *offset, now).map(|()| Vec::new())
+            }
+            Some(AckError::Invalid(reason)) => bail!("{acks:?} are rejected: {reason}"),
+        })
+    }
+
+    pub(super) fn on_closed(&mut self, opening: Opening, owner: Owner, now: Monotonic) {
+        self.record(opening, |(_, locks), _| {
+            locks.release_all(owner, now);
+            Ok(())
+        });
+    }
+}

@@ -1,0 +1,118 @@
+//! The messages of the queue workload. They travel like those of the transactional workload.
+
+use crate::simulator::{
+    event::Produce,
+    transactions::{self, Port},
+};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_coordinator::share::{
+    ShareHeartbeat, ShareUpdate, StateCall, StateError, StateReply, Token,
+    delivery::{Ack, AckKind, AcquiredRange, Owner},
+};
+use std::{fmt, time::Duration};
+
+/// After this long, a client gives up a request.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_millis(900);
+
+#[derive(Clone, Debug)]
+pub(in crate::simulator) enum Request {
+    /// Appends jobs or dead letters outside a transaction.
+    Produce(Produce),
+    Heartbeat(ShareHeartbeat),
+    Fetch(Fetch),
+    Acknowledge {
+        partition: TopicPartition,
+        owner: Owner,
+        leader_epoch: Option<LeaderEpoch>,
+        acks: Vec<Ack>,
+    },
+    /// Closes a session, which releases its locks.
+    Close(TopicPartition, Owner),
+    /// Moves the group to an offset, or else deletes its state.
+    Reset(TopicPartition, Option<Offset>),
+    /// A leader's call to the coordinator.
+    State(StateCall),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::simulator) struct Fetch {
+    pub(super) partition: TopicPartition,
+    pub(super) session: u64,
+    pub(super) owner: Owner,
+    pub(super) records_max: usize,
+    pub(super) is_strict: bool,
+    pub(super) bytes_max: usize,
+    pub(super) wait: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::simulator) enum Response {
+    /// A request without a result has succeeded, or a fetch has found no records.
+    Done,
+    /// The request has failed, or its outcome is unknown.
+    Failed,
+    Heartbeat(ShareUpdate),
+    Delivered(Delivered),
+    Confirmed(Confirmed),
+    State(Result<StateReply, StateError>),
+}
+
+/// Acquired records. Only the checks use `arrival` and `token`.
+#[derive(Clone)]
+pub(in crate::simulator) struct Delivered {
+    /// When the fetch reached the leader, as a position in the history.
+    pub(super) arrival: u64,
+    pub(super) token: Token,
+    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) batches: Bytes,
+    pub(super) ranges: Vec<AcquiredRange>,
+}
+
+impl Delivered {
+    /// Returns the offset and delivery count of each record.
+    pub(super) fn records(&self) -> impl Iterator<Item = (Offset, u16)> {
+        self.ranges
+            .iter()
+            .flat_map(|range| offsets(range.first, range.last).map(|at| (at, range.delivery_count)))
+    }
+}
+
+impl fmt::Debug for Delivered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} under {:?}", self.ranges, self.token)
+    }
+}
+
+/// Successful acknowledgements, each with the delivery count of its lock.
+#[derive(Clone, Debug)]
+pub(in crate::simulator) struct Confirmed {
+    pub(super) token: Token,
+    pub(super) applied: Vec<(Offset, AckKind, u16)>,
+}
+
+impl Request {
+    /// Returns the partition whose leader handles the request, or `None` for the group's coordinator.
+    pub(in crate::simulator) fn partition(&self) -> Option<TopicPartition> {
+        match self {
+            Self::Produce(Produce { partition, .. })
+            | Self::Fetch(Fetch { partition, .. })
+            | Self::Acknowledge { partition, .. }
+            | Self::Close(partition, _) => Some(*partition),
+            Self::Heartbeat(_) | Self::Reset(..) | Self::State(_) => None,
+        }
+    }
+
+    /// Sends the request from a client and returns the response.
+    pub(super) async fn send(self, port: &Port) -> Response {
+        match port.call(transactions::Request::Queue(self), false, CALL_TIMEOUT).await {
+            Some(transactions::Response::Queue(response)) => response,
+            _ => Response::Failed,
+        }
+    }
+}
+
+/// Returns the offsets from `first` to `last`, inclusive.
+pub(super) fn offsets(first: Offset, last: Offset) -> impl Iterator<Item = Offset> {
+    (first.get()..=last.get()).map(Offset)
+}

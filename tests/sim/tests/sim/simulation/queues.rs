@@ -1,0 +1,121 @@
+//! Share groups under faults, and one test per planted bug in them.
+
+use super::{env_number, run};
+use cairn_coordinator::{CoordinatorBug, GroupOptions, Planted};
+use cairn_replication::{ReplicasOptions, ReplicationPlant};
+use cairn_sim::simulator::{Plants, QueueCounts, Scenario, simulate};
+
+/// The seeds after which a bug counts as not found.
+const SEEDS_MAX: u64 = 200;
+
+fn queues() -> Scenario {
+    Scenario { transactions: true, queues: true, ..Scenario::default() }
+}
+
+fn cut_off() -> Scenario {
+    Scenario { stale_resolvers: true, ..queues() }
+}
+
+/// Runs the seeds, and requires that they reach every case that `wanted` counts.
+fn run_reaching<const N: usize>(scenario: Scenario, seeds: u64, wanted: fn(QueueCounts) -> [u64; N]) {
+    let counts = run(scenario, seeds).queues;
+    assert!(
+        env_number("SIMULATION_SEED").is_some() || !wanted(counts).contains(&0),
+        "a case is missing: {counts:?}"
+    );
+}
+
+#[test]
+fn queues_keep_their_invariants() {
+    run_reaching(queues(), 50, |counts| {
+        let QueueCounts { expired, delays_resumed, dead_letters, archiving_resumed, .. } = counts;
+        let QueueCounts { aborted, compacted, lost, resets, fenced_writes, .. } = counts;
+        [
+            expired,
+            delays_resumed,
+            dead_letters,
+            archiving_resumed,
+            aborted,
+            compacted,
+            lost,
+            resets,
+            fenced_writes,
+        ]
+    });
+}
+
+#[test]
+fn queues_keep_their_invariants_while_a_broker_is_cut_off() {
+    run_reaching(cut_off(), 15, |counts| [counts.unproved, counts.dead_letters]);
+}
+
+#[test]
+fn queues_keep_their_invariants_while_disks_stay_full() {
+    run_reaching(Scenario { full_disks: true, ..queues() }, 10, |counts| [counts.lost, counts.dead_letters]);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    let run = || simulate(1, &queues()).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(run(), run());
+}
+
+/// Requires a seed that fails with `finding`, and that passes without the bug.
+fn assert_found(scenario: Scenario, plants: Plants, finding: &str) {
+    let failures = (1..SEEDS_MAX).filter_map(|seed| simulate(seed, &Scenario { plants, ..scenario }).err());
+    let mut failures = failures.inspect(|failure| println!("seed {}: {}", failure.seed, failure.finding));
+    let found = failures.find(|failure| failure.finding.contains(finding));
+    let seed = found.unwrap_or_else(|| panic!("no seed finds {finding:?}")).seed;
+    simulate(seed, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+fn assert_coordinator_bug_found(plant: fn(&mut GroupOptions), finding: &str) {
+    assert_found(queues(), Plants { coordinators: Some(plant), ..Plants::default() }, finding);
+}
+
+#[test]
+fn finds_an_accept_confirmed_before_it_is_durable() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::AcceptBeforeDurable)),
+        "is confirmed before it is durable",
+    );
+}
+
+#[test]
+fn finds_a_write_with_a_stale_token() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::StaleTokenAccepted)),
+        "Q4: the stored state",
+    );
+}
+
+#[test]
+fn finds_a_start_offset_that_passes_a_delayed_record() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::StartPassesDelayed)),
+        "is finished without a reason",
+    );
+}
+
+#[test]
+fn finds_a_record_archived_before_its_dead_letter() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::ArchiveBeforeDeadLetter)),
+        "is archived before its dead letter is durable",
+    );
+}
+
+#[test]
+fn finds_an_old_timer_that_releases_a_new_lock() {
+    assert_coordinator_bug_found(
+        |options| options.planted = Planted::new(Some(CoordinatorBug::OldTimerReleasesLock)),
+        "Q1",
+    );
+}
+
+#[test]
+fn finds_a_deposed_leader_that_delivers_an_accepted_record() {
+    let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::LeadershipNotProved);
+    let plants = Plants { replicas: Some(plant), ..Plants::default() };
+    assert_found(cut_off(), plants, "is delivered after its accept or reject was confirmed");
+}
