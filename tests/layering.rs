@@ -25,7 +25,7 @@ const CRATES: &[Layers] = &[
     Layers {
         source_directory: "client/checker/src/",
         layers: &[
-            &["transaction_workload"],
+            &["queue_workload", "transaction_workload"],
             &["workload"],
             &["history", "object_server", "relay", "stopwatch"],
         ],
@@ -52,6 +52,7 @@ const CRATES: &[Layers] = &[
                 "leader_hint",
                 "mutation_quota",
                 "names",
+                "share_sessions",
                 "timer",
             ],
         ],
@@ -61,6 +62,7 @@ const CRATES: &[Layers] = &[
         layers: &[
             &["accept"],
             &["socket"],
+            &["queues"],
             &[
                 "consumer_groups",
                 "diagnostics",

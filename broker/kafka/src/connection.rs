@@ -8,6 +8,7 @@ use super::{
     dispatch::{Reply, Request, Throttle, context},
     frame_reader::{FrameReader, ReadLimits, ReceivedFrame},
     handlers::produce::PendingProduce,
+    share_sessions::ShareSessions,
     timer::LazyTimer,
 };
 use bytes::{BufMut as _, BytesMut};
@@ -61,6 +62,7 @@ pub(super) struct Connection {
     produce_timer: LazyTimer,
     /// The principal and the latest client id.
     context: Arc<Context>,
+    share_sessions: Arc<ShareSessions>,
     draining: CancellationToken,
     /// Set once the client has acted as a consumer, which makes a controlled shutdown wait for it.
     consumer: Option<watch::Receiver<()>>,
@@ -101,6 +103,7 @@ impl Connection {
             pending: VecDeque::new(),
             produce_timer,
             context: context(Principal::Anonymous),
+            share_sessions: Arc::default(),
             draining,
             consumer: None,
         }
@@ -237,7 +240,7 @@ impl Connection {
         if self.consumer.is_none() && request.is_from_consumer() {
             self.consumer = Some(self.shared.broker.admission().track_consumer());
         }
-        Ok(match request.start(&self.shared, &mut self.context, self.number)? {
+        Ok(match request.start(&self.shared, &mut self.context, self.number, &self.share_sessions)? {
             Reply::Pending(produce, throttle) => {
                 self.pending.push_back(produce);
                 throttle.is_some().then(|| self.apply_throttle(throttle).map(Ok).boxed())

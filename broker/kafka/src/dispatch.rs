@@ -11,6 +11,7 @@ use super::{
         produce::{self, PendingProduce},
     },
     mutation_quota,
+    share_sessions::ShareSessions,
 };
 use cairn_access::QuotaKey;
 use cairn_base::clock::Monotonic;
@@ -111,7 +112,10 @@ impl Request {
             self.body,
             Body::Original(RequestBody::Fetch(_) | RequestBody::Heartbeat(_) | RequestBody::OffsetCommit(_))
                 | Body::Extended(
-                    ExtendedRequest::ConsumerGroupHeartbeat(_) | ExtendedRequest::OffsetCommit(_)
+                    ExtendedRequest::ConsumerGroupHeartbeat(_)
+                        | ExtendedRequest::OffsetCommit(_)
+                        | ExtendedRequest::ShareFetch(_)
+                        | ExtendedRequest::ShareGroupHeartbeat(_)
                 )
         )
     }
@@ -141,6 +145,7 @@ impl Request {
         shared: &Arc<Shared>,
         context: &mut Arc<Context>,
         connection: u64,
+        share_sessions: &Arc<ShareSessions>,
     ) -> Result<Reply, DispatchError> {
         self.update_context(context);
         let Self { header, body, api, bytes, memory, .. } = self;
@@ -156,6 +161,7 @@ impl Request {
                     version: header.version,
                     correlation_id: header.correlation_id,
                     connection,
+                    share_sessions: Arc::clone(share_sessions),
                     api,
                     memory,
                     reads_remote: false.into(),
@@ -202,7 +208,7 @@ impl Call {
             return Err(DispatchError::StaleConnection);
         }
         let (mut response, is_fetch) = (response?, self.api == ApiKey::Fetch.number());
-        if is_fetch {
+        if is_fetch || self.api == ExtendedApi::ShareFetch.number() {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));
         }
         delay = delay.max(mutation_quota::delay(self, &response));

@@ -2,7 +2,9 @@
 //! makes clients retry if and only if a retry can help.
 
 use cairn_access::ResourceType;
-use cairn_coordinator::{CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError};
+use cairn_coordinator::{
+    CoordinatorError, group::GroupError, groups::DeleteGroupError, native::NativeError, share::ShareError,
+};
 use cairn_metadata::{ProposeError, Rejection};
 use cairn_proto::{kafka::ErrorCode, record::BatchError};
 use cairn_replication::{DeleteRecordsError, FetchError, ProduceError};
@@ -253,7 +255,21 @@ impl ToErrorCode for CoordinatorError {
             Self::Group(error) => error.code(),
             Self::Delete(error) => error.code(),
             Self::Native(error) => error.code(),
+            Self::Share(error) => error.code(),
             Self::Transaction(rejection) => rejection.code(),
+        }
+    }
+}
+
+impl ToErrorCode for ShareError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::NeedsLevel => ErrorCode::UNSUPPORTED_VERSION,
+            Self::IsConsumerGroup | Self::IsShareGroup => ErrorCode::GROUP_ID_NOT_FOUND,
+            Self::UnknownMember => ErrorCode::UNKNOWN_MEMBER_ID,
+            Self::FencedEpoch => ErrorCode::FENCED_MEMBER_EPOCH,
+            Self::Invalid(_) => ErrorCode::INVALID_REQUEST,
+            Self::Full { .. } => ErrorCode::GROUP_MAX_SIZE_REACHED,
         }
     }
 }

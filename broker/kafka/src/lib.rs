@@ -23,6 +23,7 @@ mod login;
 mod metering;
 mod mutation_quota;
 mod names;
+mod share_sessions;
 mod timer;
 
 use cairn_base::clock::Monotonic;

@@ -8,7 +8,7 @@ use cairn_metadata::{BrokerRecord, TOPIC_NAME_LENGTH_MAX, Topic};
 use cairn_proto::kafka::ErrorCode;
 use cairn_replication::Isolation;
 use cairn_service::{Broker, ClusterView, TopicAccessError};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The protocol's value for "none" and "unknown".
@@ -80,6 +80,11 @@ pub(super) fn item_weight(name: &str, partitions: usize) -> usize {
 /// Converts a leader epoch; negative values mean unknown.
 pub(super) fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch >= 0).then_some(LeaderEpoch(epoch))
+}
+
+/// Converts a duration to the protocol's milliseconds.
+pub(super) fn millis(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 pub(super) fn broker_number(id: BrokerId) -> i32 {

@@ -14,8 +14,11 @@ const SOFTWARE_NAME_SINCE: i16 = 3;
 /// Features are tagged fields, which librdkafka before 2.2 misparses. It sends version 3.
 const FEATURES_SINCE: i16 = 4;
 /// Kafka's features by which clients choose a protocol, each with its version and the feature that enables it.
-pub(super) const FEATURES: [(&str, i16, Feature); 2] =
-    [("group.version", 1, Feature::ConsumerGroups), ("transaction.version", 2, Feature::Transactions)];
+pub(super) const FEATURES: [(&str, i16, Feature); 3] = [
+    ("group.version", 1, Feature::ConsumerGroups),
+    ("share.version", 2, Feature::ShareGroups),
+    ("transaction.version", 2, Feature::Transactions),
+];
 
 #[expect(clippy::unused_async, reason = "handlers are called alike")]
 pub(super) async fn handle(
@@ -87,6 +90,13 @@ fn needed_feature(api: ExtendedApi) -> Option<Feature> {
             Some(Feature::Transactions)
         }
         Api::ConsumerGroupHeartbeat | Api::ConsumerGroupDescribe => Some(Feature::ConsumerGroups),
+        Api::ShareGroupHeartbeat
+        | Api::ShareGroupDescribe
+        | Api::ShareFetch
+        | Api::ShareAcknowledge
+        | Api::DescribeShareGroupOffsets
+        | Api::AlterShareGroupOffsets
+        | Api::DeleteShareGroupOffsets => Some(Feature::ShareGroups),
         _ => None,
     }
 }

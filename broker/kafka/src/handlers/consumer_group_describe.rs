@@ -72,7 +72,7 @@ fn encode_member(member: ConsumerDescription) -> DescribedConsumer {
     }
 }
 
-fn encode_assignment(partitions: Vec<(String, TopicPartition)>) -> DescribedAssignment {
+pub(super) fn encode_assignment(partitions: Vec<(String, TopicPartition)>) -> DescribedAssignment {
     let mut topics: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
     for (name, TopicPartition { topic, partition }) in partitions {
         topics.entry((name, topic.0)).or_default().insert(partition.get().cast_signed());

@@ -1,7 +1,10 @@
 //! `ConsumerGroupHeartbeat`: a KIP-848 member joins, leaves, confirms its assignment and receives the next one.
 
 use super::Call;
-use crate::error_code::{ApiError, api_error};
+use crate::{
+    error_code::{ApiError, api_error},
+    names::millis,
+};
 use cairn_base::ids::{PartitionIndex, TopicId, TopicPartition};
 use cairn_coordinator::native::{ConsumerHeartbeat, ConsumerUpdate, ServerAssignor};
 use cairn_metadata::TOPIC_NAME_LENGTH_MAX;
@@ -50,7 +53,7 @@ async fn heartbeat(
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(member_id),
         member_epoch: epoch,
-        heartbeat_interval_ms: i32::try_from(interval.as_millis()).unwrap_or(i32::MAX),
+        heartbeat_interval_ms: millis(interval),
         assignment: assigned.map(encode_assignment),
         ..Default::default()
     })
@@ -112,7 +115,7 @@ fn parse(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Consumer
     })
 }
 
-fn encode_assignment(assigned: BTreeSet<TopicPartition>) -> Assignment {
+pub(super) fn encode_assignment(assigned: BTreeSet<TopicPartition>) -> Assignment {
     let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
     for TopicPartition { topic, partition } in assigned {
         topics.entry(topic.0).or_default().push(partition.get().cast_signed());

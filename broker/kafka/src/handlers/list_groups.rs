@@ -11,6 +11,7 @@ fn group_type(kind: GroupKind) -> &'static str {
     match kind {
         GroupKind::Classic => "classic",
         GroupKind::Native => "consumer",
+        GroupKind::Share => "share",
     }
 }
 

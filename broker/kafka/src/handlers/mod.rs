@@ -41,6 +41,10 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 pub(super) mod produce;
 mod scram_credentials;
+mod share_acknowledge;
+mod share_fetch;
+mod share_group;
+mod share_offsets;
 mod sync_group;
 mod transactions;
 mod update_features;
@@ -157,6 +161,8 @@ handlers! {
         EndTxn => transactions::end,
         ListTransactions => describe_transactions::list,
         OffsetFetch => offset_fetch::handle_later,
+        ShareGroupDescribe => share_group::describe,
+        ShareGroupHeartbeat => share_group::heartbeat,
         TxnOffsetCommit => transactions::commit_offsets,
         TxnOffsetCommitById => transactions::commit_offsets_by_id,
         UpdateFeatures => update_features::handle,
@@ -164,13 +170,18 @@ handlers! {
     extended_fallible {
         AlterPartitionReassignments => alter_partition_reassignments::handle_later,
         AlterReplicaLogDirs => alter_replica_log_dirs::handle,
+        AlterShareGroupOffsets => share_offsets::alter,
+        DeleteShareGroupOffsets => share_offsets::delete,
         DescribeCluster => describe_cluster::handle_later,
         DescribeLogDirs => describe_log_dirs::handle_later,
+        DescribeShareGroupOffsets => share_offsets::describe,
         ListConfigResources => list_config_resources::handle,
         ListOffsets => list_offsets::handle_later,
         Metadata => metadata::handle_later,
         OffsetCommit => offset_commit::handle_by_id,
         OffsetFetchById => offset_fetch::by_id::handle,
+        ShareAcknowledge => share_acknowledge::handle,
+        ShareFetch => share_fetch::handle,
     }
 }
 

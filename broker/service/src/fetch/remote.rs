@@ -17,8 +17,13 @@ pub(super) fn still_loading() -> FetchError {
 impl Broker {
     /// Whether a read would need the remote store.
     pub fn is_remote(&self, request: &ReadRequest) -> bool {
-        let starts = self.tier().and_then(|_| self.replicas().starts(request.partition));
-        starts.is_some_and(|(_, local_start)| request.offset < local_start)
+        self.is_remote_at(request.partition, request.offset)
+    }
+
+    /// Whether this offset is only in the remote store.
+    pub fn is_remote_at(&self, partition: TopicPartition, offset: Offset) -> bool {
+        let starts = self.tier().and_then(|_| self.replicas().starts(partition));
+        starts.is_some_and(|(_, local_start)| offset < local_start)
     }
 
     /// Whether some of the partition's records are only in the remote store.
@@ -26,7 +31,7 @@ impl Broker {
         self.replicas().starts(partition).is_some_and(|(log_start, local_start)| log_start < local_start)
     }
 
-    pub(super) fn remote_reader(&self) -> Result<&Reader, FetchError> {
+    pub(crate) fn remote_reader(&self) -> Result<&Reader, FetchError> {
         self.tier().map(|tier| tier.reader()).ok_or_else(|| {
             FetchError::Remote(format!(
                 "the records are tiered, and broker {} has no store: set its remote-store",
@@ -36,12 +41,12 @@ impl Broker {
     }
 
     /// See [`Reader::loads_per_consumer`].
-    pub(super) fn remote_loads_max(&self) -> usize {
+    pub(crate) fn remote_loads_max(&self) -> usize {
         self.tier().map_or(1, |tier| tier.reader().loads_per_consumer())
     }
 
     /// See [`Reader::try_read`].
-    pub(super) fn read_remote(
+    pub(crate) fn read_remote(
         &self,
         request: &ReadRequest,
         waiter: Option<Waiter<'_>>,
