@@ -11,6 +11,7 @@ mod page;
 mod records;
 mod report;
 mod scenario;
+mod share_group;
 mod transactions;
 
 use anyhow::{Context as _, Result, ensure};
@@ -62,6 +63,11 @@ fn every_client_works_unchanged() -> Result<()> {
     let broker =
         fixture.small_broker().argument("--group-initial-rebalance-delay-ms").argument("500").start()?;
     let reports = run_clients(&clients, broker.kafka_address(), started)?;
+    let share_clients: Vec<_> = clients.iter().filter(|client| client.info.has_share_consumer()).collect();
+    let together = match share_clients.len() {
+        0 | 1 => Ok(()),
+        _ => share_group::check(&share_clients, broker.kafka_address(), "queue-of-all"),
+    };
     stop_cleanly(broker)?;
     fixture.verify_clean()?;
 
@@ -69,6 +75,7 @@ fn every_client_works_unchanged() -> Result<()> {
     println!("{page}\n{} clients in {:.0?}", reports.len(), started.elapsed());
     let failures: Vec<String> = reports.iter().flat_map(Report::failures).collect();
     ensure!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
+    together.context("all share consumers in one group")?;
     if all { check_page(&page) } else { Ok(()) }
 }
 

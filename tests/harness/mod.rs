@@ -10,6 +10,7 @@ pub mod fixture;
 pub mod http;
 pub mod kafka;
 pub mod kafka_load;
+pub mod kafka_share;
 pub mod ledger;
 pub mod mirror;
 pub mod nemesis;

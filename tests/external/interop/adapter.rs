@@ -36,6 +36,19 @@ pub(crate) struct ClientInfo {
     /// Standalone programs to run (Kafka's own tools).
     #[serde(default)]
     pub(crate) tools: Vec<String>,
+    /// The actions of the client's share consumer, if it has one.
+    #[serde(default)]
+    acknowledgements: Vec<String>,
+}
+
+impl ClientInfo {
+    pub(crate) fn has_share_consumer(&self) -> bool {
+        !self.acknowledgements.is_empty()
+    }
+
+    pub(crate) fn has_acknowledgement(&self, action: &str) -> bool {
+        self.acknowledgements.iter().any(|own| own == action)
+    }
 }
 
 #[derive(Deserialize)]
@@ -63,6 +76,7 @@ impl Adapter {
             language: String::new(),
             cannot: BTreeMap::new(),
             tools: Vec::new(),
+            acknowledgements: Vec::new(),
         };
         let home = home.to_str().context("a path that is text")?.to_owned();
         let mut adapter = Self { id, command, home, info };
@@ -171,7 +185,8 @@ impl AdapterProcess {
         Ok(serde_json::from_str::<StepResult>(&line)?.error)
     }
 
-    fn next_line(&mut self, timeout: Duration) -> Result<Option<String>> {
+    /// The next line of output, if one comes in this time.
+    pub(crate) fn next_line(&mut self, timeout: Duration) -> Result<Option<String>> {
         match self.lines.recv_timeout(timeout) {
             Ok(line) => Ok(Some(line)),
             Err(RecvTimeoutError::Timeout) => Ok(None),

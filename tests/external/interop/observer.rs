@@ -1,5 +1,6 @@
 //! Checks the clients' work independently: a raw client queries the broker and decodes the stored batches.
 
+mod share_groups;
 mod transactions;
 
 pub(crate) use transactions::TransactionState;

@@ -1,6 +1,9 @@
 //! Renders the client compatibility page from the reports alone.
 
-use super::report::{Outcome, Report, capabilities};
+use super::{
+    report::{Outcome, Report, capabilities},
+    share_group::ACTIONS,
+};
 use std::fmt::Write as _;
 
 const HEAD: &str = "\
@@ -23,6 +26,14 @@ const NOTES: &str = "\
   commit fails with a fencing error and its records are aborted. @platformatic/kafka can reuse a transactional id only with the options
   `producerId: -1n` and `producerEpoch: -1`.
 * *consume with read_committed*: the client returns no record of an aborted or open transaction, and continues after a log that ended in markers.
+";
+
+const SHARE_GROUPS: &str = "
+## Share groups
+
+These clients have a share consumer. Each reads a [queue](../build/queues.md) alone, and then all read one together. Every member performs each
+action that its whole group supports. The test checks the count of every delivery, the delivery limit, the dead letters and the final start offsets.
+
 ";
 
 /// The cells, and the reasons that they refer to.
@@ -66,6 +77,7 @@ pub(crate) fn render(reports: &[Report]) -> String {
     }
     page.push('\n');
     page += NOTES;
+    page += &render_share_groups(reports);
     page += "\n## Reading across clients\n\nEach client reads the records of each writer, within the limits above.\n\n";
     let writers: Vec<String> = reports.iter().map(|report| report.info.client.clone()).collect();
     page += &render_table(reports, "written by", &writers, |report, writer| {
@@ -79,6 +91,24 @@ pub(crate) fn render(reports: &[Report]) -> String {
         }
     }
     page
+}
+
+fn render_share_groups(reports: &[Report]) -> String {
+    let mut section = format!(
+        "{SHARE_GROUPS}| client | {} |\n|---|{}\n",
+        ACTIONS.join(" | "),
+        "---|".repeat(ACTIONS.len())
+    );
+    for Report { info, acknowledgements, .. } in
+        reports.iter().filter(|report| report.info.has_share_consumer())
+    {
+        let cells = ACTIONS.map(|action| match info.has_acknowledgement(action) {
+            true => Reasons::default().cell(&info.client, acknowledgements.get(action)),
+            false => "–".into(),
+        });
+        let _ = writeln!(section, "| {} | {} |", info.client, cells.join(" | "));
+    }
+    section
 }
 
 /// Renders a table with one column per client. Rows that every client passes are listed in a sentence instead.

@@ -74,6 +74,8 @@ pub(crate) struct Report {
     /// For each writing client, whether this client read its records correctly.
     pub(crate) reads: BTreeMap<String, Outcome>,
     pub(crate) tools: BTreeMap<String, Outcome>,
+    /// For each action of the client's share consumer.
+    pub(crate) acknowledgements: BTreeMap<String, Outcome>,
 }
 
 impl Report {
@@ -83,7 +85,13 @@ impl Report {
             .iter()
             .map(|(name, reason)| (name.clone(), Outcome::Unsupported(reason.clone())))
             .collect();
-        Self { info, capabilities, reads: BTreeMap::new(), tools: BTreeMap::new() }
+        Self {
+            info,
+            capabilities,
+            reads: BTreeMap::new(),
+            tools: BTreeMap::new(),
+            acknowledgements: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn is_unsupported(&self, capability: &str) -> bool {
@@ -110,7 +118,9 @@ impl Report {
         for name in all.iter().filter(|name| !self.capabilities.contains_key(*name)) {
             failures.push(format!("{client}: {name}: not tried"));
         }
-        for (name, outcome) in [&self.capabilities, &self.reads, &self.tools].into_iter().flatten() {
+        for (name, outcome) in
+            [&self.capabilities, &self.reads, &self.tools, &self.acknowledgements].into_iter().flatten()
+        {
             if let Outcome::Failed(reason) = outcome {
                 let reason: String = reason.chars().take(CHARACTERS_MAX).collect();
                 failures.push(format!("{client}: {name}: {reason}"));

@@ -10,6 +10,7 @@ use super::{
         KIP_848_MIGRATION, KIP_848_PATTERN, LIST_GROUPS, METADATA, Outcome, PRODUCE, READ_COMMITTED, Report,
         TRANSACTIONAL_OFFSETS,
     },
+    share_group,
     transactions::{self, ClientProducer},
 };
 use anyhow::{Context as _, Result, ensure};
@@ -114,6 +115,7 @@ impl<'a> Scenario<'a> {
             group::check_member_failure(this.adapter, this.bootstrap, &mut this.observer, &topic)
         });
         self.consumer_protocol();
+        self.share_consumer();
         self.transactional_producer();
         self.attempt(READ_COMMITTED, |this| {
             let topic = this.unique_name("isolated");
@@ -138,6 +140,17 @@ impl<'a> Scenario<'a> {
             self.attempt(capability, |_| {
                 result.as_ref().copied().map_err(|error| anyhow::anyhow!("{error:#}"))
             });
+        }
+    }
+
+    /// Tests all actions of the client's share consumer in one group, so they pass or fail together.
+    fn share_consumer(&mut self) {
+        let info = &self.adapter.info;
+        if info.has_share_consumer() {
+            let result = share_group::check(&[self.adapter], self.bootstrap, &self.unique_name("queue"));
+            let outcome = Outcome::from_result(result);
+            let actions = share_group::ACTIONS.into_iter().filter(|action| info.has_acknowledgement(action));
+            self.report.acknowledgements = actions.map(|action| (action.into(), outcome.clone())).collect();
         }
     }
 
@@ -410,6 +423,9 @@ impl<'a> Scenario<'a> {
         let (expected_reported, expected_written) = match name {
             "producer performance" | "verifiable producer" | "end-to-end latency" => (COUNT, COUNT),
             "consumer performance" | "verifiable consumer" => (COUNT, 0),
+            "share consumer performance" | "verifiable share consumer" | "console share consumer" => {
+                (COUNT, 0)
+            }
             "offsets" | COPIER => (after, 0),
             other => anyhow::bail!("nobody knows what {other} has to do"),
         };

@@ -14,7 +14,7 @@ from typing import Any
 
 SESSION_TIMEOUT_MS = 6000
 HEARTBEAT_INTERVAL_MS = 1500
-COMMANDS = ["about", "metadata", "create", "produce", "consume", "group", "transact", "groups", "delete-group", "delete-topic", "admin", "tool"]
+COMMANDS = ["about", "metadata", "create", "produce", "consume", "group", "share", "transact", "groups", "delete-group", "delete-topic", "admin", "tool"]
 KIP_848_CAPABILITIES = ["KIP-848: consume in a group", "KIP-848: subscribe by pattern", "KIP-848: migrate a classic group"]
 
 

@@ -17,10 +17,12 @@ from adapter import (
     say_record,
 )
 from confluent_kafka import (
+    AcknowledgeType,
     Consumer,
     KafkaError,
     KafkaException,
     Producer,
+    ShareConsumer,
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -111,7 +113,8 @@ class ConfluentKafka:
     def about(self, _):
         library = confluent_kafka.libversion()[0]
         version = f"{confluent_kafka.version()} (librdkafka {library})"
-        say({"client": "confluent-kafka", "version": version, "language": "Python", "cannot": {}})
+        acknowledgements = [name.lower() for name in AcknowledgeType.__members__]
+        say({"client": "confluent-kafka", "version": version, "language": "Python", "cannot": {}, "acknowledgements": acknowledgements})
 
     def _admin(self, arguments):
         self.admin_client = AdminClient(_connection(arguments.bootstrap))  # Kept: its requests end with it.
@@ -187,6 +190,23 @@ class ConfluentKafka:
         except KafkaException as error:
             if error.args[0].code() not in REBALANCING:
                 raise
+
+    def share(self, arguments: Namespace) -> None:
+        ended = end_of_input()
+        consumer = ShareConsumer({**_connection(arguments.bootstrap), "group.id": arguments.group, "share.acknowledgement.mode": "explicit"})
+        consumer.subscribe([arguments.topic])
+        while not ended.is_set():
+            deliveries = []
+            for message in consumer.poll(0.2):
+                record, count = _record(message), message.delivery_count()
+                action = record.value.decode().split()[count - 1]
+                consumer.acknowledge(message, AcknowledgeType[action.upper()])
+                deliveries.append({"partition": record.partition, "offset": record.offset, "count": count, "action": action})
+            for error in filter(None, consumer.commit_sync(TIMEOUT_SECONDS).values()):
+                raise error
+            for delivery in deliveries:
+                say(delivery)
+        consumer.close()
 
     def transact(self, arguments: Namespace) -> None:
         run_steps(TransactionSteps(arguments))

@@ -123,6 +123,14 @@ def _say_records(command, ended=None):
         raise RuntimeError(f"the console consumer ended with {consumer.returncode}")
 
 
+def _new_share_group(arguments: Namespace) -> str:
+    """Creates a share group for this tool, which starts at the topic's first record."""
+    group = f"{arguments.group}-{arguments.name.replace(' ', '-')}"
+    words = ["--group", group, "--topic", arguments.topic, "--reset-offsets", "--to-earliest", "--execute"]
+    _printed("consumer.group.ShareGroupCommand", "--bootstrap-server", arguments.bootstrap, *words)
+    return group
+
+
 class KafkaTools:
     def about(self, _):
         (jar,) = JAVA.glob("lib/kafka-tools-[0-9]*.jar")
@@ -214,6 +222,9 @@ class KafkaTools:
         return {
             "producer performance": self._producer_performance,
             "consumer performance": self._consumer_performance,
+            "share consumer performance": self._share_consumer_performance,
+            "verifiable share consumer": self._verifiable_share_consumer,
+            "console share consumer": self._console_share_consumer,
             "verifiable producer": self._verifiable_producer,
             "verifiable consumer": self._verifiable_consumer,
             "end-to-end latency": self._end_to_end_latency,
@@ -236,6 +247,26 @@ class KafkaTools:
         words = ["--topic", arguments.topic, "--num-records", arguments.count, "--timeout", 30000, "--hide-header"]
         printed = _printed("ConsumerPerformance", "--bootstrap-server", arguments.bootstrap, *words)
         return int(printed.strip().splitlines()[-1].split(",")[4])
+
+    @staticmethod
+    def _share_consumer_performance(arguments: Namespace) -> int:
+        words = ["--group", _new_share_group(arguments), "--num-records", arguments.count, "--timeout", 30000, "--hide-header"]
+        printed = _printed("ShareConsumerPerformance", "--bootstrap-server", arguments.bootstrap, "--topic", arguments.topic, *words)
+        return int(printed.strip().splitlines()[-1].split(",")[5])
+
+    @staticmethod
+    def _verifiable_share_consumer(arguments: Namespace) -> int:
+        words = ["--group-id", _new_share_group(arguments), "--max-messages", arguments.count, "--acknowledgement-mode", "sync"]
+        printed = _printed("VerifiableShareConsumer", "--bootstrap-server", arguments.bootstrap, "--topic", arguments.topic, *words)
+        events = [json.loads(line) for line in printed.splitlines()]
+        return sum(event["count"] for event in events if event["name"] == "offsets_acknowledged" and event["success"])
+
+    @staticmethod
+    def _console_share_consumer(arguments: Namespace) -> int:
+        words = ["--group", _new_share_group(arguments), "--max-messages", arguments.count]
+        words += _properties("--formatter-property", print_value="false", print_offset="true")
+        printed = _printed("consumer.ConsoleShareConsumer", "--bootstrap-server", arguments.bootstrap, "--topic", arguments.topic, *words)
+        return len(set(printed.splitlines()))
 
     @staticmethod
     def _verifiable_producer(arguments):

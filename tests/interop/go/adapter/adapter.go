@@ -9,7 +9,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"runtime/debug"
 	"sync"
@@ -47,6 +46,8 @@ type About struct {
 	Version  string            `json:"version"`
 	Language string            `json:"language"`
 	Cannot   map[string]string `json:"cannot"`
+	// Acknowledgements lists the actions of the client's share consumer, if it has one.
+	Acknowledgements []string `json:"acknowledgements,omitempty"`
 }
 
 // Header of a record; nil is null.
@@ -231,11 +232,11 @@ func run(client Client) error {
 	case "consume":
 		err = client.Consume(ctx, arguments, output)
 	case "group":
-		go func() {
-			_, _ = io.Copy(io.Discard, os.Stdin)
-			cancel()
-		}()
+		go cancelAtEndOfInput(cancel)
 		err = client.Group(ctx, arguments, output)
+	case "share":
+		go cancelAtEndOfInput(cancel)
+		err = share(ctx, client, arguments)
 	case "transact":
 		err = transact(ctx, client, arguments)
 	case "admin":

@@ -22,6 +22,7 @@ func (franz) Admin(ctx context.Context, arguments adapter.Arguments) error {
 			topicCalls(call, arguments.Topic)
 			clusterCalls(call, arguments.Topic, cluster.Controller, directories.Sorted()[0].Dir)
 			groupCalls(call, arguments.Group, cluster.Topics[arguments.Topic])
+			shareGroupCalls(call, arguments.Topic)
 			securityCalls(call)
 			call("FindTxnCoordinators", arguments.TransactionalID)
 			call("DescribeTransactions", arguments.TransactionalID)
@@ -102,6 +103,13 @@ func groupCalls(call adapter.Call, group string, topic kadm.TopicDetail) {
 	call("DeleteOffsets", group, kadm.TopicsSet{topic.Topic: {0: {}}})
 	call("DeleteGroup", "second")
 	call("DeleteGroups", "third")
+}
+
+func shareGroupCalls(call adapter.Call, topic string) {
+	call("AlterShareGroupOffsets", "workers", kadm.Offsets{topic: {0: {Topic: topic, At: 33}}})
+	call("DescribeShareGroupOffsets", "workers")
+	call("DescribeShareGroups", "workers")
+	call("DeleteShareGroupOffsets", "workers", topic)
 }
 
 func securityCalls(call adapter.Call) {

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"cairn/interop/adapter"
@@ -43,7 +45,12 @@ func withAdmin(arguments adapter.Arguments, use func(*kadm.Client) error) error 
 }
 
 func (franz) About() adapter.About {
-	return adapter.About{Client: "franz-go", Version: adapter.VersionOf("github.com/twmb/franz-go"), Language: "Go"}
+	return adapter.About{
+		Client:           "franz-go",
+		Version:          adapter.VersionOf("github.com/twmb/franz-go"),
+		Language:         "Go",
+		Acknowledgements: slices.Collect(maps.Keys(statuses)),
+	}
 }
 
 func (franz) Metadata(ctx context.Context, arguments adapter.Arguments) (adapter.Cluster, error) {

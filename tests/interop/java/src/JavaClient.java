@@ -23,6 +23,7 @@ import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -67,6 +68,7 @@ final class JavaClient {
             case "produce" -> produce();
             case "consume" -> consume();
             case "group" -> group();
+            case "share" -> share();
             case "transact" -> transact();
             case "groups" -> groups();
             case "delete-group" -> withAdmin(admin -> admin.deleteConsumerGroups(List.of(argument("group"))).all());
@@ -93,7 +95,8 @@ final class JavaClient {
 
     private static void about() throws IOException {
         say(Map.of(
-            "client", "Kafka's Java client", "version", AppInfoParser.getVersion(), "language", "Java", "cannot", Map.of()));
+            "client", "Kafka's Java client", "version", AppInfoParser.getVersion(), "language", "Java", "cannot", Map.of(),
+            "acknowledgements", List.of("accept", "release", "reject", "renew")));
     }
 
     private interface AdminCall<T> {
@@ -234,6 +237,22 @@ final class JavaClient {
             // The partition's next owner rereads these records.
         }
         return said;
+    }
+
+    private void share() throws Exception {
+        Map<String, Object> configuration = configuration();
+        configuration.put("group.id", argument("group"));
+        configuration.put("share.acknowledgement.mode", "explicit");
+        Thread input = endOfInput();
+        try (var consumer = new KafkaShareConsumer<>(configuration, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            consumer.subscribe(List.of(argument("topic")));
+            var member = new ShareMember(consumer);
+            while (input.isAlive()) {
+                for (var delivery : member.poll(POLL)) {
+                    say(delivery);
+                }
+            }
+        }
     }
 
     /** A thread that lives until standard input ends. */
