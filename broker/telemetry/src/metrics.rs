@@ -13,8 +13,8 @@ pub use format::Format;
 pub use process::ProcessUsage;
 pub use requests::{ApiMeter, ApiTotals, RequestMeters};
 pub use values::{
-    BrokerState, ClusterValues, GroupValues, LagValues, Limited, PartitionChanges, Snapshot, TierValues,
-    TopicValues, TransactionValues,
+    BrokerState, ClusterValues, GroupValues, LagValues, Limited, PartitionChanges, QueueValues, Snapshot,
+    TierValues, TopicValues, TransactionValues,
 };
 pub use values::{PartitionScrape, Scrape};
 

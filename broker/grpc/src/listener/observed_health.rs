@@ -84,6 +84,7 @@ impl HealthService {
                 .collect(),
             clients: report.clients.into_iter().map(client_problem).collect(),
             groups: groups.collect(),
+            queues: report.queues,
             foreign_voters,
             store: Some(report.store),
             local_retention: report.local_retention,

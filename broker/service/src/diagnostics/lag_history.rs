@@ -78,10 +78,13 @@ mod tests {
             log_start: Offset(0),
             high_watermark: Offset(end),
             oldest_unread_ms: None,
+            finished: 0,
         });
         let (partitions, unknown) =
             (Vec::from_iter(measured), Vec::from_iter(lag.is_none().then_some(PARTITION)));
-        let stats = GroupStats { group: "g".into(), members: 0, rebalances: 0, partitions, unknown };
+        let (group, progress) = ("g".into(), Vec::new());
+        let stats =
+            GroupStats { group, members: 0, rebalances: 0, partitions, unknown, is_queue: false, progress };
         history.record(Monotonic::default(), vec![stats]);
     }
 

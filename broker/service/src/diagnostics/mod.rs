@@ -7,6 +7,7 @@ mod groups;
 mod history;
 mod lag_history;
 mod placement;
+mod queues;
 mod topics;
 mod traffic;
 
@@ -29,13 +30,14 @@ use cairn_base::{
     ids::{TopicId, TopicPartition},
 };
 use cairn_metadata::ClusterState;
-use cairn_proto::v1::{LocalRetention, StoreReport};
+use cairn_proto::v1::{LocalRetention, QueueReport, StoreReport};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{ReplicasStatus, Traffic};
 use groups::{GroupObservation, GroupTracker};
 use history::{Gauges, History};
 use lag_history::LagHistory;
 use parking_lot::Mutex;
+use queues::{QueueObservation, QueueTracker};
 use std::{
     collections::{BTreeMap, HashMap},
     path::PathBuf,
@@ -65,6 +67,7 @@ struct State {
     lags: LagHistory,
     traffic: TrafficWindow,
     groups: GroupTracker,
+    queues: QueueTracker,
     /// The number of corrupt ranges found since startup, and when that number last changed.
     corruption: (u64, Monotonic),
 }
@@ -109,6 +112,7 @@ pub struct HealthReport {
     pub missing_directories: Vec<PathBuf>,
     pub clients: Vec<(String, ClientProblem, Occurrences)>,
     pub groups: Vec<(String, Presence)>,
+    pub queues: Vec<QueueReport>,
     pub store: StoreReport,
     /// By the name of each tiered topic.
     pub local_retention: HashMap<String, LocalRetention>,
@@ -194,7 +198,7 @@ impl Monitor {
             topic_traffic,
             traffic_window: now.since(window_start),
             partition_traffic,
-            groups: groups.into_iter().map(with_activity).collect(),
+            groups: groups.into_iter().filter(|stats| !stats.is_queue).map(with_activity).collect(),
         }
     }
 
@@ -202,8 +206,12 @@ impl Monitor {
     pub async fn health(&self, context: &Context) -> Result<HealthReport, AdmissionError> {
         let (image, broker, security) = (self.image(context)?, self.broker.clone(), self.broker.security());
         let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || broker.directories().missing()));
-        let (missing, availability, schema_registry) =
-            tokio::join!(missing, self.broker.check_availability(), self.broker.registry_problem());
+        let (missing, availability, schema_registry, queues) = tokio::join!(
+            missing,
+            self.broker.check_availability(),
+            self.broker.registry_problem(),
+            self.queue_reports()
+        );
         let mut clients = security.client_problems();
         if !security.permissions(&context.principal).allows(Access::cluster(Operation::DescribeConfigs)) {
             clients.retain(|(_, problem, _)| !matches!(problem, ClientProblem::Throttled { .. }));
@@ -217,7 +225,24 @@ impl Monitor {
             missing_directories: missing.and_then(Result::ok).unwrap_or_default(),
             clients,
             groups: self.state.lock().groups.presences(),
+            queues,
         })
+    }
+
+    /// Measures on its own, because the doctor requests both reports at once and only one call of `group_stats` would wait.
+    async fn queue_reports(&self) -> Vec<QueueReport> {
+        let names = self.state.lock().queues.names();
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let (stats, monitor) = (self.broker.measure_lag(names).await, self.clone());
+        let convert = move || -> Vec<QueueReport> {
+            let (image, clock, state) =
+                (monitor.broker.image(), monitor.broker.clock(), monitor.state.lock());
+            let (now, wall_ms) = (clock.now(), clock.wall_ms());
+            stats.into_iter().filter_map(|queue| state.queues.report(queue, &image, now, wall_ms)).collect()
+        };
+        spawn_blocking(convert).await.unwrap_or_default()
     }
 
     /// Returns the voters in `--quorum` that have not registered their listed address in this cluster.
@@ -246,7 +271,9 @@ impl Monitor {
         self.record_corruption();
         let is_mark_due = self.state.lock().traffic.is_mark_due(now);
         let produced = is_mark_due.then(|| self.produced());
+        let queues = self.observe_queues();
         let mut state = self.state.lock();
+        state.queues.record(now, queues, is_mark_due);
         state.history.record(now, Gauges { free_bytes, lag }, totals.into());
         if let Some(groups) = groups {
             state.groups.record(now, groups, is_mark_due);
@@ -264,6 +291,16 @@ impl Monitor {
             Some(GroupObservation::new(name, &description, &offsets, &image, self.broker.clock().wall_ms()))
         };
         Some(coordinator.list().ok()?.into_iter().filter_map(observe).collect())
+    }
+
+    fn observe_queues(&self) -> Vec<QueueObservation> {
+        let summaries = self.broker.coordinator().summaries().into_iter();
+        summaries
+            .filter_map(|summary| {
+                let states = summary.queue?.into_iter().collect();
+                Some(QueueObservation { name: summary.group, members: summary.members, states })
+            })
+            .collect()
     }
 
     /// What clients have produced to each partition since startup, without the partitions that received nothing.

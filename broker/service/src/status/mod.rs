@@ -7,6 +7,7 @@ mod cluster_metrics;
 pub(super) mod directories;
 pub(super) mod group_lag;
 pub(super) mod leadership;
+pub(super) mod queue_metrics;
 pub(super) mod quorum;
 pub(super) mod readiness;
 mod safe_to_stop;
@@ -179,6 +180,6 @@ fn partition_list(image: &ClusterState, partitions: &[TopicPartition]) -> String
     }
 }
 
-fn milliseconds(duration: Duration) -> u64 {
+pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,13 +1,15 @@
 //! Collects the values of a metrics scrape from the broker's components.
 
-use super::{cluster_metrics::cluster_values, group_lag::GroupStats, milliseconds};
+use super::{
+    cluster_metrics::cluster_values, group_lag::GroupStats, milliseconds, queue_metrics::queue_by_topic,
+};
 use crate::Broker;
 use cairn_base::ids::{TopicId, TopicPartition};
 use cairn_metadata::ClusterState;
 use cairn_replication::{Replicas, ReplicasStatus};
 use cairn_telemetry::metrics::{
-    ClusterValues, Format, GroupValues, LagValues, Limited, PartitionScrape, ProcessUsage, RequestMeters,
-    Scrape, Snapshot, TopicValues,
+    ClusterValues, Format, GroupValues, LagValues, Limited, PartitionScrape, ProcessUsage, QueueValues,
+    RequestMeters, Scrape, Snapshot, TopicValues,
 };
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -90,6 +92,8 @@ impl Broker {
         // Without contact, the last known leader may no longer be the controller.
         let controller = quorum.leader.filter(|_| scrape.has_quorum_contact);
         let (directory, now_ms) = (self.directories().fullest().0, self.clock().wall_ms());
+        let (queues, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_queue);
+        let queue_topics = queues.iter().flat_map(|queue| queue_by_topic(queue, &image, now_ms)).collect();
         let lags = groups.iter().flat_map(|group| lag_by_topic(group, &image, now_ms)).collect();
         let group_values =
             |GroupStats { group, members, rebalances, .. }| GroupValues { group, members, rebalances };
@@ -118,6 +122,8 @@ impl Broker {
             }),
             groups: Limited::new(groups.into_iter().map(group_values).collect(), |group| group.members),
             lags: Limited::new(lags, |lag: &LagValues| lag.records),
+            queues: Limited::new(queues.into_iter().map(group_values).collect(), |queue| queue.members),
+            queue_topics: Limited::new(queue_topics, |queue: &QueueValues| (queue.unfinished, queue.waiting)),
             transactions: self.transaction_values(),
             schemas: self.inner.parts.schema_registry.loaded().map(|snapshot| snapshot.counts()),
             tier: self.tier_values(&image),

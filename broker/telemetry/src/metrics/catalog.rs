@@ -2,8 +2,8 @@
 //! declarations. Released names never change.
 
 use super::{
-    ApiTotals, BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, Scrape,
-    Snapshot, TierValues, TopicValues, TransactionValues,
+    ApiTotals, BrokerState, ClusterValues, GroupValues, LagValues, Metrics, PartitionScrape, QueueValues,
+    Scrape, Snapshot, TierValues, TopicValues, TransactionValues,
     writer::{
         Counter, Gauge,
         Label::{Number, Text},
@@ -24,6 +24,7 @@ pub(super) fn write(out: &mut Writer<'_>, metrics: &Metrics, snapshot: &Snapshot
     tier(out, &snapshot.tier)?;
     topics(out, &snapshot.topics.kept)?;
     groups(out, &snapshot.groups.kept, &snapshot.lags.kept)?;
+    queues(out, &snapshot.queues.kept, &snapshot.queue_topics.kept)?;
     transactions(out, &snapshot.transactions)?;
     schemas(out, snapshot)?;
     security(out, metrics, snapshot)?;
@@ -62,7 +63,7 @@ fn cluster(out: &mut Writer<'_>, cluster: &ClusterValues, loss_events: u64) -> f
 
 #[rustfmt::skip]
 fn broker(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
-    let Snapshot { scrape, topics, groups, lags, .. } = snapshot;
+    let Snapshot { scrape, topics, groups, lags, queues, queue_topics, .. } = snapshot;
     out.section("Broker", "The state of the scraped broker.")?;
     let build = [Text(env!("CARGO_PKG_VERSION")), Number(snapshot.broker.get()), Text(&snapshot.cluster_id)];
     out.family("cairn_build_info", "Always 1. The labels give the version, the broker id and the cluster id", ["version", "broker", "cluster"], [(build, flag(true))])?;
@@ -71,9 +72,9 @@ fn broker(out: &mut Writer<'_>, snapshot: &Snapshot) -> fmt::Result {
     out.single("cairn_controller_active", "1 on the controller. The sum over all brokers should be 1", flag(snapshot.is_controller))?;
     out.single("cairn_uptime_ms", "Milliseconds since startup", Gauge(scrape.uptime_ms))?;
     out.single("cairn_metadata_index", "Newest applied metadata command", Gauge(scrape.metadata_index))?;
-    let omitted = [("topic", topics.omitted), ("group", groups.omitted), ("group_topic", lags.omitted)];
+    let omitted = [("topic", topics.omitted), ("group", groups.omitted), ("group_topic", lags.omitted), ("queue", queues.omitted), ("queue_topic", queue_topics.omitted)];
     let omitted = omitted.map(|(kind, count)| ([Text(kind)], Gauge(count)));
-    out.family("cairn_series_omitted", "Entries that the cardinality limit left out of this scrape, by kind: topic, group or group_topic", ["kind"], omitted)
+    out.family("cairn_series_omitted", "Entries that the cardinality limit left out of this scrape, by kind: topic, group, group_topic, queue or queue_topic", ["kind"], omitted)
 }
 
 #[rustfmt::skip]
@@ -208,6 +209,27 @@ fn groups(out: &mut Writer<'_>, groups: &[GroupValues], lags: &[LagValues]) -> f
     out.family("cairn_group_members", "Members of the group", ["group"], members)?;
     let rebalances = groups.iter().map(|group| ([Text(&group.group)], Counter(group.rebalances)));
     out.family("cairn_group_rebalances_total", "Rebalances since this broker became the group's coordinator", ["group"], rebalances)
+}
+
+#[rustfmt::skip]
+fn queues(out: &mut Writer<'_>, queues: &[GroupValues], topics: &[QueueValues]) -> fmt::Result {
+    out.section("Queues", "Only a [queue's](../build/queues.md#monitoring) coordinator reports it, from its durable state. The metrics of consumer groups omit queues.")?;
+    let workers = queues.iter().map(|queue| ([Text(&queue.group)], Gauge(queue.members)));
+    out.family("cairn_queue_workers", "Members of the queue", ["group"], workers)?;
+    let labels = ["group", "topic"];
+    let gauges = |read: fn(&QueueValues) -> Option<u64>| {
+        topics.iter().filter_map(move |queue| Some(([Text(&queue.group), Text(&queue.topic)], Gauge(read(queue)?))))
+    };
+    out.family("cairn_queue_waiting_records", "Records that were not delivered yet, or are in their first delivery", labels, gauges(|queue| queue.waiting))?;
+    out.family("cairn_queue_unfinished_records", "Records that were delivered, and are not yet accepted or dead", labels, gauges(|queue| Some(queue.unfinished)))?;
+    let ages = topics.iter().filter_map(|queue| Some(([Text(&queue.group), Text(&queue.topic)], Gauge(queue.age?.as_secs_f64()))));
+    out.family("cairn_queue_oldest_record_seconds", "Age of the oldest waiting or unfinished record, or 0 if there is none. Aggregate with max", labels, ages)?;
+    out.family("cairn_queue_unknown_partitions", "Partitions that the waiting records and their age leave out, because no leader has reported their offsets", labels, gauges(|queue| Some(queue.unknown_partitions)))?;
+    out.family("cairn_queue_record_failures_max", "Most failed deliveries of one unfinished record. Aggregate with max", labels, gauges(|queue| Some(queue.highest_delivery_count)))?;
+    out.family("cairn_queue_pending_dead_letters", "Dead records whose dead letter is not written yet", labels, gauges(|queue| Some(queue.pending_dead_letters)))?;
+    let counters = |read: fn(&QueueValues) -> u64| topics.iter().map(move |queue| ([Text(&queue.group), Text(&queue.topic)], Counter(read(queue))));
+    out.family("cairn_queue_dead_records_total", "Records that were rejected or reached the delivery limit", labels, counters(|queue| queue.dead))?;
+    out.family("cairn_queue_lost_records_total", "Records that retention deleted before they were finished", labels, counters(|queue| queue.lost))
 }
 
 #[rustfmt::skip]

@@ -124,6 +124,8 @@ pub struct Snapshot {
     pub topics: Limited<TopicValues>,
     pub groups: Limited<GroupValues>,
     pub lags: Limited<LagValues>,
+    pub queues: Limited<GroupValues>,
+    pub queue_topics: Limited<QueueValues>,
     /// Each certificate file with its expiry in seconds since the Unix epoch.
     pub certificates: BTreeMap<String, i64>,
     /// `None` if `/proc` cannot be read.
@@ -202,6 +204,22 @@ pub struct LagValues {
     pub records: Option<u64>,
     pub age: Option<Duration>,
     pub unknown_partitions: usize,
+}
+
+/// One queue's records in one topic. A value is `None` if it is known for no partition.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct QueueValues {
+    pub group: String,
+    pub topic: String,
+    pub waiting: Option<u64>,
+    pub age: Option<Duration>,
+    pub unknown_partitions: u64,
+    pub unfinished: u64,
+    pub highest_delivery_count: u64,
+    pub pending_dead_letters: u64,
+    pub dead: u64,
+    pub lost: u64,
 }
 
 /// The most label sets that a metric with topic or group names has on one broker.
