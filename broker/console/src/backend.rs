@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_proto::v1::TopicRouting;
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -124,6 +124,9 @@ pub trait Backend: Send + Sync {
 
     /// `Group:NAME` for each group in the sender's token.
     fn token_groups(&self) -> &[String];
+
+    /// The sender's client id and host.
+    fn origin(&self) -> (&str, IpAddr);
 
     /// Whether the sender was identified by a ticket.
     fn has_ticket(&self) -> bool;

@@ -53,6 +53,13 @@ methods!({
     DELETE_GROUP "v1.Groups/DeleteGroup" v1::DeleteGroupRequest => v1::DeleteGroupResponse;
     COMMIT_OFFSETS "v1.Groups/CommitOffsets" v1::CommitOffsetsRequest => v1::CommitOffsetsResponse;
     DELETE_OFFSETS "v1.Groups/DeleteOffsets" v1::DeleteOffsetsRequest => v1::DeleteOffsetsResponse;
+    QUEUE_HEARTBEAT "v1.Queues/Heartbeat" v1::QueueHeartbeatRequest => v1::QueueHeartbeatResponse;
+    TAKE "v1.Queues/Take" v1::TakeRequest => v1::TakeResponse;
+    ACKNOWLEDGE "v1.Queues/Acknowledge" v1::AcknowledgeRequest => v1::AcknowledgeResponse;
+    LIST_QUEUES "v1.Queues/ListQueues" v1::ListQueuesRequest => v1::ListQueuesResponse;
+    DESCRIBE_QUEUE "v1.Queues/DescribeQueue" v1::DescribeQueueRequest => v1::DescribeQueueResponse;
+    DESCRIBE_QUEUE_SETTINGS "v1.Queues/DescribeQueueSettings" v1::DescribeQueueSettingsRequest => v1::DescribeQueueSettingsResponse;
+    ALTER_QUEUE_SETTINGS "v1.Queues/AlterQueueSettings" v1::AlterQueueSettingsRequest => v1::AlterQueueSettingsResponse;
     FIND_TRANSACTION "v1.Transactions/FindCoordinator" v1::TransactionalIdRequest => v1::FindCoordinatorResponse;
     LIST_TRANSACTIONS "v1.Transactions/List" v1::ListTransactionsRequest => v1::ListTransactionsResponse;
     LIST_OPEN_TRANSACTIONS "v1.Transactions/ListOpen" v1::ListOpenTransactionsRequest => v1::ListOpenTransactionsResponse;

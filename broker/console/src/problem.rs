@@ -1,6 +1,6 @@
 //! Errors, as `application/problem+json` (RFC 9457).
 
-use crate::api::produce::ProduceResult;
+use crate::api::{deliveries::FailedReceipt, produce::ProduceResult};
 use axum::{
     Json,
     http::{HeaderValue, StatusCode, header},
@@ -40,6 +40,10 @@ pub(crate) struct Problem {
     /// After a produce request that was not rejected as a whole: the outcome of each record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) results: Option<Vec<ProduceResult>>,
+    /// After acknowledgements that were not rejected as a whole: those that were not confirmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<FailedReceipt>>)]
+    pub(crate) failed: Option<Box<[FailedReceipt]>>,
     /// The `error_code` on the schema registry's routes.
     #[serde(skip)]
     pub(crate) registry_code: Option<u32>,
@@ -64,6 +68,7 @@ impl Problem {
             retryable: matches!(status.as_u16(), 408 | 429 | 503 | 507),
             conflict: None,
             results: None,
+            failed: None,
             registry_code: None,
         }
     }

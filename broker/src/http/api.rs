@@ -34,8 +34,8 @@ use std::{
 };
 use tonic::Status;
 
-/// The one method that waits for records. A ticket can become void during that wait.
-const READ_METHOD: &str = "/cairn.v1.Records/Read";
+/// The methods that wait for records. A ticket can become void during that wait.
+const READ_METHODS: [&str; 2] = ["/cairn.v1.Records/Read", "/cairn.v1.Queues/Take"];
 const NOT_SERVED: &str = "this listener does not serve the HTTP API and the console. By default they are served on loopback, or \
                           with authentication; to serve them to every client that reaches this port, set CAIRN_API=on\n";
 
@@ -206,6 +206,10 @@ impl Backend for Caller {
         self.context.principal.groups()
     }
 
+    fn origin(&self) -> (&str, std::net::IpAddr) {
+        (&self.context.client_id, self.client.address.ip())
+    }
+
     fn has_ticket(&self) -> bool {
         self.ticket.is_some()
     }
@@ -250,7 +254,7 @@ impl Backend for Caller {
         local.broker.security().check_method(&self.context.principal, method).map_err(login_status)?;
         let Some(remote) = broker.map(BrokerId).filter(|broker| *broker != local.broker.id()) else {
             let response = local.call(self.context.clone(), method, request, timeout).await;
-            if method == READ_METHOD {
+            if READ_METHODS.contains(&method) {
                 self.check_login().await?;
             }
             return response;

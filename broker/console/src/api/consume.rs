@@ -74,7 +74,7 @@ struct Records {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-struct Record {
+pub(super) struct Record {
     partition: u32,
     offset: i64,
     timestamp_ms: Option<i64>,
@@ -107,7 +107,7 @@ pub(super) enum Field {
 }
 
 impl Record {
-    fn new((partition, record): Found, [key, value]: DecodedRecord, decodes: bool) -> Self {
+    pub(super) fn new((partition, record): Found, [key, value]: DecodedRecord, decodes: bool) -> Self {
         let without_id = || (decodes && record.value.is_some()).then(DecodedPayload::without_id);
         let header = |v1::RecordHeader { key, value, raw_key }| Header {
             key,

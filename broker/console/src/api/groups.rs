@@ -69,6 +69,18 @@ pub(super) fn by_topic(topics: Vec<v1::TopicPartitions>) -> BTreeMap<String, Vec
     topics.into_iter().map(|entry| (entry.topic, entry.partitions)).collect()
 }
 
+impl From<v1::GroupMember> for Member {
+    fn from(member: v1::GroupMember) -> Self {
+        Self {
+            member_id: member.member_id,
+            instance_id: non_empty(member.instance_id),
+            client_id: member.client_id,
+            client_host: member.client_host,
+            assignment: by_topic(member.assigned),
+        }
+    }
+}
+
 impl Caller {
     pub(crate) async fn describe_group(&self, group: &str) -> Result<v1::DescribeGroupResponse> {
         self.require_groups()?;
@@ -145,19 +157,12 @@ pub(crate) async fn list_groups(
 pub(crate) async fn describe_group(caller: Caller, Path(name): Path<String>) -> Result<Json<Group>> {
     let described = caller.describe_group(&name).await?;
     let summary = described.summary.unwrap_or_default();
-    let member = |member: v1::GroupMember| Member {
-        member_id: member.member_id,
-        instance_id: non_empty(member.instance_id),
-        client_id: member.client_id,
-        client_host: member.client_host,
-        assignment: by_topic(member.assigned),
-    };
     Ok(Json(Group {
         name,
         state: summary.state,
         protocol: non_empty(summary.protocol),
         coordinator: described.coordinator,
-        members: described.members.into_iter().map(member).collect(),
+        members: described.members.into_iter().map(Into::into).collect(),
     }))
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod balancer;
 pub(crate) mod brokers;
 pub(crate) mod cluster;
 pub(crate) mod consume;
+pub(crate) mod deliveries;
 mod document;
 pub(crate) mod events;
 pub(crate) mod groups;
@@ -13,6 +14,7 @@ pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod payload;
 pub(crate) mod produce;
+pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
 pub(crate) mod session;
@@ -37,6 +39,11 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(groups::list_groups))
         .routes(routes!(groups::describe_group, groups::delete_group))
         .routes(routes!(offsets::list_offsets, offsets::set_offsets, offsets::delete_offsets))
+        .routes(routes!(queues::list_queues))
+        .routes(routes!(queues::describe_queue, queues::delete_queue))
+        .routes(routes!(queues::list_queue_settings, queues::alter_queue_settings))
+        .routes(routes!(deliveries::receive))
+        .routes(routes!(deliveries::acknowledge))
         .routes(routes!(cluster::describe_cluster))
         .routes(routes!(cluster::check_health))
         .routes(routes!(cluster::add_voter, cluster::remove_voter))
