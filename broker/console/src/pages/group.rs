@@ -130,7 +130,7 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
         h2 { "Partitions" }
         (listing.search("topics and owners", html! { input type="hidden" name="name" value=(name); }))
         (listing.card("partitions", "The group has not committed an offset.", &page, &columns, partition_row))
-        div #members data-live { h2 { "Members" } div.card { (members(&group)) } }
+        div #members data-live { h2 { "Members" } div.card { (members(&group.members)) } }
         (reset)
     };
     Ok(View::new(name, body))
@@ -176,15 +176,15 @@ fn partition_row(row: &Row<'_>) -> Markup {
     }
 }
 
-fn members(group: &Group) -> Markup {
+pub(super) fn members(members: &[Member]) -> Markup {
     let rows = html! {
-        @for member in &group.members { tr {
+        @for member in members { tr {
             td.wide { (member.client_id) p.muted { (member.instance_id.as_ref().unwrap_or(&member.member_id)) } }
             td.whole.extra { (member.client_host.trim_start_matches('/')) }
             td { (partitions(&member.assignment)) }
         } }
     };
-    match group.members.is_empty() {
+    match members.is_empty() {
         true => html! { p.state { "The group has no members." } },
         false => table("Members", &[Text("Client"), Extra(&Text("Host")), Text("Assigned partitions")], rows),
     }

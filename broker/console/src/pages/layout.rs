@@ -27,6 +27,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("topics", "Topics"),
             ("schemas", "Schemas"),
             ("groups", "Groups"),
+            ("queues", "Queues"),
             ("transactions", "Transactions"),
             ("mirrors", "Mirrors"),
             ("tiering", "Tiered storage"),
@@ -58,6 +59,7 @@ impl Tone {
 pub(super) fn page(view: View, path: &str, caller: Option<&Caller>) -> Markup {
     let current = match path.split('/').nth(2).unwrap_or_default() {
         "group" => "groups",
+        "queue" => "queues",
         "subject" => "schemas",
         other => other,
     };

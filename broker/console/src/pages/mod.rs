@@ -17,6 +17,8 @@ mod login;
 mod mirrors;
 mod overview;
 mod payload;
+mod queue;
+mod queues;
 mod reassignments;
 mod record;
 mod records;
@@ -69,10 +71,13 @@ pub(crate) fn router() -> Router {
         .route("/console/topics/{topic}", get(topic::partitions))
         .route("/console/topics/{topic}/settings", get(settings::page))
         .route("/console/topics/{topic}/groups", get(groups::of_topic))
+        .route("/console/topics/{topic}/queues", get(queues::of_topic))
         .route("/console/topics/{topic}/records", get(records::page))
         .route("/console/groups", get(groups::list))
         // A group's name may be `..`, which a browser would remove from a path.
         .route("/console/group", get(group::page))
+        .route("/console/queues", get(queues::list))
+        .route("/console/queue", get(queue::page))
         .route("/console/schemas", get(subjects::page))
         .route("/console/schemas/{id}", get(subject::by_id))
         .route("/console/subject", get(subject::page))

@@ -21,8 +21,13 @@ use cairn_proto::v1;
 use cairn_values::format::bytes;
 use maud::{Markup, html};
 
-const TABS: [(&str, &str); 4] =
-    [("", "Partitions"), ("/records", "Records"), ("/groups", "Groups"), ("/settings", "Settings")];
+const TABS: [(&str, &str); 5] = [
+    ("", "Partitions"),
+    ("/records", "Records"),
+    ("/groups", "Groups"),
+    ("/queues", "Queues"),
+    ("/settings", "Settings"),
+];
 /// The class, the mark and the description of a leader, an in-sync replica and any other replica.
 const ROLES: [(&str, &str, &str); 3] = [
     ("leader", "L", "leader"),

@@ -1,0 +1,131 @@
+//! One queue: its waiting, unfinished and dead records by partition, its workers and its settings.
+
+use super::{
+    View,
+    format::{NONE, escape, known, measured, number, topic_link},
+    forms::{Action, Kind, field},
+    group::members,
+    layout::{Tone, figures, heading, unavailable},
+    listing::{
+        Column::{Extra, Number, Text},
+        Listing, table,
+    },
+    queues::{count_cells, is_unattended},
+};
+use crate::{
+    api::queues::{Queue, QueuePartition, QueueSetting, describe_queue, list_queue_settings},
+    caller::Caller,
+    problem::Result,
+};
+use axum::extract::{Path, Query};
+use cairn_values::{format::counted, setting::with_exact_unit, text::operand};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+pub(super) struct QueueQuery {
+    name: String,
+}
+
+pub(super) async fn page(
+    caller: Caller,
+    listing: Listing,
+    Query(QueueQuery { name }): Query<QueueQuery>,
+) -> Result<View> {
+    let (queue, settings) = tokio::join!(
+        describe_queue(caller.clone(), Path(name.clone())),
+        list_queue_settings(caller.clone(), Path(name.clone()))
+    );
+    let effect =
+        format!("The coordinator of {name} is not available, so its records and workers are unknown");
+    let mut queue = queue.map_err(|problem| unavailable(problem, &effect))?.0;
+    let page = listing.query.page(std::mem::take(&mut queue.partitions), |found| found.topic.clone())?;
+    let delete = Action::new("DELETE", format!("queues/{}", escape(&name)))
+        .next("/console/queues")
+        .done("The queue was deleted.")
+        .confirmed(
+            "Delete queue",
+            "Delete this queue",
+            &name,
+            "It permanently forgets which records are finished.",
+        );
+    let columns = [
+        Text("Partition"),
+        Extra(&Number("Start")),
+        Extra(&Number("End")),
+        Number("Waiting"),
+        Number("Unfinished"),
+        Number("Dead"),
+        Extra(&Text("Most delivered")),
+    ];
+    let body = html! {
+        (heading(&name, html! { a href="/console/queues" { "All queues" } " · coordinated by broker " (queue.coordinator) }, delete))
+        div #totals data-live { (totals(&queue)) }
+        h2 { "Partitions" }
+        (listing.search("topics", html! { input type="hidden" name="name" value=(name); }))
+        (listing.card("partitions", "No worker has requested a record yet.", &page, &columns, |found| partition_row(found, queue.delivery_limit)))
+        div #members data-live { h2 { "Workers" } div.card { (members(&queue.members)) } }
+        h2 { "Settings" }
+        @match settings {
+            Ok(settings) => { (settings_card(&name, &settings)) }
+            Err(problem) => { p.notice.warning { (problem.detail) } }
+        }
+    };
+    Ok(View::new(name, body))
+}
+
+fn totals(queue: &Queue) -> Markup {
+    let records = &queue.records;
+    let tone = |is_warning| if is_warning { Tone::Warning } else { Tone::Neutral };
+    html! {
+        @if records.lost > 0 {
+            p.notice.warning { "Retention deleted " (counted(records.lost, "record")) " that this queue had not finished." }
+        }
+        (figures(&[
+            ("Waiting", known(records.waiting, number), Tone::Neutral),
+            ("Unfinished", number(records.unfinished), Tone::Neutral),
+            ("Dead", number(records.dead), tone(records.dead > 0)),
+            ("Workers", number(queue.members.len()), tone(is_unattended(!queue.members.is_empty(), records))),
+        ]))
+        p.hint {
+            "A record is dead when a worker rejects it, or after delivery " (queue.delivery_limit) " fails. "
+            @if let Some(topic) = &queue.dead_letter_topic {
+                "It then goes to " a href={ "/console/topics/" (escape(topic)) "/records" } { (topic) } ", from where "
+                code { "cairn queue redrive " (operand(&queue.name)) } " sends it back."
+            } @else { "The queue keeps such records only if its settings name a dead-letter topic." }
+        }
+    }
+}
+
+fn partition_row(found: &QueuePartition, limit: u32) -> Markup {
+    html! {
+        td.wide { (topic_link(&found.topic)) " " span.muted { "/" } " " (found.partition) }
+        td.number.extra { (number(found.start_offset)) }
+        td.number.extra { (measured(found.end_offset, number)) }
+        (count_cells(&found.records))
+        td.extra {
+            @if let Some(offset) = found.most_delivered_offset {
+                a href={ "/console/topics/" (escape(&found.topic)) "/records?partitions=" (found.partition) "&from=" (offset) } { "offset " (offset) }
+                " " span.muted { (found.highest_delivery_count) " of " (limit) " deliveries" }
+            } @else { (NONE) }
+        }
+    }
+}
+
+fn settings_card(name: &str, settings: &[QueueSetting]) -> Markup {
+    let rows = html! {
+        @for setting in settings { tr {
+            td.wide { code { (setting.name) } p.muted { (setting.documentation) } }
+            td { (with_exact_unit(&setting.name, &setting.value)) @if setting.is_default { " " span.muted { "default" } } }
+        } }
+    };
+    let fields = field("One NAME=VALUE on each line", "set", Kind::Pairs, "share.delivery.count.limit=10");
+    let change =
+        Action::new("PATCH", format!("queues/{}/settings", escape(name))).done("The settings were changed.");
+    html! {
+        div.card {
+            (table("Settings", &[Text("Setting"), Text("Value")], rows))
+            div.pager { span {} (change.dialog("Change settings", "Change this queue's settings", fields)) }
+        }
+    }
+}
