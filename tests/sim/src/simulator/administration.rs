@@ -151,7 +151,7 @@ impl World {
             }
             for number in 0..wanted {
                 let client = self.clients.len();
-                self.clients.push(if number == 0 {
+                self.clients.push(if number == 0 && self.env.settings.producers > 0 {
                     Client::Pipelined(PipelinedProducer::new(client, partition, &self.env))
                 } else if number < self.env.settings.producers {
                     Client::Producer(Producer::new(client, partition, &mut self.env))

@@ -90,8 +90,14 @@ impl ConditionalWriter {
         {
             self.reconnect(env);
         }
-        if self.write.is_none() && !self.is_done() && env.random.random_bool(0.3) {
+        // While a leader is cut off, some writers go to its successor and others stay connected to it.
+        let is_slow = env.settings.stale_resolvers && env.now() < env.settings.fault_phase;
+        if self.write.is_none() && !self.is_done() && env.random.random_bool(if is_slow { 0.01 } else { 0.3 })
+        {
             self.write = Some(self.new_write(env)?);
+            if is_slow && env.random.random_bool(0.5) {
+                self.reconnect(env);
+            }
         }
         if let Some(Write { batch, expected, .. }) = self.write.clone()
             && self.in_flight.is_none()

@@ -43,7 +43,7 @@ pub struct Scenario {
     /// Whether each broker has three data directories. The only faults are then crashes, after which directories are
     /// missing, outdated or replaced.
     pub several_directories: bool,
-    /// Whether conditional writers race on each partition, beside the plain producers.
+    /// Whether conditional writers race on each partition, beside the plain producers. With `stale_resolvers` they write alone.
     pub conditional: bool,
     /// Which faults to inject.
     pub faults: FaultProfile,

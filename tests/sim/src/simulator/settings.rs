@@ -88,7 +88,12 @@ impl Settings {
             // Enough partitions for every directory.
             topics: if scenario.several_directories { 3 } else { random.random_range(1..=3) },
             rebuild_after: None,
-            producers: if scenario.conditional { 2 } else { random.random_range(2..=4) },
+            producers: match (scenario.conditional, scenario.stale_resolvers) {
+                (false, _) => random.random_range(2..=4),
+                (true, false) => 2,
+                // A replaced leader is most dangerous while all of its records are committed.
+                (true, true) => 0,
+            },
             conditional_writers: if scenario.conditional { 3 } else { 0 },
             consumers: random.random_range(1..=3),
             batches: random.random_range(30..=80),
