@@ -14,6 +14,7 @@ mod log_dirs;
 mod partitions;
 mod producing;
 mod sequences;
+mod share_groups;
 mod topics;
 mod transactions;
 mod traps;

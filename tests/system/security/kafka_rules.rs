@@ -34,6 +34,7 @@ macro_rules! m {
 
 // After the macro, which they use.
 mod cluster;
+mod share_groups;
 mod topic_ids;
 
 enum Call {
@@ -303,7 +304,12 @@ fn consumer_group_rules(name: &str) -> Vec<Rule> {
 }
 
 fn rules(topic: &str) -> Result<Vec<Rule>> {
-    let groups = [group_rules(topic), transaction_rules(topic), consumer_group_rules(topic)];
+    let groups = [
+        group_rules(topic),
+        transaction_rules(topic),
+        consumer_group_rules(topic),
+        share_groups::rules(topic),
+    ];
     Ok([record_rules(topic)?, topic_rules(topic), cluster::rules(topic)]
         .into_iter()
         .chain(groups)
@@ -332,7 +338,9 @@ async fn every_api_needs_exactly_its_permissions() -> Result<()> {
         rules(TOPIC)?.iter().map(|Rule(call, _)| call.api().0).chain(logins).collect();
     assert_eq!(advertised.iter().map(|api| api.api_key).collect::<BTreeSet<_>>(), covered);
     let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
-    for Rule(call, needs) in rules(TOPIC)?.into_iter().chain(topic_ids::rules(id)) {
+    for Rule(call, needs) in
+        rules(TOPIC)?.into_iter().chain(topic_ids::rules(id)).chain([share_groups::fetch_rule(id)])
+    {
         let either = [Pattern::topic(""), Pattern::cluster()];
         let codes: Vec<_> =
             needs.iter().map(|(_, pattern)| pattern).chain(&either).map(denial_code).collect();

@@ -2,11 +2,12 @@
 //! accuracy.
 
 use super::{PASSWORD, Secured, TOPIC, USER, sasl};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use cairn_client::{EntityName, Operation, Pattern, QuotaEntity, QuotaKey, Record, StartAt};
-use cairn_proto::record::BatchOptions;
+use cairn_proto::{kafka::ExtendedResponse, record::BatchOptions};
 use cairn_tests::{
     kafka::{Fetch, metadata_request, produce_request},
+    kafka_share::{ShareMember, acquired, configure_group},
     waiting::eventually,
     wire,
 };
@@ -69,6 +70,23 @@ async fn protocols_share_one_consumer_quota() -> Result<()> {
     ensure!(timeout(HELD, consumer.next_record()).await.is_err());
     remove_quotas(&secured).await?;
     consumer.next_record().await.context("a record")?.map(drop).map_err(Into::into)
+}
+
+#[tokio::test]
+async fn share_fetch_counts_against_the_consumer_quota() -> Result<()> {
+    let secured = start(QuotaKey::ConsumerByteRate, 1000.0).await?;
+    secured
+        .grant(&[(Operation::All, Pattern::topic(TOPIC)), (Operation::All, Pattern::group("workers"))])
+        .await?;
+    secured.client.producer().build().await?.send_and_wait(Record::to(TOPIC).value(vec![0; 200_000])).await?;
+    let (mut kafka, topic) = (secured.user_kafka().await?, secured.admin.describe_topic(TOPIC).await?);
+    configure_group(&mut kafka, "workers", &[("share.auto.offset.reset", "earliest")]).await?;
+    let mut member = ShareMember::new("workers", "a", topic.summary.topic_id.parse()?);
+    let response = kafka.call_extended(2, member.fetch(1, &[])).await?;
+    let ExtendedResponse::ShareFetch(response) = response else { bail!("{response:?}") };
+    assert_eq!(acquired(&response), [(0, 1)]);
+    assert!(response.throttle_time_ms > 170_000, "{}", response.throttle_time_ms);
+    Ok(())
 }
 
 #[tokio::test]

@@ -1,0 +1,62 @@
+//! The rules of the share group APIs.
+
+use super::*;
+
+const QUEUE: &str = "workers";
+
+pub(super) fn rules(name: &str) -> Vec<Rule> {
+    let (topic, group, id) = (&Pattern::topic(name), &Pattern::group(QUEUE), || QUEUE.to_owned());
+    let reset = m!(share_offsets::NewTopicOffsets { topic_name: name, partitions: [Default::default()] });
+    let described = m!(share_offsets::RequestedTopic { topic_name: name, partitions: [0] });
+    let described = m!(share_offsets::RequestedGroup { group_id: QUEUE, topics: vec![described] });
+    let deleted = m!(share_offsets::TopicToDelete { topic_name: name });
+    let heartbeat = m!(share_group::ShareGroupHeartbeatRequest {
+        group_id: QUEUE,
+        member_id: "m",
+        subscribed_topic_names: vec![name.to_owned()]
+    });
+    let setting = m!(incremental_alter_configs::AlterableConfig {
+        name: "errors.deadletterqueue.topic.name",
+        value: name.to_owned()
+    });
+    let settings = m!(incremental_alter_configs::AlterConfigsResource {
+        resource_type: 32_i8,
+        resource_name: QUEUE,
+        configs: [setting]
+    });
+    vec![
+        rule(
+            1,
+            m!(incremental_alter_configs::IncrementalAlterConfigsRequest { resources: [settings] }),
+            [(AlterConfigs, group), (Write, topic)],
+        ),
+        extended(
+            m!(share_offsets::AlterShareGroupOffsetsRequest { group_id: QUEUE, topics: [reset] }),
+            [(Read, group), (Read, topic)],
+        ),
+        extended(
+            m!(share_offsets::DescribeShareGroupOffsetsRequest { groups: [described] }),
+            [(Describe, group), (Describe, topic)],
+        ),
+        extended(
+            m!(share_offsets::DeleteShareGroupOffsetsRequest { group_id: QUEUE, topics: [deleted] }),
+            [(Delete, group), (Read, topic)],
+        ),
+        extended(m!(share_group::ShareGroupDescribeRequest { group_ids: [id()] }), [(Describe, group)]),
+        extended(heartbeat, [(Read, group), (Describe, topic)]),
+        extended(m!(share_fetch::ShareFetchRequest { group_id: id(), member_id: id() }), [(Read, group)]),
+        extended(
+            m!(share_fetch::ShareAcknowledgeRequest { group_id: id(), member_id: id() }),
+            [(Read, group)],
+        ),
+    ]
+}
+
+pub(super) fn fetch_rule(topic_id: uuid::Uuid) -> Rule {
+    let topic = m!(share_fetch::ShareTopic { topic_id: topic_id, partitions: [Default::default()] });
+    let (group_id, member_id) = (QUEUE.to_owned(), "m".to_owned());
+    extended(
+        m!(share_fetch::ShareFetchRequest { group_id: group_id, member_id: member_id, topics: [topic] }),
+        [(Read, &Pattern::group(QUEUE)), (Read, &Pattern::topic(TOPIC))],
+    )
+}
