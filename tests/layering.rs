@@ -63,6 +63,7 @@ const CRATES: &[Layers] = &[
             &["accept"],
             &["socket"],
             &["queues"],
+            &["share_groups"],
             &[
                 "consumer_groups",
                 "diagnostics",

@@ -19,12 +19,15 @@ mod image_cache;
 mod offsets_topic;
 mod produce;
 #[doc(hidden)]
+pub mod queues;
+#[doc(hidden)]
 pub mod re2;
 #[doc(hidden)]
 pub mod response_memory;
 mod schemas;
 #[doc(hidden)]
 pub mod security;
+mod share_groups;
 pub mod socket;
 mod status;
 mod tasks;
@@ -59,6 +62,7 @@ pub use security::{
     Access, AuthMethods, Certificates, Context, Denial, ListenerKind, ListenerPolicy, Principal, Security,
     Session,
 };
+pub use share_groups::{ShareOffset, SharePeers, ShareResults};
 pub use status::availability::{Availability, TopicAvailability};
 pub use status::directories::{Directories, DirectoryInfo, DirectoryUsage};
 pub use status::group_lag::{GroupStats, LagSource, PartitionLag, UnreadResults};
@@ -176,7 +180,9 @@ struct Inner {
     balancer: Arc<Balancer>,
     partition_summary: ImageCache<PartitionSummary>,
     producer_ids: ProducerIds,
+    queues: queues::Queues,
     schemas: schemas::Schemas,
+    share_calls: share_groups::ShareCalls,
     topic_patterns: topic_patterns::TopicPatterns,
     /// Topic changes take the read lock. A change that depends on the current settings takes the write lock.
     config_changes: RwLock<()>,
@@ -205,7 +211,9 @@ impl Broker {
                 lag: LagTracker::default(),
                 revocations: Semaphore::new(1),
                 tiering: OnceLock::new(),
+                queues: queues::Queues::default(),
                 schemas: schemas::Schemas::default(),
+                share_calls: share_groups::ShareCalls::default(),
                 balancer: Arc::new(Balancer::new(&parts, started)),
                 partition_summary: ImageCache::default(),
                 topic_patterns: topic_patterns::TopicPatterns::default(),

@@ -9,7 +9,10 @@ use cairn_coordinator::{
     transaction::{Outgoing, TransactionCoordinator, TransactionWorker},
 };
 use cairn_disk::{DataDirectory, SharedDisk, dir::ExtraDirectory};
-use cairn_grpc::{listener::GrpcOptions, peers::GrpcTransport};
+use cairn_grpc::{
+    listener::GrpcOptions,
+    peers::{DeadLetterClient, GrpcTransport},
+};
 use cairn_kafka::KafkaOptions;
 use cairn_quorum::Handle;
 use cairn_replication::Replicas;
@@ -61,9 +64,12 @@ impl CoordinatorTasks {
         tasks.spawn(self.groups.run(resign.clone(), stop.clone()));
         tasks.spawn(self.transactions.run(resign.clone(), stop.clone()));
         tasks.spawn(self.schemas.run(stop.clone()));
-        // A transport of its own, so that transactions share no connection with the quorum.
-        let peers = GrpcTransport::new(broker.security().certificates().clone());
-        tasks.spawn(broker.clone().send_transaction_calls(self.calls, peers, stop.clone()));
+        // Transports of their own, so that these calls share no connection with the quorum.
+        let peers = || GrpcTransport::new(broker.security().certificates().clone());
+        tasks.spawn(broker.clone().send_transaction_calls(self.calls, peers(), stop.clone()));
+        tasks.spawn(broker.clone().send_share_calls(peers(), stop.clone()));
+        let dead_letters = Box::new(DeadLetterClient::new(broker.security().certificates().clone()));
+        tasks.spawn(broker.clone().run_queues(dead_letters, stop.clone()));
     }
 }
 

@@ -27,6 +27,11 @@ impl Replicas {
         partition.is_some_and(|partition| partition.log.as_ref().is_some_and(Log::is_blocked))
     }
 
+    /// The offset after the replica's last record, committed or not. Never blocks.
+    pub fn log_end(&self, partition: TopicPartition) -> Option<Offset> {
+        self.inner.table.get(partition)?.log.as_ref().map(Log::end)
+    }
+
     /// Whether a consumer can continue at this offset on a follower. Works only for a partition that this broker leads.
     pub fn follower_has(&self, partition: TopicPartition, follower: BrokerId, offset: Offset) -> bool {
         self.inner.table.get(partition).is_some_and(|partition| partition.follower_has(follower, offset))

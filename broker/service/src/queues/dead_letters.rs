@@ -1,0 +1,175 @@
+//! Produces a queue's dead letters with `acks=all`, on this broker or through the dead-letter partition's leader. A failed
+//! attempt is repeated, so a dead letter may be written twice.
+
+use super::{own_context, queue::Queue, read::leader_read};
+use crate::{Broker, with_timeout};
+use bytes::Bytes;
+use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use cairn_coordinator::share::delivery::{DeadLetter, Origin, dead_letter_batch};
+use cairn_metadata::{ClusterState, Topic};
+use cairn_quorum::PeerAddress;
+use cairn_replication::{Acks, FetchError, Isolation, ProduceRequest, Read};
+use futures_util::future::BoxFuture;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+
+/// The most dead letters in one batch.
+pub(super) const LETTERS_MAX: usize = 500;
+/// How many batches a broker builds and sends at once, which bounds their memory.
+const BATCHES_MAX: usize = 32;
+const READ_BYTES_MAX: usize = 1 << 20;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after the first failure. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(3);
+/// The failure that is logged. Earlier ones are usually a failover.
+const FAILURES_UNTIL_WARNING: u32 = 5;
+
+/// Sends dead letters to other brokers.
+pub trait DeadLetterPeers: Send + Sync {
+    /// Appends one batch with `acks=all` on the partition's leader. The error describes the failure.
+    fn produce(
+        &self,
+        leader: PeerAddress,
+        partition: TopicPartition,
+        batch: Bytes,
+    ) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// The dead letters of one attempt.
+pub(super) struct Attempt {
+    pub(super) queue: Arc<Queue>,
+    pub(super) generation: u64,
+    pub(super) leader_epoch: LeaderEpoch,
+    /// Not empty.
+    pub(super) letters: Vec<DeadLetter>,
+    /// How many attempts before this one have failed.
+    pub(super) failures: u32,
+}
+
+pub(super) struct DeadLetterSender {
+    broker: Broker,
+    peers: Box<dyn DeadLetterPeers>,
+    batches: Semaphore,
+}
+
+impl DeadLetterSender {
+    pub(super) fn new(broker: Broker, peers: Box<dyn DeadLetterPeers>) -> Self {
+        Self { broker, peers, batches: Semaphore::new(BATCHES_MAX) }
+    }
+
+    /// Sends some of the letters and archives their records, or pauses after a failure.
+    pub(super) async fn run(&self, attempt: Attempt) {
+        let permit = self.batches.acquire().await;
+        let sent = with_timeout(ATTEMPT_TIMEOUT, self.send(&attempt))
+            .await
+            .unwrap_or_else(|| Err("timed out".into()));
+        drop(permit);
+        let Attempt { queue, generation, letters, failures, .. } = attempt;
+        if let Err(problem) = &sent {
+            if failures + 1 == FAILURES_UNTIL_WARNING {
+                let (group, partition) = (&*queue.group, queue.partition);
+                tracing::warn!(
+                    group,
+                    "{partition}: cannot write a queue's dead letters, so their records stay unfinished: {problem}"
+                );
+            }
+            tokio::time::sleep(RETRY_MIN.saturating_mul(2u32.saturating_pow(failures)).min(RETRY_MAX)).await;
+        }
+        queue.complete(generation, |open| {
+            open.is_sending_letters = false;
+            open.letter_failures = if sent.is_ok() { 0 } else { failures.saturating_add(1) };
+            open.delivery.on_dead_letters_written(letters.get(..sent.unwrap_or(0)).unwrap_or_default());
+        });
+    }
+
+    /// Returns how many of the letters are durable.
+    async fn send(&self, attempt: &Attempt) -> Result<usize, String> {
+        let (broker, queue, image) = (&self.broker, &attempt.queue, self.broker.image());
+        let settings = image.share_settings(&queue.group);
+        let name = settings.dead_letter_topic.ok_or("the group has no dead-letter topic")?;
+        let topic = image.topic_by_name(&name).ok_or_else(|| format!("topic {name:?} does not exist"))?;
+        if !topic.accepts_dead_letters() {
+            return Err(format!("topic {name:?} does not set errors.deadletterqueue.group.enable"));
+        }
+        let bytes_max = topic.config().map_err(|error| error.to_string())?.max_message_bytes;
+        // After a failure the next partition is tried, so that one unavailable partition blocks nothing.
+        let preferred = queue.partition.partition.get().wrapping_add(attempt.failures);
+        let (target, leader) = choose_partition(&image, topic, preferred)
+            .ok_or_else(|| format!("no partition of topic {name:?} has a leader"))?;
+        let origin_topic =
+            image.topic(queue.partition.topic).ok_or("the queue's topic was deleted")?.name.clone();
+        let source = if settings.copies_dead_letters { Some(self.read_source(attempt).await?) } else { None };
+        let (queue, letters, now_ms) = (Arc::clone(queue), attempt.letters.clone(), broker.clock().wall_ms());
+        let built = tokio::task::spawn_blocking(move || {
+            let origin =
+                Origin { group: &queue.group, topic: &origin_topic, partition: queue.partition.partition };
+            dead_letter_batch(origin, &letters, source.as_ref(), bytes_max, now_ms)
+        });
+        let (batch, count) =
+            built.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        let produced = match PeerAddress::of(&image, leader) {
+            _ if leader == broker.id() => self.produce_locally(target, batch).await,
+            Some(peer) => self.peers.produce(peer, target, batch).await,
+            None => Err(format!("broker {leader} has no internal address")),
+        };
+        produced.map(|()| count).map_err(|problem| format!("topic {name:?}: {problem}"))
+    }
+
+    /// Reads at the first letter's offset. Records that are permanently gone give a read without batches.
+    async fn read_source(&self, attempt: &Attempt) -> Result<Read, String> {
+        let (first, leader_epoch) =
+            (attempt.letters.first().map_or(Offset::ZERO, |letter| letter.offset), attempt.leader_epoch);
+        let request = leader_read(
+            attempt.queue.partition,
+            leader_epoch,
+            (first, Isolation::ReadUncommitted),
+            READ_BYTES_MAX,
+        );
+        let next_offset = match self.broker.read_slowly(request).await {
+            Ok(read) => return Ok(read),
+            Err(FetchError::OutOfRange { start, .. }) if first < start => start,
+            Err(FetchError::Damaged { to, .. }) => to,
+            Err(error) => return Err(format!("cannot read offset {first}: {error}")),
+        };
+        Ok(Read {
+            batches: Bytes::new(),
+            next_offset,
+            high_watermark: next_offset,
+            last_stable_offset: next_offset,
+            aborted: Vec::new(),
+            log_start: next_offset,
+            leader_epoch,
+        })
+    }
+
+    async fn produce_locally(&self, partition: TopicPartition, batch: Bytes) -> Result<(), String> {
+        let request = ProduceRequest { partition, leader_epoch: None, acks: Acks::All, batch };
+        let pending = self.broker.produce_batches(&own_context(), vec![request]);
+        let mut pending = pending.map_err(|error| error.to_string())?;
+        pending.completed().await;
+        pending
+            .take()
+            .pop()
+            .flatten()
+            .ok_or("the append has no result")?
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+}
+
+/// The first partition from `preferred` on that has a leader.
+fn choose_partition(
+    image: &ClusterState,
+    topic: &Topic,
+    preferred: u32,
+) -> Option<(TopicPartition, BrokerId)> {
+    let count = u32::try_from(topic.partitions.len()).ok()?;
+    (0..count).find_map(|step| {
+        let partition = TopicPartition {
+            topic: topic.id,
+            partition: PartitionIndex(preferred.wrapping_add(step) % count),
+        };
+        Some((partition, image.partition(partition)?.leader?))
+    })
+}

@@ -1,0 +1,76 @@
+//! Delivers the records of share groups from the partitions that this broker leads (decision 071). The decisions are in
+//! [`cairn_coordinator::share::delivery`], and this module does their I/O.
+//!
+//! A listener uses a [`QueueSession`]. Sessions acquire and acknowledge on their own tasks, under the lock of one
+//! `Queue`, which is a group's state in a partition. Whatever has to wait (the coordinator, the disk, the remote store,
+//! dead letters and deadlines) runs on the broker's one driver task, with one timer.
+//!
+//! Lock order: the table of queues, a queue, then the schedule or a replica.
+
+mod dead_letters;
+mod driver;
+mod durable;
+mod error;
+mod open;
+mod queue;
+mod read;
+mod schedule;
+mod session;
+mod subscription;
+mod table;
+mod waiter;
+
+pub use cairn_coordinator::share::delivery::{Ack, AckKind, AcquiredRange, DELAY_MAX};
+pub use dead_letters::DeadLetterPeers;
+pub use durable::Durable;
+pub use error::QueueError;
+pub use session::{Locks, QueueSession};
+pub(crate) use table::Queues;
+
+use crate::{Context, ListenerKind, Principal};
+use bytes::Bytes;
+use cairn_base::ids::{LeaderEpoch, TopicPartition};
+use std::time::Duration;
+
+/// The limits of one fetch, over all its partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchLimits {
+    /// How many records to acquire.
+    pub records_max: usize,
+    /// If `false`, the fetch exceeds `records_max` to complete its last batch.
+    pub is_strict: bool,
+    /// The limit on batch bytes. The first batch may exceed it.
+    pub bytes_max: usize,
+}
+
+/// The result of a fetch for one partition.
+#[derive(Debug)]
+pub struct Fetched {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Its records, or why it has none.
+    pub outcome: Result<Delivered, QueueError>,
+}
+
+/// Records that a session has locked.
+#[derive(Clone, Debug)]
+pub struct Delivered {
+    /// Whole batches. The listener or the client must drop the records outside `ranges`.
+    pub batches: Bytes,
+    /// The locked offsets. One that compaction has removed from inside a batch needs [`AckKind::Gap`].
+    pub ranges: Vec<AcquiredRange>,
+    /// The leader epoch in which the locks are valid.
+    pub leader_epoch: LeaderEpoch,
+    /// How long the locks last.
+    pub lock_duration: Duration,
+}
+
+/// The context of the driver's own calls. The sessions have checked the permissions.
+fn own_context() -> Context {
+    Context {
+        principal: Principal::Anonymous,
+        client_id: "".into(),
+        listener: ListenerKind::Grpc,
+        deadline: None,
+    }
+}

@@ -1,0 +1,141 @@
+//! Opens a queue: gets its state and a token from the coordinator, and fits that state to this leader's log.
+
+use super::{
+    error::QueueError,
+    own_context,
+    queue::{Open, Phase, Queue, REVIEW_AFTER, SlowRead},
+    schedule::AT_ONCE,
+};
+use crate::{Broker, EpochRequest, ListOffsetsError, OffsetRequest};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{LeaderEpoch, Offset, TopicPartition},
+};
+use cairn_coordinator::{
+    Planted,
+    share::{
+        Opened,
+        delivery::{Delivery, Snapshot},
+    },
+};
+use cairn_metadata::group_config::OffsetReset;
+use cairn_replication::{FetchError, Isolation, OffsetQuery};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::watch;
+
+/// How long an Open is retried before the sessions get its error. It covers a failover of the coordinator.
+const RETRY_FOR: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The estimate for a queue's first read.
+const BYTES_PER_RECORD: usize = 1 << 10;
+
+impl Broker {
+    /// Takes a queue from [`Phase::Opening`] to open, or back to closed.
+    pub(super) async fn open_queue(&self, queue: Arc<Queue>) {
+        let began = self.clock().now();
+        let opened = loop {
+            match self.try_open(&queue).await {
+                Err(error) if is_transient(&error) && self.clock().now().since(began) < RETRY_FOR => {
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                opened => break opened,
+            }
+        };
+        let mut state = queue.state.lock();
+        match opened {
+            Ok(open) => {
+                (state.phase, state.failure) = (Phase::Open(Box::new(open)), None);
+                queue.schedule_by(&mut state, AT_ONCE);
+                queue.prepared.notify_waiters();
+            }
+            Err(error) => queue.close(self, &mut state, Some(error)),
+        }
+    }
+
+    async fn try_open(&self, queue: &Queue) -> Result<Open, QueueError> {
+        let (partition, image) = (queue.partition, self.image());
+        let (epoch, _) = self.leadership(partition, None)?;
+        let settings = queue.settings(&image)?;
+        let reset = image.share_settings(&queue.group).offset_reset;
+        let start = self.first_offset(partition, epoch, reset, settings.isolation).await?;
+        let Opened { token, snapshot } = self.open_share_state(&queue.group, partition, epoch, start).await?;
+        let valid_end = self.valid_end(partition, epoch, &snapshot).await?;
+        let ((_, log_start), now) = (self.leadership(partition, Some(epoch))?, self.queue_time());
+        Ok(Open {
+            delivery: Delivery::open(
+                &snapshot,
+                epoch,
+                log_start..valid_end,
+                settings,
+                Planted::default(),
+                now,
+            ),
+            token,
+            configured: image.index,
+            durable: watch::Sender::new(0),
+            failing_since: None,
+            review_at: Monotonic(now.monotonic.0 + REVIEW_AFTER),
+            slow_read: SlowRead::None,
+            bytes_per_record: BYTES_PER_RECORD,
+            is_sending_letters: false,
+            letter_failures: 0,
+        })
+    }
+
+    /// Where the group starts if it has no state.
+    async fn first_offset(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        reset: OffsetReset,
+        isolation: Isolation,
+    ) -> Result<Offset, QueueError> {
+        let query = match reset {
+            OffsetReset::Latest => OffsetQuery::Latest,
+            OffsetReset::Earliest => OffsetQuery::Earliest,
+            OffsetReset::ByDuration(age) => {
+                let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+                OffsetQuery::Timestamp(self.clock().wall_ms().saturating_sub(age_ms).max(0))
+            }
+        };
+        // The end is read first, so that a record which arrives during a fruitless search is not skipped.
+        let end = self.replicas().list_offset_in(partition, (OffsetQuery::Latest, isolation), Some(epoch))?;
+        let request = OffsetRequest { partition, leader_epoch: Some(epoch), query, isolation };
+        let mut found =
+            self.list_offsets(&own_context(), vec![request]).await.map_err(|error| match error {
+                ListOffsetsError::Rejected(rejection) => QueueError::Rejected(rejection),
+                ListOffsetsError::TimedOut => {
+                    QueueError::Unavailable("the search for its first offset timed out".into())
+                }
+            })?;
+        let found = found.pop().transpose()?.and_then(|found| found.offset);
+        Ok(found.or(end.offset).ok_or(FetchError::NotAvailable)?)
+    }
+
+    /// The offset up to which this log has the records that the snapshot refers to.
+    async fn valid_end(
+        &self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        snapshot: &Snapshot,
+    ) -> Result<Offset, FetchError> {
+        let latest = self.replicas().list_offset(partition, OffsetQuery::Latest, Some(epoch))?;
+        let high_watermark = latest.offset.ok_or(FetchError::NotAvailable)?;
+        let Some(stored) = snapshot.leader_epoch.filter(|stored| *stored < epoch) else {
+            return Ok(high_watermark);
+        };
+        let end =
+            self.epoch_end(EpochRequest { partition, leader_epoch: Some(epoch), epoch: stored }).await?;
+        Ok(end.map_or(high_watermark, |(_, end)| end.min(high_watermark)))
+    }
+}
+
+fn is_transient(error: &QueueError) -> bool {
+    matches!(
+        error,
+        QueueError::Unavailable(_)
+            | QueueError::Read(
+                FetchError::NotAvailable | FetchError::FencedLeaderEpoch { .. } | FetchError::Remote(_)
+            )
+    )
+}

@@ -1,0 +1,383 @@
+//! A worker's session with this broker: the partitions that it fetches from, and the locks that it holds.
+//!
+//! Invariant: records leave a fetch only after this broker has shown that it led their partition when the fetch arrived.
+//! A deposed leader would otherwise deliver records whose accept its successor has confirmed (Q2).
+
+use super::{
+    Delivered, FetchLimits, Fetched,
+    durable::{Durable, Proof},
+    error::QueueError,
+    queue::Queue,
+    subscription::{Status, Subscription, Taken, UNKNOWN_END},
+    waiter::Waiter,
+};
+use crate::{Access, Broker, Context, TopicAccessError};
+use cairn_access::Operation;
+use cairn_base::{
+    clock::Monotonic,
+    ids::{LeaderEpoch, Offset, TopicPartition},
+    levels::Feature,
+};
+use cairn_coordinator::share::{
+    ShareError,
+    delivery::{Ack, AckKind, Owner},
+};
+use cairn_replication::FetchError;
+use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc, time::Duration};
+
+/// The longest that one slow partition delays the others in [`QueueSession::begin_at`].
+const BEGIN_WAIT: Duration = Duration::from_millis(250);
+
+/// How long a session's locks last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Locks {
+    /// Dropping the session releases them.
+    Session,
+    /// They outlast the session, and any detached session of the group can acknowledge them.
+    Detached,
+}
+
+/// A worker's session. It is the owner of its locks.
+pub struct QueueSession {
+    broker: Broker,
+    group: Arc<str>,
+    owner: Owner,
+    subscriptions: BTreeMap<TopicPartition, Subscription>,
+    /// Removed partitions, in which the session may still hold locks.
+    removed: BTreeMap<TopicPartition, Arc<Queue>>,
+    /// Where the next fetch begins, so that the partitions take turns.
+    cursor: Bound<TopicPartition>,
+    /// The results that a fetch has not returned yet. They stay here if it is cancelled.
+    pending: Vec<Pending>,
+}
+
+struct Pending {
+    fetched: Fetched,
+    acquired_at: Monotonic,
+    proof: Option<Proof>,
+}
+
+impl Broker {
+    /// Opens a session without partitions.
+    ///
+    /// # Errors
+    /// The caller may not read the group, its id is invalid, or the feature level is too low.
+    pub fn queue_session(
+        &self,
+        context: &Context,
+        group: &str,
+        locks: Locks,
+    ) -> Result<QueueSession, QueueError> {
+        self.admission().admit(context, Access::group(Operation::Read, group))?;
+        if !self.feature_level().allows(Feature::ShareGroups) {
+            return Err(QueueError::Unsupported(ShareError::NeedsLevel.to_string()));
+        }
+        if group.is_empty() {
+            return Err(QueueError::Invalid("the group id is empty".into()));
+        }
+        self.coordinator().partition_of(group).map_err(|error| QueueError::Invalid(error.to_string()))?;
+        Ok(QueueSession {
+            broker: self.clone(),
+            group: group.into(),
+            owner: if locks == Locks::Detached {
+                Owner::DETACHED
+            } else {
+                Owner(self.inner.queues.next_id())
+            },
+            subscriptions: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            cursor: Bound::Unbounded,
+            pending: Vec::new(),
+        })
+    }
+}
+
+impl QueueSession {
+    /// Adds a partition to fetch from, unless the session has it.
+    ///
+    /// # Errors
+    /// The partition is unknown, the caller may not read its topic, or the session has too many partitions.
+    pub fn add(&mut self, context: &Context, partition: TopicPartition) -> Result<(), QueueError> {
+        self.broker.authorize_topic(context, Operation::Read, partition.topic)?;
+        if self.subscriptions.contains_key(&partition) {
+            return Ok(());
+        }
+        self.broker.check_subscription_count(self.subscriptions.len() + 1)?;
+        let image = self.broker.metadata().image();
+        let topic = image.topic(partition.topic).ok_or(TopicAccessError::Unknown)?;
+        if topic.internal {
+            return Err(QueueError::Invalid(format!(
+                "the internal topic {} cannot be read as a queue",
+                topic.name
+            )));
+        }
+        image.partition(partition).ok_or(FetchError::UnknownPartition)?;
+        self.removed.remove(&partition);
+        self.subscriptions
+            .insert(partition, Subscription::new(self.broker.inner.queues.attach(&self.group, partition)));
+        Ok(())
+    }
+
+    /// Stops fetching from a partition. The session keeps its locks there, and can acknowledge them.
+    pub fn remove(&mut self, partition: TopicPartition) {
+        self.return_pending(|pending| pending.fetched.partition == partition);
+        if let Some(subscription) = self.subscriptions.remove(&partition)
+            && subscription.queue.state.lock().open().is_some()
+        {
+            self.removed.insert(partition, Arc::clone(&subscription.queue));
+        }
+    }
+
+    /// Waits briefly until all partitions are open and checked, and makes the next fetch begin at the one with this index,
+    /// modulo their number. A session that fetches only once would otherwise always favor the same partition.
+    pub async fn begin_at(&mut self, index: usize) {
+        let prepared =
+            self.subscriptions.values_mut().map(|subscription| subscription.wait(&self.broker, true));
+        crate::with_timeout(BEGIN_WAIT, futures_util::future::join_all(prepared)).await;
+        let first =
+            index.checked_rem(self.subscriptions.len()).and_then(|index| self.partitions().nth(index));
+        self.cursor = first.map_or(Bound::Unbounded, Bound::Included);
+    }
+
+    /// The partitions that the session fetches from.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> + '_ {
+        self.subscriptions.keys().copied()
+    }
+
+    /// The group's current lock duration.
+    pub fn lock_duration(&self) -> Duration {
+        self.broker.image().share_settings(&self.group).lock_duration
+    }
+
+    /// Locks and returns records. If there are none, waits up to `wait` for some. A partition without records or an error has
+    /// no entry in the result. A shutdown or a change of users or ACLs ends the wait.
+    ///
+    /// Cancel-safe: the next call returns what a cancelled one has acquired, if it is within that call's limit.
+    ///
+    /// # Errors
+    /// The broker is shutting down, or the caller may no longer read the group.
+    pub async fn fetch(
+        &mut self,
+        context: &Context,
+        limits: FetchLimits,
+        wait: Duration,
+    ) -> Result<Vec<Fetched>, QueueError> {
+        let broker = self.broker.clone();
+        let mut waiter = Waiter::admit(&broker, context, &self.group, wait)?;
+        self.return_stale(limits);
+        if limits.records_max == 0 {
+            waiter.within(wait, std::future::pending::<()>()).await;
+            return Ok(Vec::new());
+        }
+        let bytes_max = self
+            .broker
+            .limits()
+            .fetch_response_bytes_max
+            .min(self.broker.security().fetch_bytes_max(context));
+        let limits = FetchLimits { bytes_max: limits.bytes_max.min(bytes_max), ..limits };
+        if self.pending.is_empty() {
+            self.subscriptions.values_mut().for_each(|subscription| subscription.log_end = UNKNOWN_END);
+            self.acquire(context, limits);
+        }
+        if self.pending.is_empty() {
+            for (partition, subscription) in &mut self.subscriptions {
+                subscription.log_end = self.broker.replicas().log_end(*partition).unwrap_or(UNKNOWN_END);
+            }
+        }
+        while self.pending.is_empty() {
+            // A long run of aborted records is ready again and again.
+            tokio::task::coop::consume_budget().await;
+            let Some(partition) = waiter.next_ready(&mut self.subscriptions).await else { break };
+            self.cursor = Bound::Included(partition);
+            self.acquire(context, limits);
+        }
+        self.await_proofs().await;
+        Ok(self.pending.drain(..).map(|pending| pending.fetched).collect())
+    }
+
+    /// Waits as [`Self::fetch`] does, but acquires nothing. Returns whether a fetch may return records or an error.
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    /// The same as for [`Self::fetch`].
+    pub async fn ready(&mut self, context: &Context, wait: Duration) -> Result<bool, QueueError> {
+        let mut waiter = Waiter::admit(&self.broker, context, &self.group, wait)?;
+        let ready = waiter
+            .next_ready(&mut self.subscriptions)
+            .await
+            .and_then(|partition| self.subscriptions.get(&partition));
+        Ok(ready.map(Subscription::pass_on).is_some())
+    }
+
+    /// Applies all the acknowledgements or none, and starts their write. With `leader_epoch`, they apply only to locks of
+    /// that epoch.
+    ///
+    /// # Errors
+    /// See [`QueueError`]. Nothing was changed.
+    pub fn acknowledge(
+        &self,
+        context: &Context,
+        partition: TopicPartition,
+        leader_epoch: Option<LeaderEpoch>,
+        acks: &[Ack],
+    ) -> Result<Durable, QueueError> {
+        self.broker.admission().admit(context, Access::group(Operation::Read, &self.group))?;
+        self.broker.authorize_topic(context, Operation::Read, partition.topic)?;
+        self.apply(partition, leader_epoch, acks)
+    }
+
+    fn apply(
+        &self,
+        partition: TopicPartition,
+        leader_epoch: Option<LeaderEpoch>,
+        acks: &[Ack],
+    ) -> Result<Durable, QueueError> {
+        let broker = &self.broker;
+        let applied = broker.inner.queues.get(&self.group, partition).and_then(|queue| {
+            let mut state = queue.state.lock();
+            queue.refresh(broker, &mut state);
+            let epoch = state.open()?.delivery.leader_epoch();
+            if leader_epoch.is_some_and(|sent| sent != epoch) {
+                return None;
+            }
+            queue.change(&mut state, |open| {
+                (
+                    open.delivery.acknowledge(self.owner, acks, broker.queue_time()),
+                    open.durable.subscribe(),
+                    epoch,
+                )
+            })
+        });
+        let Some((sequence, durable, epoch)) = applied else {
+            broker.leadership(partition, None)?;
+            return Err(QueueError::NotLocked(acks.first().map_or(Offset::ZERO, |ack| ack.first)));
+        };
+        // A renewal is not written, so only a proof shows that the locks still count.
+        let (sequence, has_renewal) = (sequence?, acks.iter().any(|ack| ack.kind == AckKind::Renew));
+        Ok(Durable {
+            sequence,
+            durable,
+            proof: (has_renewal && sequence == 0).then(|| broker.start_proof(partition, epoch)),
+        })
+    }
+
+    /// Visits each partition once, from the cursor on, until the limits are used up.
+    fn acquire(&mut self, context: &Context, mut limits: FetchLimits) {
+        let (broker, mut is_first) = (&self.broker, true);
+        for _ in 0..self.subscriptions.len() {
+            if self.subscriptions.range((self.cursor, Bound::Unbounded)).next().is_none() {
+                self.cursor = Bound::Unbounded;
+            }
+            let Some((&partition, subscription)) =
+                self.subscriptions.range_mut((self.cursor, Bound::Unbounded)).next()
+            else {
+                return;
+            };
+            let taken = match broker.authorize_topic(context, Operation::Read, partition.topic) {
+                Ok(()) => subscription.acquire(broker, self.owner, limits, is_first),
+                Err(denial) => {
+                    if subscription.status(broker) == Status::Ready {
+                        subscription.pass_on();
+                    }
+                    Err(denial.into())
+                }
+            };
+            let (outcome, proof) = match taken {
+                Ok(Taken::NoRoom) => return,
+                Ok(Taken::Nothing) => {
+                    self.cursor = Bound::Excluded(partition);
+                    continue;
+                }
+                Ok(Taken::Records { delivered, records, needs_proof }) => {
+                    limits.records_max = limits.records_max.saturating_sub(records);
+                    limits.bytes_max = limits.bytes_max.saturating_sub(delivered.batches.len());
+                    is_first = false;
+                    let proof = needs_proof.then(|| broker.start_proof(partition, delivered.leader_epoch));
+                    (Ok(delivered), proof)
+                }
+                Err(error) => (Err(error), None),
+            };
+            self.cursor = Bound::Excluded(partition);
+            self.pending.push(Pending {
+                fetched: Fetched { partition, outcome },
+                acquired_at: broker.clock().now(),
+                proof,
+            });
+            if limits.records_max == 0 || (limits.bytes_max == 0 && !is_first) {
+                return;
+            }
+        }
+    }
+
+    /// Replaces the records of a failed proof by an error.
+    async fn await_proofs(&mut self) {
+        for index in 0..self.pending.len() {
+            let Some(pending) = self.pending.get_mut(index) else { return };
+            let Some(proof) = &mut pending.proof else { continue };
+            let is_proved = proof.await.is_ok();
+            pending.proof = None;
+            if !is_proved {
+                let Fetched { partition, outcome } = &mut pending.fetched;
+                let (partition, outcome) =
+                    (*partition, std::mem::replace(outcome, Err(FetchError::NotLeader.into())));
+                self.undo(Fetched { partition, outcome });
+            }
+        }
+    }
+
+    /// Gives up the records of a cancelled fetch if they exceed the new limit, or if half their lock time has passed.
+    fn return_stale(&mut self, limits: FetchLimits) {
+        let (now, mut records) = (self.broker.clock().now(), 0);
+        self.return_pending(|pending| {
+            pending.fetched.outcome.as_ref().is_ok_and(|delivered| {
+                records += delivered
+                    .ranges
+                    .iter()
+                    .map(|range| range.last.get() - range.first.get() + 1)
+                    .sum::<i64>();
+                usize::try_from(records).is_ok_and(|records| records > limits.records_max)
+                    || now.since(pending.acquired_at) > delivered.lock_duration / 2
+            })
+        });
+    }
+
+    fn return_pending(&mut self, mut is_returned: impl FnMut(&Pending) -> bool) {
+        let returned: Vec<_> = self.pending.extract_if(.., |pending| is_returned(pending)).collect();
+        returned.into_iter().for_each(|pending| self.undo(pending.fetched));
+    }
+
+    /// Undoes an acquisition whose records were never sent.
+    fn undo(&self, fetched: Fetched) {
+        let Ok(Delivered { ranges, leader_epoch, .. }) = fetched.outcome else { return };
+        for range in ranges {
+            let delivery_count = Some(range.delivery_count);
+            let ack = Ack { first: range.first, last: range.last, kind: AckKind::Return, delivery_count };
+            // This fails if the locks have already ended.
+            let _ = self.apply(fetched.partition, Some(leader_epoch), &[ack]);
+        }
+    }
+}
+
+impl Drop for QueueSession {
+    fn drop(&mut self) {
+        self.return_pending(|_| true);
+        if self.owner == Owner::DETACHED {
+            return;
+        }
+        let now = self.broker.queue_time();
+        for queue in
+            self.subscriptions.values().map(|subscription| &subscription.queue).chain(self.removed.values())
+        {
+            queue.change(&mut queue.state.lock(), |open| open.delivery.release_all(self.owner, now));
+        }
+    }
+}
+
+impl fmt::Debug for QueueSession {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("QueueSession")
+            .field("group", &self.group)
+            .field("owner", &self.owner)
+            .finish_non_exhaustive()
+    }
+}

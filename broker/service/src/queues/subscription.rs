@@ -1,0 +1,232 @@
+//! One session's use of one queue: waiting until it has something, and acquiring from it.
+
+use super::{
+    Delivered, FetchLimits,
+    error::QueueError,
+    queue::{Phase, Queue, SlowRead, State},
+    read::leader_read,
+    schedule::AT_ONCE,
+};
+use crate::Broker;
+use cairn_base::ids::Offset;
+use cairn_coordinator::share::delivery::Owner;
+use cairn_replication::{FetchError, FetchMeter, Read};
+use std::sync::Arc;
+
+/// Stands for an unknown log end, with which every delivery needs a proof of leadership.
+pub(super) const UNKNOWN_END: Offset = Offset(i64::MAX);
+
+/// Whether the session knows that the queue's token was current after the session began. Acquisition writes nothing, so
+/// without this check a worker that starts after a reset would be served from the old state.
+#[derive(Clone, Copy)]
+enum Check {
+    Needed,
+    /// Passes with the write of this sequence number.
+    Requested(u64),
+    Passed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    /// The queue waits for the coordinator, the disk or the remote store.
+    Preparing,
+    Empty,
+    /// An acquisition may return records or an error.
+    Ready,
+}
+
+/// The result of an attempt to acquire.
+pub(super) enum Taken {
+    Nothing,
+    /// The next batch does not fit into the response.
+    NoRoom,
+    Records {
+        delivered: Delivered,
+        records: usize,
+        needs_proof: bool,
+    },
+}
+
+/// Counts as one of the queue's sessions until it is dropped.
+pub(super) struct Subscription {
+    pub(super) queue: Arc<Queue>,
+    /// The leader's log end at some time after the current fetch arrived.
+    pub(super) log_end: Offset,
+    /// The queue's generation when this subscription last saw it.
+    generation: u64,
+    check: Check,
+    /// An error to report.
+    failure: Option<QueueError>,
+}
+
+impl Subscription {
+    /// The table has already counted the session.
+    pub(super) fn new(queue: Arc<Queue>) -> Self {
+        let state = queue.state.lock();
+        let will_open = matches!(state.phase, Phase::Closed | Phase::Wanted);
+        let (generation, check) = (state.generation, if will_open { Check::Passed } else { Check::Needed });
+        drop(state);
+        Self { queue, log_end: UNKNOWN_END, generation, check, failure: None }
+    }
+
+    /// Also starts whatever the queue needs to become ready.
+    pub(super) fn status(&mut self, broker: &Broker) -> Status {
+        let queue = Arc::clone(&self.queue);
+        self.status_in(broker, &mut queue.state.lock())
+    }
+
+    fn status_in(&mut self, broker: &Broker, state: &mut State) -> Status {
+        let queue = &self.queue;
+        // Parking comes first, so that a change of leadership is either seen by the refresh or wakes a session.
+        let is_parked = state.open().is_some_and(|open| queue.park(broker, &open.delivery));
+        queue.refresh(broker, state);
+        if self.generation != state.generation {
+            (self.generation, self.check) = (state.generation, Check::Passed);
+            self.failure.clone_from(&state.failure);
+        }
+        if self.failure.is_some() {
+            return Status::Ready;
+        }
+        if matches!(state.phase, Phase::Closed) {
+            state.phase = Phase::Wanted;
+            queue.schedule_by(state, AT_ONCE);
+        }
+        if matches!(self.check, Check::Needed)
+            && let Some(sequence) = queue.change(state, |open| open.delivery.request_check())
+        {
+            self.check = Check::Requested(sequence);
+        }
+        let Some(open) = state.open() else { return Status::Preparing };
+        match (self.check, &open.slow_read) {
+            (Check::Requested(sequence), _) if !open.delivery.is_durable(sequence) => Status::Preparing,
+            (_, SlowRead::Wanted(_) | SlowRead::Running) => Status::Preparing,
+            _ if is_parked => Status::Empty,
+            _ => Status::Ready,
+        }
+    }
+
+    /// Waits until the queue is ready, and returns `true`. With `ends_if_empty`, it returns `false` instead of waiting for
+    /// records. Cancel-safe: a wake-up that this session has not used goes to the next.
+    pub(super) async fn wait(&mut self, broker: &Broker, ends_if_empty: bool) -> bool {
+        let queue = Arc::clone(&self.queue);
+        loop {
+            let (prepared, records) = (queue.prepared.notified(), queue.records.0.notified());
+            match self.status(broker) {
+                Status::Ready => return true,
+                Status::Empty if ends_if_empty => return false,
+                Status::Empty => records.await,
+                Status::Preparing => prepared.await,
+            }
+        }
+    }
+
+    /// Reads once, without waiting, and locks what is available. Only if `is_first` may the batches exceed the byte limit.
+    pub(super) fn acquire(
+        &mut self,
+        broker: &Broker,
+        owner: Owner,
+        limits: FetchLimits,
+        is_first: bool,
+    ) -> Result<Taken, QueueError> {
+        let queue = Arc::clone(&self.queue);
+        let mut state = queue.state.lock();
+        if self.status_in(broker, &mut state) != Status::Ready {
+            return Ok(Taken::Nothing);
+        }
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        let taken = self.read_and_lock(broker, &mut state, owner, (limits, is_first));
+        let Some(open) = state.open() else { return taken };
+        if !queue.park(broker, &open.delivery) {
+            queue.records.0.notify_one();
+        }
+        // A plain acquisition gives the driver nothing to do before the lock expires.
+        let has_work = open.delivery.has_write() || matches!(open.slow_read, SlowRead::Wanted(_));
+        if let Some(deadline) = if has_work { Some(AT_ONCE) } else { open.delivery.next_deadline() } {
+            queue.schedule_by(&mut state, deadline);
+        }
+        taken
+    }
+
+    fn read_and_lock(
+        &self,
+        broker: &Broker,
+        state: &mut State,
+        owner: Owner,
+        (limits, is_first): (FetchLimits, bool),
+    ) -> Result<Taken, QueueError> {
+        let Some(open) = state.open() else { return Ok(Taken::Nothing) };
+        let Some(from) = open.delivery.next_read() else { return Ok(Taken::Nothing) };
+        let (leader_epoch, settings) = (open.delivery.leader_epoch(), *open.delivery.settings());
+        let bytes_max = open.bytes_per_record.saturating_mul(limits.records_max).min(limits.bytes_max).max(1);
+        let request = leader_read(self.queue.partition, leader_epoch, (from, settings.isolation), bytes_max);
+        let mut meter = FetchMeter::default();
+        let quick = broker.read_quickly(&request, &mut meter);
+        let outcome = match (quick, std::mem::replace(&mut open.slow_read, SlowRead::None)) {
+            (Err(FetchError::WouldBlock), SlowRead::Done { request: done, outcome, .. })
+                if (done.offset, done.isolation) == (from, settings.isolation)
+                    && done.bytes_max <= limits.bytes_max =>
+            {
+                *outcome
+            }
+            (quick, _) => quick,
+        };
+        let read = match outcome {
+            Ok(read) if !is_first && read.batches.len() > limits.bytes_max => return Ok(Taken::NoRoom),
+            Ok(read) => read,
+            Err(FetchError::WouldBlock) => {
+                open.slow_read = SlowRead::Wanted(request);
+                return Ok(Taken::Nothing);
+            }
+            Err(FetchError::OutOfRange { start, .. }) if from < start => {
+                open.delivery.on_log_start(start);
+                return Ok(Taken::Nothing);
+            }
+            // The next refresh closes the queue, which then opens in the new epoch.
+            Err(FetchError::FencedLeaderEpoch { .. }) => return Ok(Taken::Nothing),
+            Err(error) => return Err(broker.map_not_leader(self.queue.partition, error).into()),
+        };
+        if let Ok(offsets @ 1..) = usize::try_from(read.next_offset.get() - from.get()) {
+            open.bytes_per_record = read.batches.len() / offsets + 1;
+        }
+        let acquired = open.delivery.acquire(
+            owner,
+            from,
+            &read,
+            limits.records_max,
+            limits.is_strict,
+            broker.queue_time(),
+        );
+        let (records, needs_proof) = (acquired.records(), acquired.needs_proof(self.log_end));
+        if records == 0 {
+            return Ok(Taken::Nothing);
+        }
+        let next_offset = from.advance(i64::try_from(records).unwrap_or(0));
+        let sent = Read { batches: acquired.batches, next_offset, ..read };
+        meter.count(from, &sent);
+        let delivered = Delivered {
+            batches: sent.batches,
+            ranges: acquired.ranges,
+            leader_epoch,
+            lock_duration: settings.lock_duration,
+        };
+        Ok(Taken::Records { delivered, records, needs_proof })
+    }
+
+    /// Passes this session's wake-up on to another one, because it acquires nothing.
+    pub(super) fn pass_on(&self) {
+        self.queue.records.0.notify_one();
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut state = self.queue.state.lock();
+        state.sessions -= 1;
+        if matches!(state.phase, Phase::Closed) {
+            // The driver removes the queue from the table.
+            self.queue.schedule_by(&mut state, AT_ONCE);
+        }
+    }
+}
