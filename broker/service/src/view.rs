@@ -111,6 +111,11 @@ impl ClusterView<'_> {
             .filter(|group| self.permissions.allows(Access::group(Operation::Describe, group)))
     }
 
+    /// The settings of a queue that the caller may describe.
+    pub fn share_settings(&self, group: &str) -> cairn_metadata::group_config::ShareSettings {
+        self.image.share_settings(group)
+    }
+
     /// Whether any group can exist yet.
     pub fn has_groups(&self) -> bool {
         self.image.names.contains_key(cairn_coordinator::OFFSETS_TOPIC)

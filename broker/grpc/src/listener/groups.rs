@@ -13,9 +13,10 @@ use cairn_access::Operation;
 use cairn_base::ids::BrokerId;
 use cairn_coordinator::{
     CommittedOffsets, CoordinatorError,
-    group::{Description, GroupError},
+    group::{Description, GroupError, GroupKind},
     groups::{DeleteGroupError, NativeCommit, PartitionKey},
     native::{AssignmentUpdate, NativeError},
+    share::ShareError,
 };
 use cairn_proto::v1::{self, ErrorCode, groups_server::Groups};
 use cairn_service::{Access, AdmissionError, Context, GroupCallError};
@@ -155,7 +156,8 @@ impl Services {
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
         let context = self.call_context(&request);
         let ((error, message), groups) = outcome(self.broker.list_groups(&context).map_err(Failure::from));
-        let groups = groups.into_iter().flatten();
+        // `Queues.ListQueues` lists the queues.
+        let groups = groups.into_iter().flatten().filter(|(_, group)| group.kind != GroupKind::Share);
         let groups = groups.map(|(group, description)| responses::summary(group, &description)).collect();
         Ok(Response::new(v1::ListGroupsResponse { error, message, groups }))
     }
@@ -293,7 +295,12 @@ impl Services {
     ) -> Result<(Description, CommittedOffsets), Failure> {
         self.require_groups(context, Access::group(Operation::Describe, group))?;
         self.broker.wait_for_group(context, group).await?;
-        let description = self.broker.describe_group(context, group)?.ok_or_else(not_found)?;
+        let Some(description) = self.broker.describe_group(context, group)? else {
+            return Err(match self.broker.is_share_group(context, group).await? {
+                true => Failure::Call(CoordinatorError::Share(ShareError::IsShareGroup).into()),
+                false => not_found(),
+            });
+        };
         Ok((description, self.broker.committed_offsets(context, group, None)?))
     }
 }
@@ -339,7 +346,19 @@ impl ToErrorCode for CoordinatorError {
             Self::Delete(DeleteGroupError::NotFound) => ErrorCode::UnknownGroup,
             Self::Delete(DeleteGroupError::NotEmpty) => ErrorCode::GroupNotEmpty,
             Self::Native(error) => error.code(),
+            Self::Share(error) => error.code(),
             Self::Transaction(rejection) => rejection.code(),
+        }
+    }
+}
+
+impl ToErrorCode for ShareError {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::NeedsLevel | Self::Invalid(_) => ErrorCode::InvalidRequest,
+            Self::IsConsumerGroup | Self::IsShareGroup => ErrorCode::GroupOfOtherKind,
+            Self::UnknownMember | Self::FencedEpoch => ErrorCode::UnknownMember,
+            Self::Full { .. } => ErrorCode::GroupFull,
         }
     }
 }

@@ -23,6 +23,7 @@ mod metering;
 mod observed_health;
 mod produce;
 mod push_body;
+mod queues;
 mod records;
 mod schemas;
 mod security;
@@ -138,6 +139,7 @@ impl ClientServices {
             .add_service(
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(queues::QueuesService::new(services.clone()))
             .add_service(schemas::server(&services))
             .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
@@ -216,6 +218,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::tiering_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
+        cairn_proto::v1::queues_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,
     ];
     for name in names {

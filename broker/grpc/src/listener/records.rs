@@ -3,8 +3,8 @@
 
 mod batches;
 mod conditional;
-mod decode;
-mod leader;
+pub(super) mod decode;
+pub(super) mod leader;
 mod read;
 mod request_guard;
 mod send;

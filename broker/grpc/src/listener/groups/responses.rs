@@ -60,7 +60,7 @@ pub(in crate::listener) fn places(
 pub(super) fn summary(group: String, description: &Description) -> v1::GroupSummary {
     let kind = match description.kind {
         GroupKind::Classic => v1::GroupKind::Classic,
-        GroupKind::Native => v1::GroupKind::Native,
+        GroupKind::Native | GroupKind::Share => v1::GroupKind::Native,
     };
     v1::GroupSummary {
         group,

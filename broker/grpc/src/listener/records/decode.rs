@@ -17,16 +17,16 @@ const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit { bytes_max: 1 << 30 }
 
 /// The limits of a page. The first record may exceed `bytes_max`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
-    pub(super) records_max: usize,
-    pub(super) bytes_max: usize,
+pub(crate) struct Bounds {
+    pub(crate) records_max: usize,
+    pub(crate) bytes_max: usize,
 }
 
 /// Consecutive records, and the position after them.
 #[derive(Debug)]
-pub(super) struct Page {
-    pub(super) records: Vec<v1::StoredRecord>,
-    pub(super) next: Position,
+pub(crate) struct Page {
+    pub(crate) records: Vec<v1::StoredRecord>,
+    pub(crate) next: Position,
     bytes: usize,
     headers: usize,
 }
@@ -34,15 +34,15 @@ pub(super) struct Page {
 /// Offsets that cannot be returned as plain records.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot decode offsets {from} to {to} (exclusive): {reason}. Read from offset {to} to skip them")]
-pub(super) struct Unreadable {
-    pub(super) from: i64,
-    pub(super) to: i64,
+pub(crate) struct Unreadable {
+    pub(crate) from: i64,
+    pub(crate) to: i64,
     reason: String,
 }
 
 /// Returns the records of `batches` from `start` on, except those of the `aborted` transactions. Fails only if the first
 /// of them is unreadable.
-pub(super) fn records(
+pub(crate) fn records(
     batches: Bytes,
     aborted: &[v1::AbortedTransaction],
     start: Position,

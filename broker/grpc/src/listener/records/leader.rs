@@ -36,10 +36,10 @@ pub(super) struct Appended {
 
 /// Where a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    pub(super) offset: i64,
+pub(crate) struct Position {
+    pub(crate) offset: i64,
     /// The leader epoch of the preceding record.
-    pub(super) last_epoch: Option<i32>,
+    pub(crate) last_epoch: Option<i32>,
 }
 
 /// An offset to look up.
