@@ -94,7 +94,7 @@ impl QueueConsumer {
         &self.shared.member_id
     }
 
-    /// Returns the prefetched records, waits for the results of all acknowledgements, and leaves the queue.
+    /// Returns the prefetched records, waits up to the request timeout for the acknowledgements' results, and leaves the queue.
     ///
     /// The brokers release the messages that the application still holds, so acknowledge them first. Dropping the consumer does
     /// the same in the background.

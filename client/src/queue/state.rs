@@ -57,7 +57,8 @@ pub(super) struct Delivery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Running,
-    Closing,
+    /// Since this time.
+    Closing(Instant),
     Ended,
 }
 
@@ -247,7 +248,9 @@ impl State {
         let is_old = |since: Instant| now.saturating_duration_since(since) >= IDLE_MAX;
         let is_waiting = self.waker.is_some();
         let is_away = !is_waiting && is_old(self.last_poll);
-        self.links.retain(|_, link| !link.is_late(timeout, now));
+        let is_overdue =
+            matches!(self.phase, Phase::Closing(since) if now.saturating_duration_since(since) >= timeout);
+        self.links.retain(|_, link| !is_overdue && !link.is_late(timeout, now));
         let mut must_grant = false;
         for link in self.links.values_mut() {
             if is_away || link.oldest_arrival().is_some_and(is_old) {
@@ -265,7 +268,7 @@ impl State {
     /// Stops the deliveries, and returns the records that the application has not seen.
     pub(super) fn begin_closing(&mut self, now: Instant) {
         if self.phase == Phase::Running {
-            self.phase = Phase::Closing;
+            self.phase = Phase::Closing(now);
             self.links.values_mut().for_each(|link| link.give_back(now));
         }
     }
