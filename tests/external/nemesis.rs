@@ -132,3 +132,21 @@ fn transactions_survive_random_faults() -> Result<()> {
         (0..30).filter_map(|_| FAULTS.choose(random)).map(|(fault, _)| *fault).collect()
     })
 }
+
+fn run_queues(faults: &[Fault]) -> Result<()> {
+    in_sandbox(async |fixture, random| {
+        println!("{}", Box::pin(nemesis::queues::run(fixture, faults, random)).await?);
+        Ok(())
+    })
+}
+
+#[test]
+fn queues_survive_a_cut_off_broker_and_kills() -> Result<()> {
+    run_queues(&[Fault::CutOff, Fault::KillAll])
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended queues-nemesis"]
+fn queues_survive_every_fault_repeatedly() -> Result<()> {
+    run_queues(&FAULTS.iter().flat_map(|(fault, _)| [*fault; CYCLES as usize]).collect::<Vec<_>>())
+}

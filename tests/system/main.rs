@@ -29,6 +29,7 @@ mod observed_health;
 mod pause;
 mod plain_records;
 mod profiles;
+mod queues;
 mod real_data;
 mod remedies;
 mod schemas;

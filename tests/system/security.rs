@@ -12,6 +12,7 @@ mod logins;
 mod mutation_quota;
 mod names;
 mod permissions;
+mod queues;
 mod quorum_loss;
 mod quotas;
 mod restore;

@@ -184,6 +184,47 @@ fn group_rules() -> Vec<Rule> {
     ]
 }
 
+fn queue_rules() -> Vec<Rule> {
+    const QUEUE: &str = "workers";
+    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(QUEUE));
+    let (topics, read) = ([TOPIC.to_owned()], [(Read, group), (Read, topic)]);
+    let add = [m!(TopicPartitions { topic: TOPIC, partitions: [0] })];
+    let accept = v1::AcknowledgementType::Accept;
+    let acknowledgements = [m!(Acknowledgement { receipt: m!(Receipt { topic: TOPIC }), r#type: accept })];
+    let dead_letters = [("errors.deadletterqueue.topic.name".to_owned(), TOPIC.to_owned())];
+    vec![
+        rule(
+            "Queues/ResetQueue",
+            m!(ResetQueueRequest { group: QUEUE, offsets: [m!(QueueOffset { topic: TOPIC })] }),
+            read,
+        ),
+        rule(
+            "Queues/Heartbeat",
+            m!(QueueHeartbeatRequest { group: QUEUE, member_id: "m", topics: topics.clone() }),
+            [(Read, group), (Describe, topic)],
+        ),
+        rule("Queues/Receive", m!(ReceiveRequest { group: QUEUE, add: add, clear_credit: true }), read),
+        rule("Queues/Take", m!(TakeRequest { group: QUEUE, topics: topics }), read),
+        rule(
+            "Queues/Acknowledge",
+            m!(AcknowledgeRequest { group: QUEUE, acknowledgements: acknowledgements }),
+            read,
+        ),
+        rule("Queues/ListQueues", (), []),
+        rule("Queues/DescribeQueue", m!(DescribeQueueRequest { group: QUEUE }), [(Describe, group)]),
+        rule(
+            "Queues/DescribeQueueSettings",
+            m!(DescribeQueueSettingsRequest { group: QUEUE }),
+            [(DescribeConfigs, group)],
+        ),
+        rule(
+            "Queues/AlterQueueSettings",
+            m!(AlterQueueSettingsRequest { group: QUEUE, set: dead_letters }),
+            [(AlterConfigs, group), (Write, topic)],
+        ),
+    ]
+}
+
 fn transaction_rules() -> Vec<Rule> {
     let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(GROUP));
     let id = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
@@ -360,8 +401,15 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
     secured.admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
     let id: uuid::Uuid = secured.admin.describe_topic(TOPIC).await?.summary.topic_id.parse()?;
     let id = Bytes::copy_from_slice(id.as_bytes());
-    let rules =
-        [topic_rules(&id)?, group_rules(), transaction_rules(), cluster_rules(), schema_rules()].concat();
+    let rules = [
+        topic_rules(&id)?,
+        group_rules(),
+        queue_rules(),
+        transaction_rules(),
+        cluster_rules(),
+        schema_rules(),
+    ]
+    .concat();
     assert_eq!(rules.iter().map(|(method, ..)| method.clone()).collect::<BTreeSet<_>>(), declared_methods()?);
     let anonymous =
         Security::default().tls(secured.files.tls()?).channel(secured.broker.grpc_address(), "test")?;

@@ -1,0 +1,113 @@
+//! The commands for queues, and the checker of `cairn verify cluster --queues`.
+
+use super::{GROUP, TOPIC, expect_counts, join, next, produce, start};
+use anyhow::Result;
+use cairn_cli::queue_workload::{QueueOptions, QueueWorkload};
+use cairn_client::Client;
+use cairn_tests::command_line::{CommandLine, CommandOutput};
+use serde_json::{Value, json};
+use tokio::task::block_in_place;
+
+struct Cairn(CommandLine);
+
+impl Cairn {
+    /// Runs `cairn` with arguments that are separated by spaces, and checks its exit code.
+    fn run(&self, arguments: &str, code: i32) -> Result<CommandOutput> {
+        block_in_place(|| self.0.run(arguments.split(' ')))?.expect_code(code)
+    }
+
+    /// Runs `cairn` with JSON output, and returns these fields of each line.
+    fn fields(&self, arguments: &str, names: &[&str]) -> Result<Value> {
+        let lines = self.run(&format!("--output json {arguments}"), 0)?.json_lines()?;
+        Ok(lines.iter().map(|line| names.iter().map(|name| line[name].clone()).collect::<Value>()).collect())
+    }
+}
+
+/// Rejects the queue's next record, and waits for its dead letter.
+async fn reject_one(client: &Client, expected: [u64; 3]) -> Result<()> {
+    let mut queue = join(client).await?;
+    next(&mut queue).await?.reject().await?;
+    queue.close().await;
+    expect_counts(client, expected).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queue_is_consumed_described_redriven_reset_and_deleted() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    produce(&client, 0, &["a", "b", "c", "d", "e"]).await?;
+    assert_eq!(cairn.run("consume jobs --queue workers -n 2", 0)?.text()?, "a\nb\n");
+    cairn.run("consume jobs --queue workers --from 3", 2)?;
+    cairn.run("queue redrive workers", 4)?;
+    cairn.run("queue config workers --set share.delivery.count.limit=0", 1)?;
+    cairn.run("queue config workers --reset share.delivery.limit", 1)?;
+    cairn.run("queue config workers --dead-letter-topic dead --set share.record.lock.duration.ms=2m", 0)?;
+    let settings = cairn.fields("queue config workers", &["name", "value", "source"])?;
+    assert!(settings.as_array().unwrap().contains(&json!([
+        "share.record.lock.duration.ms",
+        "120000",
+        "group"
+    ])));
+
+    // The second dead letter has no copy, so the redrive reads its original.
+    reject_one(&client, [2, 0, 1]).await?;
+    cairn.run("queue config workers --reset errors.deadletterqueue.copy.record.enable", 0)?;
+    reject_one(&client, [1, 0, 2]).await?;
+    let names = ["kind", "waiting", "unfinished", "dead", "dead_letter_topic"];
+    assert_eq!(cairn.fields("group describe workers", &names)?, json!([["queue", 1, 0, 2, "dead"]]));
+    let described = cairn.run("group describe workers", 0)?;
+    assert!(described.text()?.contains("\n1 waiting, 0 unfinished, 2 dead\n"), "{}", described.text()?);
+    for (arguments, count) in [(" --dry-run", 2), ("", 2), ("", 0)] {
+        let counts = cairn.fields(&format!("queue redrive workers{arguments}"), &["redriven", "missing"])?;
+        assert_eq!(counts, json!([[count, 0]]));
+    }
+    assert_eq!(
+        cairn.fields("group list --lag", &["group", "kind", "lag_records"])?,
+        json!([[GROUP, "queue", 3], ["workers.redrive", "classic", 0]])
+    );
+    assert_eq!(
+        cairn.fields(
+            "consume jobs --queue workers -e --encoding text",
+            &["value", "headers", "delivery_count"]
+        )?,
+        json!([["e", [], 1], ["c", [], 1], ["d", [], 1]])
+    );
+
+    let member = join(&client).await?;
+    cairn.run("group reset-offsets workers --all-topics --to -1", 1)?;
+    cairn.run("group delete workers", 1)?;
+    member.close().await;
+    let reset = cairn.fields("group reset-offsets workers --all-topics --to -1", &["topic", "from", "to"])?;
+    assert_eq!(reset, json!([[TOPIC, 7, 6]]));
+    assert_eq!(cairn.run("consume jobs --queue workers -e", 0)?.text()?, "d\n");
+    cairn.run("group delete workers", 0)?;
+    cairn.run("group describe workers", 4)?;
+    cairn.run("group reset-offsets late --queue --topic jobs --to 6", 0)?;
+    assert_eq!(cairn.run("consume jobs --queue late -e", 0)?.text()?, "d\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checker_passes_a_healthy_queue_and_finds_a_record_that_no_worker_finished() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    let cairn = Cairn(fixture.cairn(cluster.broker(1)?));
+    let verify = "verify cluster --queues --duration 3s --producers 1 --partitions 2";
+    assert_eq!(cairn.fields(verify, &["verdict", "anomalies"])?, json!([["clean", []]]));
+    assert_eq!(client.admin().list_queues().await?, []);
+
+    // A member outside the workload accepts a record. To the checker, the queue has skipped it.
+    let options = QueueOptions::named("checked");
+    options.create(&client).await?;
+    let mut outsider = client.queue("checked").topics(["checked"]).build().await?;
+    let workload = QueueWorkload::start(&client, options).await?;
+    while next(&mut outsider).await?.accept().await.is_err() {}
+    outsider.close().await;
+    let anomalies = workload.finish().await?.anomalies();
+    assert_eq!(
+        anomalies.iter().map(|(kind, found)| (*kind, found.len())).collect::<Vec<_>>(),
+        [("lost-record", 1)]
+    );
+    Ok(())
+}

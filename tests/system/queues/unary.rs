@@ -1,0 +1,111 @@
+//! The calls `Take` and `Acknowledge`, which any broker forwards to the leaders.
+
+use super::{GROUP, TOPIC, configure, expect_counts, produce, start};
+use anyhow::{Context as _, Result, ensure};
+use cairn_proto::v1::{self, AcknowledgementType, ErrorCode, queues_client::QueuesClient};
+use cairn_tests::waiting::eventually;
+use std::collections::BTreeSet;
+use tonic::transport::Channel;
+
+#[derive(Clone)]
+pub(super) struct Worker(pub(super) QueuesClient<Channel>);
+
+impl Worker {
+    pub(super) async fn connect(address: &str) -> Result<Self> {
+        Ok(Self(QueuesClient::connect(format!("http://{address}")).await?))
+    }
+
+    async fn try_take(&self, topic: &str, max_records: u32, wait_ms: u32) -> Result<v1::TakeResponse> {
+        let (group, topics) = (GROUP.into(), vec![topic.into()]);
+        let request = v1::TakeRequest { group, topics, max_records, wait_ms, ..Default::default() };
+        Ok(self.0.clone().take(request).await?.into_inner())
+    }
+
+    pub(super) async fn take(&self, max_records: u32, wait_ms: u32) -> Result<Vec<v1::Receipt>> {
+        let response = self.try_take(TOPIC, max_records, wait_ms).await?;
+        ensure!(response.error() == ErrorCode::None, "{response:?}");
+        Ok(response.records.into_iter().filter_map(|record| record.receipt).collect())
+    }
+
+    pub(super) async fn send(
+        &self,
+        kind: AcknowledgementType,
+        receipts: &[v1::Receipt],
+    ) -> Result<Vec<ErrorCode>> {
+        let acknowledgement = |receipt: &v1::Receipt| v1::Acknowledgement {
+            receipt: Some(receipt.clone()),
+            r#type: kind.into(),
+            delay_ms: None,
+        };
+        let acknowledgements = receipts.iter().map(acknowledgement).collect();
+        let request = v1::AcknowledgeRequest { group: GROUP.into(), acknowledgements, only_local: false };
+        let response = self.0.clone().acknowledge(request).await?.into_inner();
+        ensure!(response.error() == ErrorCode::None, "{response:?}");
+        Ok(response.results.iter().map(v1::AcknowledgementResult::error).collect())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_broker_takes_and_acknowledges_across_leaders_and_a_failover() -> Result<()> {
+    use {AcknowledgementType::*, ErrorCode::NotAssigned};
+    const DONE: ErrorCode = ErrorCode::None;
+    let fixture = crate::fixture()?;
+    let (mut cluster, client) = start(&fixture, 3, 6).await?;
+    configure(&client, &[("share.record.lock.duration.ms", "600000")]).await?;
+    let (first, second) =
+        (Worker::connect(&cluster.addresses()[0]).await?, Worker::connect(&cluster.addresses()[1]).await?);
+    assert_eq!(first.take(1, 0).await?, []);
+    assert_eq!(first.try_take("missing", 1, 0).await?.error(), ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(first.try_take(TOPIC, 10_001, 0).await?.error(), ErrorCode::InvalidRequest);
+
+    // A waiting call gets a record from each partition, wherever its leader is.
+    let mut receipts = Vec::new();
+    for partition in 0..6 {
+        let take = eventually("a record arrives", async || Ok(first.take(5, 20_000).await?.pop()));
+        receipts.push(tokio::try_join!(take, produce(&client, partition, &["a"]))?.0);
+    }
+    assert!(receipts.iter().map(|receipt| receipt.partition).eq(0..6), "{receipts:?}");
+    assert_eq!(second.send(Unspecified, &receipts[..1]).await?, [ErrorCode::InvalidRequest]);
+    assert_eq!(second.send(Renew, &receipts).await?, [DONE; 6]);
+    assert_eq!(second.send(Accept, &receipts[..1]).await?, [DONE]);
+    assert_eq!(first.send(Release, &receipts).await?, [NotAssigned, DONE, DONE, DONE, DONE, DONE]);
+
+    // Every partition gets its turn although all have records, and an old receipt does not complete a later delivery.
+    let mut seen = BTreeSet::new();
+    for _ in 0..500 {
+        let taken = first.take(1, 20_000).await?;
+        assert_eq!(taken.iter().map(|receipt| receipt.delivery_count).collect::<Vec<_>>(), [2]);
+        assert_eq!(
+            first.send(Accept, &[receipts[taken[0].partition as usize].clone()]).await?,
+            [NotAssigned]
+        );
+        assert_eq!(first.send(Return, &taken).await?, [DONE]);
+        if seen.insert(taken[0].partition) && seen.len() == 5 {
+            break;
+        }
+    }
+    assert_eq!(seen.len(), 5, "{seen:?}");
+
+    // A leader's locks end with it, and its successor delivers the records again.
+    let mut locked = Vec::new();
+    while locked.len() < 5 {
+        locked.extend(second.take(5, 20_000).await?);
+    }
+    let partitions = client.admin().describe_topic(TOPIC).await?.partitions;
+    let leader_of = |receipt: &v1::Receipt| partitions[receipt.partition as usize].leader;
+    let victim =
+        locked.iter().filter_map(leader_of).find(|leader| *leader != 1).context("a remote leader")?;
+    let (lost, kept): (Vec<_>, Vec<_>) =
+        locked.into_iter().partition(|receipt| leader_of(receipt) == Some(victim));
+    assert!(first.send(Accept, &kept).await?.iter().all(|code| *code == DONE));
+    cluster.kill(victim.try_into()?)?;
+    for _ in 0..lost.len() {
+        let taken =
+            eventually("a record is delivered again", async || Ok(first.take(1, 20_000).await?.pop()))
+                .await?;
+        assert_eq!(leader_of(&taken), Some(victim));
+        assert!(first.send(Accept, &lost).await?.iter().all(|code| *code == NotAssigned));
+        assert_ne!(first.send(Accept, &[taken]).await?, [NotAssigned]);
+    }
+    expect_counts(&client, [0, 0, 0]).await
+}

@@ -1,0 +1,40 @@
+//! Quotas and revoked permissions on the gRPC calls of queues. `grpc_rules` checks the permissions of each call.
+
+use super::{PASSWORD, Secured, TOPIC, USER};
+use crate::queues::next;
+use anyhow::{Context as _, Result};
+use cairn_client::{AckError, ConsumeError, Operation, Pattern, QuotaEntity, QuotaKey, Record};
+use cairn_proto::v1::{TakeRequest, queues_client::QueuesClient};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Long enough to show that a record is held back. The quota's pause lasts minutes.
+const HELD: Duration = Duration::from_millis(500);
+
+#[tokio::test]
+async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let (user, group) = (QuotaEntity::user(USER), (Operation::Read, Pattern::group("workers")));
+    secured.grant(&[(Operation::Read, Pattern::topic(TOPIC)), group.clone()]).await?;
+    secured.admin.alter_quotas(&user, &[(QuotaKey::ConsumerByteRate, 1000.0)], &[]).await?;
+    secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;
+    let producer = secured.client.producer().build().await?;
+    for value in [vec![0; 200_000], vec![1]] {
+        producer.send_and_wait(Record::to(TOPIC).value(value)).await?;
+    }
+    let mut queue = secured.user_client().await?.queue("workers").topics([TOPIC]).build().await?;
+    next(&mut queue).await?.accept().await?;
+    let channel = secured.files.login(USER, PASSWORD)?.channel(secured.broker.grpc_address(), "test")?;
+    let take = TakeRequest { group: "workers".into(), topics: vec![TOPIC.into()], ..Default::default() };
+    assert!(timeout(HELD, QueuesClient::new(channel).take(take)).await.is_err());
+    assert!(timeout(HELD, queue.next_message()).await.is_err());
+    secured.admin.alter_quotas(&user, &[], QuotaKey::ALL).await?;
+    let held = next(&mut queue).await?;
+
+    secured.grant(&[(Operation::Describe, Pattern::topic(TOPIC)), group]).await?;
+    assert!(matches!(held.accept().await, Err(AckError::Rejected { code: "NOT_AUTHORIZED", .. })));
+    producer.send_and_wait(Record::to(TOPIC).value("secret")).await?;
+    let denied = timeout(Duration::from_secs(60), queue.next_message()).await?.context("the queue ended")?;
+    assert!(matches!(denied, Err(ConsumeError::Refused { code: "NOT_AUTHORIZED", .. })), "{denied:?}");
+    Ok(())
+}
