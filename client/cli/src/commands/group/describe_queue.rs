@@ -57,7 +57,7 @@ fn text(queue: &QueueDescription) -> String {
         total(queue, |partition| partition.unfinished),
     );
     if lost > 0 {
-        text += &format!("retention deleted {} before it was finished\n", table::counted(lost, "record"));
+        text += &format!("lost to retention before they were finished: {}\n", table::counted(lost, "record"));
     }
     let name = operand(&summary.name);
     match &queue.dead_letter_topic {
