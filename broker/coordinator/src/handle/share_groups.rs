@@ -7,8 +7,8 @@ use crate::{
     groups::GroupSummary,
     shard::{ResponseReceiver, Shard, ShardState},
     share::{
-        Catalog, DurableState, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, ShareWrite,
-        StateCall, StateCallKind, StateError, StateReply,
+        Catalog, ShareError, ShareGroupDescription, ShareHeartbeat, ShareUpdate, ShareWrite, StateCall,
+        StateCallKind, StateError, StateReply,
     },
 };
 use cairn_base::{
@@ -141,17 +141,6 @@ impl Coordinator {
             let settings = image.share_settings(group);
             state.shares.describe(group, &|name| readable_topic(image, &settings, name))
         })
-    }
-
-    /// Returns a share group's durable states, or `None` if it does not exist. They may include those of deleted topics.
-    ///
-    /// # Errors
-    /// See [`CoordinatorError`].
-    pub fn share_states(
-        &self,
-        group: &str,
-    ) -> Result<Option<BTreeMap<TopicPartition, DurableState>>, CoordinatorError> {
-        self.read_share(group, |state, _| state.shares.states(group))
     }
 
     /// Summarizes a share group. Returns `None` if it does not exist.

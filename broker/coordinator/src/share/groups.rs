@@ -202,11 +202,6 @@ impl ShareGroups {
             queue: Some(snapshots().collect()),
         })
     }
-
-    /// Returns a group's durable states, or `None` if it does not exist.
-    pub(crate) fn states(&self, group: &str) -> Option<BTreeMap<TopicPartition, DurableState>> {
-        Some(self.groups.get(group)?.states().map(|(partition, state)| (partition, state.clone())).collect())
-    }
 }
 
 impl ShareGroup {

@@ -1,7 +1,11 @@
 //! Applies changes to the settings of groups. A group need not exist to have settings, and keeps them when it is
 //! deleted.
 
-use crate::{ClusterState, Outcome, Rejection, group_config, topic_config::Values};
+use crate::{
+    ClusterState, Outcome, Rejection,
+    group_config::{self, ShareSettings},
+    topic_config::Values,
+};
 
 /// The maximum number of groups with settings.
 const GROUPS_MAX: usize = 10_000;
@@ -9,6 +13,11 @@ const GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 1024;
 
 impl ClusterState {
+    /// Parses the settings that are in force for a share group, which need not exist.
+    pub fn share_settings(&self, group: &str) -> ShareSettings {
+        self.group_configs.get(group).map_or_else(ShareSettings::default, ShareSettings::parse)
+    }
+
     pub(crate) fn alter_group(
         &mut self,
         group: &str,

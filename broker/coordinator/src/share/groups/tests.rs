@@ -92,8 +92,12 @@ impl Fixture {
         self.groups.write((GROUP, PARTITION), token, 0, None).is_ok_and(|write| write.is_none())
     }
 
+    fn states(&self) -> Option<BTreeMap<TopicPartition, Arc<Snapshot>>> {
+        self.groups.summary(GROUP)?.queue
+    }
+
     fn durable(&self) -> Option<Arc<Snapshot>> {
-        Some(self.groups.states(GROUP)?.remove(&PARTITION)?.snapshot)
+        self.states()?.remove(&PARTITION)
     }
 
     fn start(&self) -> Option<i64> {
@@ -265,7 +269,7 @@ fn reset_needs_an_empty_group_voids_the_token_and_keeps_the_totals() {
     let (found, writes) = shard.groups.delete_topics(GROUP, &topics).unwrap();
     shard.commit(writes);
     shard.fail_over();
-    assert_eq!((found, shard.groups.states(GROUP)), (topics, Some(BTreeMap::new())));
+    assert_eq!((found, shard.states()), (topics, Some(BTreeMap::new())));
 }
 
 #[test]
@@ -280,7 +284,7 @@ fn deletion_blocks_new_state_until_it_ends_and_can_be_repeated() {
     shard.groups.on_written(writes.remove(1), false);
     shard.commit(writes);
     shard.fail_over();
-    assert_eq!(shard.groups.states(GROUP).unwrap().len(), 1);
+    assert_eq!(shard.states().unwrap().len(), 1);
     let writes = shard.groups.delete(GROUP).unwrap();
     shard.commit(writes);
     assert_eq!(shard.groups.delete(GROUP).err(), Some(DeleteGroupError::NotFound.into()));
@@ -297,5 +301,5 @@ fn only_states_of_deleted_topics_are_removed() {
     let writes = shard.groups.delete_orphans(|topic| topic == JOBS);
     shard.commit(writes);
     shard.fail_over();
-    assert_eq!(Vec::from_iter(shard.groups.states(GROUP).unwrap().into_keys()), [PARTITION]);
+    assert_eq!(Vec::from_iter(shard.states().unwrap().into_keys()), [PARTITION]);
 }

@@ -4,7 +4,7 @@ use super::{
     DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, ISOLATION_LEVEL, LOCK_DURATION, LOCKS_MAX,
     OFFSET_RESET, REDELIVERY_BACKOFF, RENEW_ENABLE, SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT,
 };
-use crate::{ClusterState, topic_config::Values};
+use crate::topic_config::Values;
 use std::time::Duration;
 
 /// Maximum length of an [`OffsetReset`] as text.
@@ -48,15 +48,8 @@ pub enum OffsetReset {
     ByDuration(Duration),
 }
 
-impl ClusterState {
-    /// Parses the settings that are in force for a share group, which need not exist.
-    pub fn share_settings(&self, group: &str) -> ShareSettings {
-        self.group_configs.get(group).map_or_else(ShareSettings::default, ShareSettings::parse)
-    }
-}
-
 impl ShareSettings {
-    fn parse(values: &Values) -> Self {
+    pub(crate) fn parse(values: &Values) -> Self {
         let dead_letter_topic = Some(DEAD_LETTER_TOPIC.text(values)).filter(|name| !name.is_empty());
         Self {
             lock_duration: LOCK_DURATION.duration(values),
