@@ -1,6 +1,7 @@
 //! KIP-848 groups: assignment, commits, patterns, static members, settings and migration, including across a broker crash.
 
 mod members;
+mod share_names;
 
 use super::TestServer;
 use anyhow::{Result, bail, ensure};
@@ -279,7 +280,7 @@ async fn settings(kafka: &mut KafkaConnection) -> Result<Vec<String>> {
     let resource = DescribeConfigsResource {
         resource_type: GROUP_RESOURCE,
         resource_name: GROUP.into(),
-        configuration_keys: None,
+        configuration_keys: Some(vec![INTERVAL.into(), SESSION.into()]),
     };
     let response =
         kafka.call(4, &DescribeConfigsRequest { resources: vec![resource], ..Default::default() }).await?;

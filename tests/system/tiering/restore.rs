@@ -130,7 +130,8 @@ async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Res
     }
     produce(&client, "local", 0, 0..3).await?;
     admin.set_group_offsets("readers", [("local".to_owned(), 0, 3), ("events".to_owned(), 0, 7)]).await?;
-    tiered.wait_stored(OFFSETS_TOPIC, 2).await?;
+    admin.reset_queue("workers", [("local".to_owned(), 0, 3), ("events".to_owned(), 0, 7)]).await?;
+    tiered.wait_stored(OFFSETS_TOPIC, 5).await?;
     let source = tiered.wait_backed_up().await?;
     let (topics, acknowledged) = (["events", "table"], [AtomicI64::new(0), AtomicI64::new(0)]);
     let counts = || acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
@@ -179,6 +180,8 @@ async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Res
     produce(&tiered.client, "local", 0, 0..5).await?;
     ensure!(committed_offset(&tiered.client, "local").await? == 0, "the group would skip new records");
     ensure!(committed_offset(&tiered.client, "events").await? == 7);
+    let queue = tiered.client.admin().describe_queue("workers").await?.partitions;
+    ensure!(queue.iter().map(|partition| partition.start_offset).eq([7, 0]), "{queue:?}");
     ensure!(tiered.run_json("tier verify", 0)?["damaged"] == json!([]));
 
     // The restored cluster can be restored in turn, onto fewer brokers.
