@@ -3,22 +3,30 @@
 //! quorum and logs why.
 
 use super::{StartError, stores::Stores};
-use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
+use cairn_base::{
+    ids::{BrokerEpoch, BrokerId, IncarnationId, LogId},
+    levels::FeatureLevel,
+};
 use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
 use cairn_metadata::{ClusterState, Endpoints, ProposeError, Registration, Rejection};
 use cairn_quorum::{Handle, JoinError, Joined};
-use cairn_service::{Phase, Readiness};
+use cairn_service::{AppliedImages, Phase, Readiness};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The interval between log lines while startup waits for the quorum.
 pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a new broker waits for the feature level of a new cluster.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The broker is registered and may lead.
 pub(super) struct Registered {
     pub(super) directory: DataDirectory,
     pub(super) extra: Vec<ExtraDirectory>,
     pub(super) epoch: BrokerEpoch,
+    /// The data directory has never been registered before.
+    pub(super) is_first: bool,
     /// A metadata image that contains the registration.
     pub(super) image: Arc<ClusterState>,
 }
@@ -80,7 +88,19 @@ pub(super) async fn register(
             entered => break entered?,
         }
     }
-    Ok(Registered { directory, extra, epoch, image: opened.metadata.image() })
+    let is_first = registration.disk_epoch.is_none();
+    Ok(Registered { directory, extra, epoch, is_first, image: opened.metadata.image() })
+}
+
+/// Waits briefly until a new cluster has left the feature level at which it formed, so that the first clients are not
+/// told to upgrade it. If the controller can raise the level, it does so before it unfences the last voter.
+pub(super) async fn wait_for_level(metadata: &Handle, mut images: AppliedImages) {
+    let voters = metadata.voter_ids();
+    let is_settled = |image: &Arc<ClusterState>| {
+        image.feature_level > FeatureLevel::FIRST
+            || voters.iter().all(|voter| image.broker(*voter).is_some_and(|record| !record.fenced))
+    };
+    let _ = tokio::time::timeout(LEVEL_TIMEOUT, images.wait_for(is_settled)).await;
 }
 
 /// Waits until another process registers as this broker or the broker is removed, and returns the message for the

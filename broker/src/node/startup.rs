@@ -248,6 +248,9 @@ impl Startup {
         }
         let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
         let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
+        if registered.is_first {
+            registration::wait_for_level(metadata, images.clone()).await;
+        }
         if announcement.bootstrap.is_some() {
             self.report("storing the first users");
             announcement.run().await?;

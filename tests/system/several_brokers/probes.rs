@@ -3,7 +3,7 @@
 use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_access::AclMode;
-use cairn_client::{NewTopic, Record};
+use cairn_client::{Client, NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     relay::Relay,
@@ -58,6 +58,26 @@ async fn catching_up(fixture: &cairn_tests::fixture::Fixture, acl_mode: AclMode)
     cluster.wipe(3)?;
     block_in_place(|| cluster.start_one(3))?;
     Ok(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_request_to_a_new_cluster_may_need_the_latest_level() -> Result<()> {
+    let fixture = fixture()?;
+    let round_trip = Some(Duration::from_millis(200));
+    let options = ClusterOptions { round_trip, ..ClusterOptions::of(3).expecting_warnings() };
+    let mut cluster = Cluster::stopped(&fixture, &options)?;
+    let requests = cluster.addresses().into_iter().map(|address| {
+        tokio::spawn(async move {
+            let client = Client::builder(address).wait_for_broker(TIMEOUT).build().await?;
+            anyhow::Ok(client.admin().set_acl_mode(AclMode::Off).await?)
+        })
+    });
+    let requests: Vec<_> = requests.collect();
+    block_in_place(|| cluster.start_all())?;
+    for request in requests {
+        request.await??;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

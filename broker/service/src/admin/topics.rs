@@ -100,7 +100,6 @@ impl Broker {
         if [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&new.name.as_str()) {
             return Err(TopicError::Internal { name: new.name });
         }
-        self.await_tiering_level(&new).await;
         let redact = |error: TopicError| error.redacted(&self.security().permissions(&context.principal));
         if !new.validate_only && self.has_mutation_quota(context) {
             let valid = self

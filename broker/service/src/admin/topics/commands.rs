@@ -1,17 +1,13 @@
 //! Builds the metadata commands that create and alter topics, within this broker's partition limits.
 
 use super::{NewTopic, TopicChange, TopicError, normalized};
-use crate::{Broker, with_timeout};
-use cairn_base::{ids::TopicId, levels::Feature};
+use crate::Broker;
+use cairn_base::ids::TopicId;
 use cairn_metadata::{
     ClusterState, Command, ConfigError, ProposeError, Topic,
     topic_config::{self, Values},
 };
-use std::time::Duration;
 use uuid::Uuid;
-
-/// How long the creation of a tiered topic waits for its feature level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Broker {
     pub(crate) fn creation_command(
@@ -48,16 +44,6 @@ impl Broker {
         reset.retain(|name| topic_config::find(name).is_none_or(|setting| setting.exists_at(level)));
         let set = self.supported_settings(image, normalized(set))?;
         Ok(Command::AlterTopic { topic: topic.id, partitions, assignment, set, reset })
-    }
-
-    /// Waits briefly for the level that a tiered topic needs, because a new cluster is ready just before it raises its level.
-    pub(super) async fn await_tiering_level(&self, new: &NewTopic) {
-        let may_rise = self.tier().is_some() && self.level_limit().allows(Feature::Tiering);
-        if may_rise && topic_config::enables_tiering(&normalized(new.configs.clone())) {
-            let mut images = self.images();
-            let raised = images.wait_for(|image| image.feature_level.allows(Feature::Tiering));
-            let _ = with_timeout(LEVEL_TIMEOUT, raised).await;
-        }
     }
 
     /// Rejects tiering without a store. The state machine cannot: it learns of a store only once a broker has reached it.
