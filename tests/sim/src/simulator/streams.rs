@@ -68,6 +68,9 @@ impl Streams {
         replicas: &Replicas,
         env: &mut Env,
     ) {
+        // A broker that becomes a replica again starts a new log.
+        self.reported_starts
+            .retain(|id, _| image.partition(*id).is_some_and(|record| record.replicas.contains(local)));
         let others = image.brokers.iter().filter(|(id, record)| **id != local && !record.fenced);
         let wanted: BTreeSet<Peer> = others.map(|(id, record)| (*id, record.epoch)).collect();
         let is_unwanted =
