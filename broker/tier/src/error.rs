@@ -27,7 +27,8 @@ pub enum TierError {
     NotStored(String),
     /// The metadata names no marker yet.
     #[error(
-        "the cluster has no store yet: it needs feature level 3, and a broker that can write to the store"
+        "the cluster has no store yet, because no broker can write to it or the feature level is below 3: \
+         `cairn tier status` shows the store's error"
     )]
     NoStore,
     /// The store lacks the cluster's marker.

@@ -5,7 +5,12 @@ use crate::fixture;
 use anyhow::{Result, ensure};
 use cairn_tests::{cluster::Cluster, command_line::CommandLine, waiting::eventually};
 use serde_json::{Value, json};
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 use tokio::task::block_in_place;
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> Result<()> {
@@ -63,6 +68,27 @@ async fn restore_brings_back_the_registry_and_skips_lost_ids() -> Result<()> {
     run(&target, &["cluster", "restore", "--from", &cluster_id])?;
     assert_eq!(registry.get("/config/kept").await?["compatibilityLevel"], "FULL");
     expect_lost_id_is_skipped_and_importable(&registry, kept, lost).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_schema_does_not_wait_for_the_next_backup() -> Result<()> {
+    let fixture = fixture()?;
+    let bucket = fixture.path().join("bucket");
+    fs::create_dir(&bucket)?;
+    let store = format!("file://{}", bucket.display());
+    let (cluster, [registry]) = start(&fixture, &[("--remote-store", store.as_str())]).await?;
+    let client = cluster.client().await?;
+    let status = async || anyhow::Ok(client.admin().tier_status().await?);
+    eventually("the first backup", async || Ok(status().await?.backup_is_current.then_some(()))).await?;
+    let backups = bucket.join(status().await?.cluster_id).join("metadata");
+    registry.register("first", &avro("First", &[])).await?;
+    let has_registry =
+        |path: PathBuf| fs::read(path).is_ok_and(|bytes| bytes.windows(8).any(|name| name == b"_schemas"));
+    let backed_up = eventually("a backup has the registry", async || {
+        Ok(fs::read_dir(&backups)?.flatten().map(|file| file.path()).any(has_registry).then_some(()))
+    });
+    // The interval between backups is a minute.
+    tokio::time::timeout(Duration::from_secs(30), backed_up).await?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,7 @@
-//! The controller's task that backs up the metadata after a change, and deletes old backups.
+//! The controller's task that backs up the metadata after a change, replaces a damaged backup, and deletes old ones.
 
 use super::{
+    call::get,
     catalog::{self, Stored, Version},
     heartbeat,
     rebuild::kind_of,
@@ -10,7 +11,7 @@ use cairn_base::{
     clock::Monotonic,
     ids::{ClusterId, TopicId},
 };
-use cairn_metadata::Backup;
+use cairn_metadata::{Backup, SCHEMAS_TOPIC};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,6 +33,8 @@ pub struct BackupStatus {
 struct State {
     last: Option<Arc<Stored>>,
     failing_since: Option<Monotonic>,
+    /// The registry's topic at the last attempt.
+    registry: Option<TopicId>,
 }
 
 #[derive(Default)]
@@ -39,7 +42,7 @@ pub(crate) struct Backups(Mutex<State>);
 
 impl Backups {
     pub(crate) fn status(&self, context: &Context) -> BackupStatus {
-        let State { last, failing_since } = self.0.lock().clone();
+        let State { last, failing_since, .. } = self.0.lock().clone();
         let behind_since = Some(failing_since.unwrap_or_else(|| context.clock.now()));
         let Some(last) = last else { return BackupStatus { behind_since, ..BackupStatus::default() } };
         let image = context.host.image();
@@ -72,14 +75,41 @@ impl Backups {
                 tracing::debug!("cannot back up the metadata: {error}");
                 self.0.lock().failing_since.get_or_insert(started);
                 failures = failures.saturating_add(1);
+                context.host.sleep(options.backoff(failures)).await;
             } else {
                 failures = 0;
+                self.wait_until_due(&context).await;
             }
-            context
-                .host
-                .sleep(if failures == 0 { options.backup_interval } else { options.backoff(failures) })
-                .await;
         }
+    }
+
+    /// Waits for the interval, or until the registry's topic is created. Schemas are uploaded at once, but a restore finds
+    /// them only through a backup that has their topic.
+    async fn wait_until_due(&self, context: &Context) {
+        let registry = || context.host.image().topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.id);
+        let (known, mut left) = (self.0.lock().registry, context.options.backup_interval);
+        while !left.is_zero() && registry() == known {
+            let step = left.min(context.options.poll_interval);
+            context.host.sleep(step).await;
+            left = left.saturating_sub(step);
+        }
+    }
+
+    /// Returns the last backup that this controller wrote, unless the store has lost or damaged it.
+    async fn last_if_intact(
+        &self,
+        context: &Context,
+        cluster: ClusterId,
+    ) -> Result<Option<Arc<Stored>>, TierError> {
+        let Some(last) = self.0.lock().last.clone() else { return Ok(None) };
+        let (name, expected) = (last.version.name(cluster), Arc::clone(&last));
+        let content = get(context, &name).await?;
+        if context.blocking(move || content.is_some_and(|bytes| bytes == expected.backup.encode())).await {
+            return Ok(Some(last));
+        }
+        tracing::info!("{name} is missing or corrupt, writing the backup again");
+        self.0.lock().last = None;
+        Ok(None)
     }
 
     async fn write(&self, context: &Context, cluster: ClusterId) -> Result<(), TierError> {
@@ -89,8 +119,9 @@ impl Backups {
             tracing::debug!("cannot write the heartbeat to the store: {error}");
         }
         let versions = catalog::versions(context, cluster).await?;
-        let last = self.0.lock().last.clone().filter(|last| versions.contains(&last.version));
+        let last = self.last_if_intact(context, cluster).await?;
         let image = context.host.image();
+        self.0.lock().registry = image.topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.id);
         let version = Version { index: image.index, written_ms: context.clock.wall_ms() };
         let changed = context.blocking(move || {
             let backup =

@@ -3,9 +3,9 @@
 
 use super::call::{Damage, RestoreError, check_store, get, retry};
 use crate::{context::Context, error::TierError};
-use cairn_base::ids::{ClusterId, MetadataIndex};
+use cairn_base::ids::{ClusterId, MetadataIndex, TopicId};
 use cairn_metadata::{Backup, BackupDecodeError};
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 /// What a backup holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +79,22 @@ pub(super) async fn clusters(context: &Context) -> Result<Vec<ClusterId>, TierEr
         prefixes.iter().filter_map(|prefix| prefix.parse().ok()).map(ClusterId).collect();
     clusters.sort_unstable();
     Ok(clusters)
+}
+
+/// Counts the topics that have objects under the prefix of the backup's cluster, but are not in the backup.
+pub(super) async fn count_unlisted_topics(context: &Context, backup: &Backup) -> Result<usize, TierError> {
+    let cluster = backup.cluster.to_string();
+    let listed: BTreeSet<_> =
+        backup.topics.iter().map(|topic| &topic.id).chain(backup.cleanups.keys()).collect();
+    let mut count = 0;
+    for folder in retry(context, || context.store.list_prefixes(&cluster)).await? {
+        if folder.parse().is_ok_and(|id| !listed.contains(&TopicId(id))) {
+            // A deleted topic can leave an empty directory.
+            let prefix = format!("{cluster}/{folder}/");
+            count += usize::from(!retry(context, || context.store.list(&prefix)).await?.is_empty());
+        }
+    }
+    Ok(count)
 }
 
 /// Returns the versions of a cluster's backups, newest first.

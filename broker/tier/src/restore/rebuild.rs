@@ -18,8 +18,8 @@ use crate::{
 };
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use cairn_metadata::{
-    Backup, ClusterState, Command, Generation, ProposeError, RestoreStep, RestoredTopic, SecurityChange,
-    TierKind, TierPointer, TierPolicy, Topic,
+    Backup, ClusterState, Command, Generation, ProposeError, RestoreStep, RestoredTopic, SCHEMAS_TOPIC,
+    SecurityChange, TierKind, TierPointer, TierPolicy, Topic,
 };
 use futures_util::{StreamExt, stream};
 use std::{collections::BTreeMap, sync::Arc};
@@ -76,6 +76,7 @@ pub(crate) async fn restore(
     let expired =
         expiry::plan(&context.host.image(), &mut stored.backup, &pointers, now_ms, options.keep_expired);
     let (backup, successors) = (&stored.backup, catalog::successors(context, &stored, cluster).await);
+    let unlisted = catalog::count_unlisted_topics(context, backup).await?;
     // An empty listing proves nothing if the store was unmounted meanwhile.
     check_store(context).await?;
     let applied = !options.dry_run && (damaged.is_empty() || options.accept_data_loss);
@@ -110,7 +111,7 @@ pub(crate) async fn restore(
         partitions: backup.topics.iter().flat_map(partitions_of).map(range).collect(),
         damaged,
         expired,
-        notes: notes(&image, backup, &options, &successors),
+        notes: notes(&image, backup, &options, &successors, unlisted),
     })
 }
 
@@ -314,13 +315,19 @@ fn notes(
     backup: &Backup,
     options: &RestoreOptions,
     successors: &[ClusterId],
+    unlisted: usize,
 ) -> Vec<String> {
     let topics = || backup.topics.iter().filter(|topic| !topic.internal);
     let untiered = topics().filter(|topic| kind_of(image, backup, topic).is_none()).count();
     let brokers = image.brokers.len() as u64;
     let reduced = topics().filter(|topic| u64::from(topic.replication_factor) > brokers).count();
     let mode = backup.security.acl_mode;
+    let has_schemas = backup.topics.iter().any(|topic| topic.name == SCHEMAS_TOPIC && topic.internal);
     let notes = [
+        (unlisted > 0).then(|| {
+            format!("the store has objects of topics that the backup lacks ({unlisted} here): topics that were created after the backup are not restored")
+        }),
+        has_schemas.then(|| "the backup includes the schema registry".into()),
         (untiered > 0).then(|| format!("topics without remote.storage.enable start empty ({untiered} here)")),
         (reduced > 0).then(|| {
             format!("this cluster has too few brokers for the replicas of some topics ({reduced} here): add brokers, then run cairn topic reassign")

@@ -4,7 +4,7 @@ use super::{
     FLAGS, Tiered, compacted_topic, expect_records, files, restored_range, tiered_topic, write_keyed,
 };
 use anyhow::{Context as _, Result, ensure};
-use cairn_tests::reading::read_all;
+use cairn_tests::{reading::read_all, waiting::eventually};
 use serde_json::{Value, json};
 use std::{fs, path::Path};
 
@@ -39,6 +39,31 @@ async fn lost_manifest_is_named_and_costs_no_record() -> Result<()> {
     files(&new.folder_of("events").await?, "manifest")?.iter().try_for_each(|path| flip_last_byte(path))?;
     assert_eq!(damaged(&new.run_json("tier verify", 1)?), json!([["events", "corrupt", 0, 0]]));
     expect_records(&new.client, "events", 0..1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_backup_is_replaced_and_an_outdated_one_is_noted() -> Result<()> {
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    let source = lost.wait_backed_up().await?;
+    let backups = lost.bucket.join(&source).join("metadata");
+    let corrupt = files(&backups, "backup")?.pop().context("no backup")?;
+    let early_content = fs::read(&corrupt)?;
+    flip_last_byte(&corrupt)?;
+    eventually("a later backup is written", async || {
+        Ok(files(&backups, "backup")?.pop().filter(|newest| *newest != corrupt))
+    })
+    .await?;
+    lost.run_json("tier verify", 0)?;
+
+    lost.client.admin().create_topic(tiered_topic("events")).await?;
+    write_keyed(&lost.client, "events", 0).await?;
+    lost.wait_stored("events", 1).await?;
+    lost.cluster.kill_all()?;
+    files(&backups, "backup")?.iter().try_for_each(fs::remove_file)?;
+    fs::write(corrupt, early_content)?;
+    let plan = lost.sibling().await?.run_json(&format!("cluster restore --from {source} --dry-run"), 0)?;
+    ensure!(plan["notes"].to_string().contains("topics that the backup lacks (1 here)"), "{plan}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
