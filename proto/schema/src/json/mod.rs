@@ -64,6 +64,7 @@ impl Language for JsonSchema {
     /// Rejects a value that is certainly invalid.
     fn encode(&self, json: &str, _: Option<&str>, out: &mut Vec<u8>) -> Result<(), RecordError> {
         let value = parse_record(json)?;
+        value::check_unique_names(&value)?;
         let mut budget = Budget::new((8 * json.len()).clamp(MAX_STEPS, 20 * MAX_STEPS));
         validate::validate(self.root(), &value, &mut budget)?;
         if budget.is_exhausted() {

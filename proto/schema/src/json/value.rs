@@ -1,8 +1,9 @@
 //! JSON values as JSON Schema classifies and compares them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::number::Number;
+use crate::RecordError;
 use crate::document::{Node, Value};
 
 /// Every value has exactly one kind. The type `number` covers `Integer` and `Fraction`.
@@ -66,6 +67,24 @@ pub(super) fn members(node: &Node) -> Members<'_> {
         sorted.extend(members.iter().map(|(name, member)| (&**name, member)));
     }
     sorted
+}
+
+/// Rejects a record with a repeated name, because readers disagree about which of its values applies.
+pub(super) fn check_unique_names(node: &Node) -> Result<(), RecordError> {
+    match &node.value {
+        Value::Array(items) => (items.iter().enumerate())
+            .try_for_each(|(index, item)| check_unique_names(item).map_err(|error| error.in_item(index))),
+        Value::Object(members) => {
+            let mut names = BTreeSet::new();
+            members.iter().try_for_each(|(name, member)| {
+                if !names.insert(name) {
+                    return Err(RecordError::new("the property occurs twice").in_field(name));
+                }
+                check_unique_names(member).map_err(|error| error.in_field(name))
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns JSON that is the same for equal values, whatever their order of members and notation of numbers.

@@ -2,7 +2,7 @@
 //!
 //! The JSON parser has limited the nesting, and with it the recursion here.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use prost::encoding::WireType;
 use prost_reflect::{Kind, MessageDescriptor};
@@ -119,11 +119,14 @@ impl Encoder {
 
     fn field(&mut self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Encoded {
         match (field.map(), value) {
-            (Some(parts), Value::Object(entries)) => entries.iter().try_for_each(|(name, node)| {
-                let entry = self.entry(&parts, name, &node.value).map_err(|error| error.in_field(name))?;
-                delimited(field.number(), &entry, out);
-                Ok(())
-            }),
+            (Some(parts), Value::Object(entries)) => {
+                let mut keys = HashSet::new();
+                entries.iter().try_for_each(|(name, node)| {
+                    let entry = self.entry(&parts, name, &node.value, &mut keys);
+                    delimited(field.number(), &entry.map_err(|error| error.in_field(name))?, out);
+                    Ok(())
+                })
+            }
             (Some(_), _) => Err(mismatch("an object", value)),
             (None, Value::Array(items)) if field.is_repeated() => self.items(field, items, out),
             _ if field.is_repeated() => Err(mismatch("an array", value)),
@@ -171,6 +174,7 @@ impl Encoder {
         (key_field, value_field): &(Field, Field),
         key: &str,
         value: &Value,
+        encoded_keys: &mut HashSet<Vec<u8>>,
     ) -> Result<Vec<u8>, RecordError> {
         let key = match (key_field.kind(), key.parse()) {
             (Kind::Bool, Ok(key)) => Value::Bool(key),
@@ -178,6 +182,9 @@ impl Encoder {
         };
         let mut entry = Vec::new();
         self.tagged(key_field, &key, &mut entry)?;
+        if !encoded_keys.insert(entry.clone()) {
+            return Err(RecordError::new("the key occurs twice"));
+        }
         self.tagged(value_field, value, &mut entry)?;
         Ok(entry)
     }

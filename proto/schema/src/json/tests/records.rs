@@ -28,6 +28,7 @@ fn encoding_error_names_the_field() {
     for (value, expected) in [
         ("[null,{}]", "field `[1].n`: the property is required"),
         ("[{'n':'1'}]", "field `[0].n`: expected number, found string"),
+        ("[{'n':'x','n':1}]", "field `[0].n`: the property occurs twice"),
         ("[{'n':0}]", "field `[0].n`: the value violates `minimum: 0.05`"),
         ("[{'n':1,'m':1}]", "field `[0].m`: the schema does not allow this property"),
     ] {

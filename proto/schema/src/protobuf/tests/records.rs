@@ -75,6 +75,12 @@ fn indexes_of_every_client_select_the_message() {
 }
 
 #[test]
+fn repeated_map_key_is_rejected() {
+    let error = with_field("map<int32, bool>").encode(1, r#"{"a":{"1":true,"01":false}}"#, None).unwrap_err();
+    assert_eq!(error.to_string(), "field `a.01`: the key occurs twice");
+}
+
+#[test]
 fn errors_name_the_field() {
     let schema = parse(
         "message M { repeated N n = 1; oneof o { bool a = 2; bool b = 3; } } message N { required uint32 x_y = 1; }",
