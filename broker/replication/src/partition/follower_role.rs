@@ -107,6 +107,10 @@ impl Partition {
     /// Restarts the stream with a new number and position. Pushes for the previous stream are dropped from now on. The
     /// caller holds `appending`.
     fn restart_stream(self: &Arc<Self>, log: &Log, effects: &mut Effects) {
+        // A late retry may find that this replica leads. It must keep its new epoch, which may have no records yet.
+        if !matches!(self.state.lock().role, Role::Follower(_)) {
+            return;
+        }
         // Outside the state lock, because the log may be blocked on disk I/O.
         let (next_offset, last_epoch) = (log.end(), log.trim_epochs());
         let mut state = self.state.lock();

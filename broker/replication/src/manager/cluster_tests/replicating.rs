@@ -33,6 +33,15 @@ fn batch_is_acknowledged_once_every_isr_member_has_synced_it() {
 }
 
 #[test]
+fn late_retry_keeps_the_empty_epoch_of_a_leader() {
+    let mut cluster = Cluster::start(2);
+    let partition = cluster.create(5, 2, &[]);
+    let replicas = &cluster.member(cluster.leader(partition)).replicas;
+    replicas.inner.table.get(partition).expect("there").retry(&mut Effects::default());
+    assert!(replicas.log(partition).expect("there").latest_epoch().is_some());
+}
+
+#[test]
 fn restarted_stream_sends_nothing_for_its_old_queue_entry() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 2, &[]);
