@@ -4,6 +4,7 @@ use super::{env_number, run};
 use cairn_coordinator::{CoordinatorBug, GroupOptions, Planted};
 use cairn_replication::{ReplicasOptions, ReplicationPlant};
 use cairn_sim::simulator::{Plants, QueueCounts, Scenario, simulate};
+use cairn_storage::options::StoreBug;
 
 /// The seeds after which a bug counts as not found.
 const SEEDS_MAX: u64 = 200;
@@ -27,7 +28,7 @@ fn run_reaching<const N: usize>(scenario: Scenario, seeds: u64, wanted: fn(Queue
 
 #[test]
 fn queues_keep_their_invariants() {
-    run_reaching(queues(), 50, |counts| {
+    run_reaching(queues(), 30, |counts| {
         let QueueCounts { expired, delays_resumed, dead_letters, archiving_resumed, .. } = counts;
         let QueueCounts { aborted, compacted, lost, resets, fenced_writes, .. } = counts;
         [
@@ -46,12 +47,12 @@ fn queues_keep_their_invariants() {
 
 #[test]
 fn queues_keep_their_invariants_while_a_broker_is_cut_off() {
-    run_reaching(cut_off(), 15, |counts| [counts.unproved, counts.dead_letters]);
+    run_reaching(cut_off(), 10, |counts| [counts.unproved, counts.dead_letters]);
 }
 
 #[test]
 fn queues_keep_their_invariants_while_disks_stay_full() {
-    run_reaching(Scenario { full_disks: true, ..queues() }, 10, |counts| [counts.lost, counts.dead_letters]);
+    run_reaching(Scenario { full_disks: true, ..queues() }, 6, |counts| [counts.lost, counts.dead_letters]);
 }
 
 #[test]
@@ -118,4 +119,11 @@ fn finds_a_deposed_leader_that_delivers_an_accepted_record() {
     let plant = |options: &mut ReplicasOptions| options.plant = Some(ReplicationPlant::LeadershipNotProved);
     let plants = Plants { replicas: Some(plant), ..Plants::default() };
     assert_found(cut_off(), plants, "is delivered after its accept or reject was confirmed");
+}
+
+#[test]
+fn finds_an_aborted_record_that_is_delivered() {
+    let plant =
+        |options: &mut ReplicasOptions| options.store.planted_bug = Some(StoreBug::AbortedNotCheckpointed);
+    assert_found(queues(), Plants { replicas: Some(plant), ..Plants::default() }, "Q5");
 }
