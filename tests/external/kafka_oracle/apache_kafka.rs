@@ -12,10 +12,12 @@ use tempfile::TempDir;
 /// Another process can take a port between the check and its use.
 const ATTEMPTS: usize = 3;
 
-/// Kafka assigns a KIP-848 group's partitions within the heartbeat, and notices a transaction's timeout promptly.
-const SETTINGS: [&str; 3] = [
+/// Kafka assigns a KIP-848 or share group's partitions within the heartbeat, and notices a transaction's timeout promptly.
+const SETTINGS: [&str; 5] = [
     "group.consumer.assignment.interval.ms=0",
     "group.consumer.assignor.offload.enable=false",
+    "group.share.assignment.interval.ms=0",
+    "group.share.assignor.offload.enable=false",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms=100",
 ];
 

@@ -21,6 +21,8 @@ mod producers;
 mod producing;
 mod sessions;
 mod settings;
+mod share_groups;
+mod share_records;
 mod topic_ids;
 mod topics;
 mod transaction_requests;
@@ -117,6 +119,12 @@ pub(crate) async fn run_all(side: &mut Side) -> Result<()> {
         later_versions::expected_broker,
         later_versions::updating_features,
         later_versions::replica_directories,
+        share_groups::share_group_membership,
+        share_groups::share_group_offsets,
+        share_groups::share_group_settings,
+        share_records::share_sessions,
+        share_records::share_acknowledgements,
+        share_records::share_dead_letters,
     }
     Ok(())
 }

@@ -25,7 +25,6 @@ use cairn_service::{
     Access, AdmissionError, ClusterView, TopicAccessError,
     queues::{Ack, AckKind, Durable, QueueError, QueueSession},
 };
-use futures_util::future::join_all;
 use std::collections::BTreeMap;
 
 /// Maximum length of a member id.
@@ -102,11 +101,18 @@ impl Acknowledgements {
 
     /// Waits until the acknowledgements are durable, and returns the partitions in which they failed.
     pub(super) async fn failures(self) -> Vec<(PartitionKey, Failure)> {
-        let wait = async |(key, applied): (PartitionKey, Applied)| match applied {
-            Ok((partition, durable)) => Some((key, Failure::Queue(partition, durable.wait().await.err()?))),
-            Err(failure) => Some((key, failure)),
-        };
-        join_all(self.0.into_iter().map(wait)).await.into_iter().flatten().collect()
+        // The writes are already in flight, so waiting for one after the other takes no longer.
+        let mut failures = Vec::new();
+        for (key, applied) in self.0 {
+            let failure = match applied {
+                Ok((partition, durable)) => {
+                    durable.wait().await.err().map(|error| Failure::Queue(partition, error))
+                }
+                Err(failure) => Some(failure),
+            };
+            failures.extend(failure.map(|failure| (key, failure)));
+        }
+        failures
     }
 }
 

@@ -20,9 +20,9 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const LOGGERS: i8 = 8;
 const METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = 32;
 
-const SET: i8 = 0;
+pub(super) const SET: i8 = 0;
 const RESET: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
@@ -35,7 +35,7 @@ fn resource(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeCon
     }
 }
 
-fn describe(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
+pub(super) fn describe(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsRequest {
     DescribeConfigsRequest { resources: vec![resource(resource_type, name, keys)], ..Default::default() }
 }
 
@@ -81,9 +81,9 @@ pub(crate) async fn describing_settings(side: &mut Side) -> Result<()> {
     Ok(())
 }
 
-type Change<'a> = (&'a str, i8, Option<&'a str>);
+pub(super) type Change<'a> = (&'a str, i8, Option<&'a str>);
 
-fn alter(
+pub(super) fn alter(
     resource_type: i8,
     name: &str,
     rows: &[Change<'_>],
