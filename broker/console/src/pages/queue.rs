@@ -106,7 +106,7 @@ fn partition_row(found: &QueuePartition, limit: u32) -> Markup {
         td.extra {
             @if let Some(offset) = found.most_delivered_offset {
                 a href={ "/console/topics/" (escape(&found.topic)) "/records?partitions=" (found.partition) "&from=" (offset) } { "offset " (offset) }
-                " " span.muted { (found.highest_delivery_count) " of " (limit) " deliveries" }
+                " " span.muted { "(" (found.highest_delivery_count) " of " (limit) " deliveries)" }
             } @else { (NONE) }
         }
     }
