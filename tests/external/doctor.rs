@@ -2,6 +2,7 @@
 //! the time to detection, and follows the advice. `.ci/extended doctor` runs these tests.
 
 mod hosts;
+mod queues;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumerBuilder, NewTopic, OffsetReset, Record};

@@ -3,6 +3,7 @@
 mod administration;
 mod limits;
 mod pages;
+mod queues;
 mod records;
 mod usage;
 

@@ -6,7 +6,7 @@ use anyhow::Result;
 use cairn_tests::http::Http;
 use serde_json::json;
 
-async fn page(http: &Http, path: &str) -> Result<String> {
+pub(super) async fn page(http: &Http, path: &str) -> Result<String> {
     let response = http.raw(&format!("GET /console/{path}"), "\r\n").await?;
     assert_eq!((response.status, response.header("cache-control")), (200, Some("no-store")), "{path}");
     Ok(String::from_utf8(response.bytes().await?)?)

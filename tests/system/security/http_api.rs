@@ -30,6 +30,9 @@ fn arguments(operation: &str) -> (&'static str, &'static str) {
         "alter_topic" | "alter_topic_defaults" => ("", r#"{"set": {"retention.ms": "9000000"}}"#),
         "delete_records" => ("?before=0", ""),
         "set_offsets" => ("", r#"{"reset": {"to": "end"}}"#),
+        "receive" => ("", r#"{"topics": ["present"]}"#),
+        "acknowledge" => ("", r#"{"accept": ["present:0:0:0:1"]}"#),
+        "alter_queue_settings" => ("", r#"{"set": {"share.delivery.count.limit": "3"}}"#),
         "delete_offsets" => ("?topic=present", ""),
         "alter_balancer" => ("", r#"{"continuous": false}"#),
         "set_log_level" => ("", r#"{"level": "off"}"#),
@@ -67,7 +70,9 @@ async fn every_operation_needs_a_login_and_a_permission() -> Result<()> {
             let (query, body) = arguments(name);
             let request = format!("{} {path}{query}", method.to_uppercase());
             assert_eq!(anonymous.error(&request, body).await?, "401 NOT_AUTHENTICATED", "{request}");
-            if ["list_topics", "list_groups", "list_mirrors", "list_transactions"].contains(&name) {
+            if ["list_topics", "list_groups", "list_queues", "list_mirrors", "list_transactions"]
+                .contains(&name)
+            {
                 assert_eq!(user.ok(&request, body).await?["total"], 0, "{request}");
             } else {
                 assert_eq!(user.error(&request, body).await?, "403 NOT_AUTHORIZED", "{request}");
