@@ -60,6 +60,10 @@ impl Broker {
         let start = self.first_offset(partition, epoch, reset, settings.isolation).await?;
         let Opened { token, snapshot } = self.open_share_state(&queue.group, partition, epoch, start).await?;
         let valid_end = self.valid_end(partition, epoch, &snapshot).await?;
+        // Only a loss of records may lower the stored end. A deposed leader's log is merely behind.
+        if valid_end < snapshot.end && self.start_proof(partition, epoch).await.is_err() {
+            return Err(FetchError::NotLeader.into());
+        }
         let ((_, log_start), now) = (self.leadership(partition, Some(epoch))?, self.queue_time());
         Ok(Open {
             delivery: Delivery::open(
