@@ -2,6 +2,7 @@
 
 mod elastic;
 mod faults;
+mod queues;
 mod reads;
 mod restore;
 mod retention;
