@@ -231,6 +231,35 @@ def consumer_group_cases(user: str) -> Iterator[Case]:
         yield Case(api, "groups", {"resources": change, "validate_only": True})
 
 
+def share_join(group: str, member: str, topics: list[str]) -> Message:
+    return {"group_id": group, "member_id": member, "member_epoch": 0, "rack_id": None, "subscribed_topic_names": topics}
+
+
+def share_offsets(group: str, topics: list[str]) -> Message:
+    partitions = [{"partition_index": 0, "start_offset": 0}]
+    return {"group_id": group, "topics": [{"topic_name": topic, "partitions": partitions} for topic in topics]}
+
+
+def share_group_cases(user: str, ids: Mapping[str, uuid.UUID]) -> Iterator[Case]:
+    """The share groups `USER.workers` and `USER.idle` have offsets in `USER.topic`. The first has a member that reads it."""
+    group, idle, topics = f"{user}.workers", f"{user}.idle", [f"{user}.topic", f"{user}.missing", PRIVATE]
+    yield Case("ShareGroupDescribe", "by name", {"group_ids": [group, f"{user}.missing", PRIVATE], "include_authorized_operations": True})
+    for name, wanted in ("by name", [{"topic_name": topic, "partitions": [0]} for topic in topics]), ("all topics", None):
+        yield Case("DescribeShareGroupOffsets", name, {"groups": [{"group_id": idle, "topics": wanted}]})
+    yield Case("AlterShareGroupOffsets", "by name", share_offsets(idle, topics))
+    yield Case("DeleteShareGroupOffsets", "by name", {"group_id": idle, "topics": [{"topic_name": topic} for topic in topics]})
+    for name, subscribed in ("own topic", topics[:1]), ("private topic", [PRIVATE]):
+        yield Case("ShareGroupHeartbeat", name, share_join(group, "joining", subscribed))
+
+    def session(epoch: int, batches: list[Message]) -> Message:
+        partitions = [{"partition_index": 0, "acknowledgement_batches": batches}]
+        wanted = [{"topic_id": ids[topics[0]], "partitions": partitions}]
+        return {"group_id": group, "member_id": "owner", "share_session_epoch": epoch, "topics": wanted}
+
+    yield Case("ShareFetch", "open", {**session(0, []), "max_records": 1, "batch_size": 1}, once=True)
+    yield Case("ShareAcknowledge", "close", session(-1, []), once=True)
+
+
 def transaction_cases(user: str, producer: Message) -> Iterator[Case]:
     """`producer` has an open transaction with the user's topic and group, and the private topic."""
     topics = [f"{user}.topic", f"{user}.missing", PRIVATE]
@@ -319,6 +348,7 @@ def authorization_cases(user: str, ids: Mapping[str, uuid.UUID], producer: Messa
     yield from record_cases(user, ids)
     yield from group_cases(user)
     yield from consumer_group_cases(user)
+    yield from share_group_cases(user, ids)
     yield from transaction_cases(user, producer)
     yield from cluster_cases(user)
     yield from topic_cases(user, ids)

@@ -226,6 +226,10 @@ class Broker:
         for user in USERS:
             # The member joins only now, because its session ends after 45 s.
             self.assigned_topics(self.admin, cases.consumer_join(f"{user}.consumers", "owner", [f"{user}.topic"]))
+            for group in "workers", "idle":
+                reset = cases.share_offsets(f"{user}.{group}", [f"{user}.topic"])
+                wait_until("a share group has offsets", partial(self.succeeds, "AlterShareGroupOffsets", 0, reset))
+            self.require("ShareGroupHeartbeat", 1, cases.share_join(f"{user}.workers", "owner", [f"{user}.topic"]))
             selected = cases.authorization_cases(user, self.topic_ids, self.open_transaction(user))
             responses.update(self.send_cases(user, selected, versions))
         for api, name, exchange in self.exchanges():

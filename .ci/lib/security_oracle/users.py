@@ -26,7 +26,7 @@ EXISTING_TOPICS = ["topic", "old-1", "old-2", "old-3"]
 EXISTING_GROUPS = ["group", "old"]
 NAMES = {
     TOPIC: [*EXISTING_TOPICS, "missing", "new", "auto-1", "auto-2"],
-    GROUP: [*EXISTING_GROUPS, "missing", "joined", "consumers", "pattern"],
+    GROUP: [*EXISTING_GROUPS, "missing", "joined", "consumers", "pattern", "workers", "idle"],
     TRANSACTIONAL_ID: ["transaction", "open", "missing"],
 }
 # A topic, a group and a transactional id that only wildcard ACLs cover.

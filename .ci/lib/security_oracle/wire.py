@@ -17,14 +17,24 @@ from kafka.protocol.api_message import ApiMessage
 Message = dict[str, Any]
 
 # kafka-python has no schemas for these APIs.
-KIP_848_APIS = ("ConsumerGroupHeartbeat", "ConsumerGroupDescribe")
+JAR_APIS = (
+    "ConsumerGroupHeartbeat",
+    "ConsumerGroupDescribe",
+    "ShareGroupHeartbeat",
+    "ShareGroupDescribe",
+    "ShareFetch",
+    "ShareAcknowledge",
+    "DescribeShareGroupOffsets",
+    "AlterShareGroupOffsets",
+    "DeleteShareGroupOffsets",
+)
 
 
 @functools.cache
-def kip_848_classes() -> dict[str, type]:
+def jar_classes() -> dict[str, type]:
     """Builds the message classes from the schemas in the client jar in KAFKA_JARS."""
     (jar,) = Path(os.environ["KAFKA_JARS"]).glob("kafka-clients-*.jar")
-    names = [api + kind for api in KIP_848_APIS for kind in ("Request", "Response")]
+    names = [api + kind for api in JAR_APIS for kind in ("Request", "Response")]
     with zipfile.ZipFile(jar) as archive, tempfile.TemporaryDirectory() as directory:
         # kafka-python reads schemas only from a package.
         package = Path(directory, "kafka_schemas")
@@ -38,8 +48,8 @@ def kip_848_classes() -> dict[str, type]:
 
 def request_class(api: str) -> Any:
     name = f"{api}Request"
-    if api in KIP_848_APIS:
-        return kip_848_classes()[name]
+    if api in JAR_APIS:
+        return jar_classes()[name]
     return next(getattr(module, name) for module in (admin, consumer, metadata, producer, sasl) if hasattr(module, name))
 
 
