@@ -47,7 +47,8 @@ impl ShareWrite {
 #[derive(Default)]
 struct ShareGroup {
     membership: Membership,
-    partitions: BTreeMap<TopicPartition, Slot>,
+    /// Boxed, because a tree node has room for eleven values, and many groups have one partition.
+    partitions: BTreeMap<TopicPartition, Box<Slot>>,
     /// Whether the log has the group's own record.
     is_stored: bool,
     /// Whether that record's tombstone is in flight.

@@ -217,6 +217,10 @@ impl Membership {
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.take(id)?;
         self.subscriptions.retain(|_, subscription| !subscription.members.is_empty());
+        if self.members.is_empty() {
+            // A map that has become empty keeps its last node.
+            (self.members, self.subscriptions) = (BTreeMap::new(), BTreeMap::new());
+        }
         Some(member)
     }
 

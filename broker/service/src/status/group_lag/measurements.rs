@@ -184,9 +184,11 @@ impl Measurements {
 
     /// Combines the groups with their recent measurements.
     pub(super) fn stats(&self, groups: Vec<GroupSummary>, now: Monotonic) -> Vec<GroupStats> {
-        let combine = |GroupSummary { group, members, rebalances, offsets, queue, .. }| {
+        let combine = |summary: GroupSummary| {
+            let GroupSummary { group, members, rebalances, offsets, queue, .. } = summary;
             let name: Arc<str> = String::as_str(&group).into();
-            let (mut partitions, mut unknown, mut progress) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut partitions, mut unknown) = (Vec::with_capacity(offsets.len()), Vec::new());
+            let mut progress = Vec::with_capacity(queue.as_ref().map_or(0, BTreeMap::len));
             for (partition, _) in offsets {
                 let snapshot = queue.as_ref().and_then(|queue| queue.get(&partition)).map(Arc::as_ref);
                 progress.extend(snapshot.map(|snapshot| (partition, Progress::from(snapshot))));
