@@ -3,7 +3,7 @@
 use super::{PASSWORD, Secured, TOPIC, USER};
 use crate::queues::next;
 use anyhow::{Context as _, Result};
-use cairn_client::{AckError, ConsumeError, Operation, Pattern, QuotaEntity, QuotaKey, Record};
+use cairn_client::{AckError, Acl, ConsumeError, Operation, Pattern, QuotaEntity, QuotaKey, Record};
 use cairn_proto::v1::{TakeRequest, queues_client::QueuesClient};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ const HELD: Duration = Duration::from_millis(500);
 async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let (user, group) = (QuotaEntity::user(USER), (Operation::Read, Pattern::group("workers")));
-    secured.grant(&[(Operation::Read, Pattern::topic(TOPIC)), group.clone()]).await?;
+    secured.grant(&[(Operation::All, Pattern::topic(TOPIC)), group]).await?;
     secured.admin.alter_quotas(&user, &[(QuotaKey::ConsumerByteRate, 1000.0)], &[]).await?;
     secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;
     let producer = secured.client.producer().build().await?;
@@ -31,7 +31,9 @@ async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
     secured.admin.alter_quotas(&user, &[], QuotaKey::ALL).await?;
     let held = next(&mut queue).await?;
 
-    secured.grant(&[(Operation::Describe, Pattern::topic(TOPIC)), group]).await?;
+    // `grant` would also revoke the group for a moment, which ends the membership.
+    let deny = Acl::deny(format!("User:{USER}"), Operation::Read, Pattern::topic(TOPIC));
+    secured.admin.create_acls(&[deny]).await?;
     assert!(matches!(held.accept().await, Err(AckError::Rejected { code: "NOT_AUTHORIZED", .. })));
     producer.send_and_wait(Record::to(TOPIC).value("secret")).await?;
     let denied = timeout(Duration::from_secs(60), queue.next_message()).await?.context("the queue ended")?;
