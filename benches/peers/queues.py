@@ -178,10 +178,10 @@ def rate(bench: Bench) -> None:
 
 
 def latency(bench: Bench) -> None:
-    """A waiting member, and then a plain consumer, receive a record every 20 ms."""
+    """A waiting member, and then a plain consumer, receive a record every 20 ms, or every 5 ms."""
 
-    def turn(cluster: Cluster) -> Figures:
-        flags = {"topic": LIVE, "count": bench.options.samples}
+    def turn(cluster: Cluster, interval: str) -> Figures:
+        flags = {"topic": LIVE, "count": bench.options.samples, "interval": interval}
         worker, consumer = (json.loads(run(*client(cluster, "latency", group=group, **flags))) for group in (next(GROUPS), ""))
         figures = Figures()
         for name in ("p50", "p90"):
@@ -189,7 +189,8 @@ def latency(bench: Bench) -> None:
             figures[f"{name}, worker ÷ consumer"] = worker[name] / consumer[name]
         return figures
 
-    bench.measure("latency", {name: partial(turn, cluster) for name, cluster in bench.share_clusters.items()})
+    for interval in ("20ms", "5ms"):
+        bench.measure(f"a record every {interval}", {name: partial(turn, cluster, interval) for name, cluster in bench.share_clusters.items()})
 
 
 def idle(bench: Bench) -> None:
