@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    task::block_in_place,
+    task::{JoinSet, block_in_place},
     time::timeout,
 };
 
@@ -66,18 +66,15 @@ async fn first_request_to_a_new_cluster_may_need_the_latest_level() -> Result<()
     let round_trip = Some(Duration::from_millis(200));
     let options = ClusterOptions { round_trip, ..ClusterOptions::of(3).expecting_warnings() };
     let mut cluster = Cluster::stopped(&fixture, &options)?;
-    let requests = cluster.addresses().into_iter().map(|address| {
-        tokio::spawn(async move {
+    let mut requests = JoinSet::new();
+    for address in cluster.addresses() {
+        requests.spawn(async move {
             let client = Client::builder(address).wait_for_broker(TIMEOUT).build().await?;
             anyhow::Ok(client.admin().set_acl_mode(AclMode::Off).await?)
-        })
-    });
-    let requests: Vec<_> = requests.collect();
-    block_in_place(|| cluster.start_all())?;
-    for request in requests {
-        request.await??;
+        });
     }
-    Ok(())
+    block_in_place(|| cluster.start_all())?;
+    requests.join_all().await.into_iter().collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
