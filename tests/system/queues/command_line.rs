@@ -3,7 +3,7 @@
 use super::{GROUP, TOPIC, expect_counts, join, next, produce, start};
 use anyhow::Result;
 use cairn_cli::queue_workload::{QueueOptions, QueueWorkload};
-use cairn_client::Client;
+use cairn_client::{Client, Record};
 use cairn_tests::command_line::{CommandLine, CommandOutput};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
@@ -85,6 +85,18 @@ async fn queue_is_consumed_described_redriven_reset_and_deleted() -> Result<()> 
     cairn.run("group describe workers", 4)?;
     cairn.run("group reset-offsets late --queue --topic jobs --to 6", 0)?;
     assert_eq!(cairn.run("consume jobs --queue late -e", 0)?.text()?, "d\n");
+
+    // An expired position cannot show whether an old dead letter was sent before.
+    cairn.run("queue config late --dead-letter-topic dead", 0)?;
+    let origin = [("group", "late"), ("topic", TOPIC), ("partition", "0"), ("offset", "0")];
+    let old = Record::to("dead").partition(0).value("old").timestamp_ms(1);
+    let old =
+        origin.iter().fold(old, |old, (name, value)| old.header(format!("__dlq.errors.{name}"), *value));
+    cairn.run("topic alter dead -c retention.ms=-1", 0)?;
+    client.producer().build().await?.send(old).await?.await?;
+    assert!(cairn.run("queue redrive late", 1)?.errors.contains("--max-age"));
+    assert_eq!(cairn.fields("queue redrive late --dry-run --max-age 3d", &["redriven"])?, json!([[0]]));
+    assert_eq!(cairn.fields("queue redrive late --max-age 99999d", &["redriven"])?, json!([[1]]));
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use crate::support::{
     failure::Failure,
     session::Session,
     table::{counted, printable},
+    values::{DurationArg, now_ms},
 };
 use cairn_client::{
     Client, ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetAt, Producer, Record, RecordRun,
@@ -19,6 +20,8 @@ use std::time::Duration;
 const HEADER_PREFIX: &str = "__dlq.errors.";
 /// How long a read of existing records may wait.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default of `offsets-retention-ms`. The position of a run that sent an older letter may have expired.
+const POSITION_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Arguments of `queue redrive`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +31,9 @@ pub(crate) struct RedriveArgs {
     /// Count the dead letters without sending them
     #[arg(long)]
     dry_run: bool,
+    /// Skip dead letters that are older than this, such as 3d, also in later runs
+    #[arg(long, value_name = "DURATION")]
+    max_age: Option<DurationArg>,
 }
 
 struct Redrive<'a> {
@@ -66,7 +72,7 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
         while position < end {
             let letters = within_timeout(reader.next_batch()).await?;
             position = letters.next_offset().min(end);
-            Box::pin(redrive.send(letters, end))
+            Box::pin(redrive.send(letters, end, committed.is_some()))
                 .await
                 .map_err(|failure| failure.detail("redriven", redrive.redriven))?;
             if !args.dry_run {
@@ -106,13 +112,23 @@ async fn within_timeout<T>(
 
 impl Redrive<'_> {
     /// Sends this queue's letters before `end`, and waits for their acknowledgements.
-    async fn send(&mut self, letters: RecordRun, end: i64) -> Result<(), Failure> {
+    async fn send(&mut self, letters: RecordRun, end: i64, has_position: bool) -> Result<(), Failure> {
         let mut deliveries = Vec::new();
         for letter in letters {
             let letter = letter?;
             let Some(origin) = Origin::of(&letter, &self.args.name).filter(|_| letter.offset < end) else {
                 continue;
             };
+            let age =
+                Duration::from_millis(now_ms().saturating_sub(letter.timestamp_ms).try_into().unwrap_or(0));
+            match self.args.max_age {
+                Some(DurationArg(max)) if age > max => continue,
+                None if !has_position && age > POSITION_KEPT_FOR => {
+                    return Err(Failure::failed("some dead letters are over 7 days old, and an earlier run may have sent them")
+                        .advise("pass --max-age with the time since the last redrive, or a longer time to send them all"));
+                }
+                _ => {}
+            }
             let record = match (&letter.key, &letter.value) {
                 (None, None) => origin.read(self.client).await?,
                 _ => Some(letter),
