@@ -46,6 +46,25 @@ impl Worker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn receipt_does_not_match_a_record_of_a_recreated_topic() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let (cluster, client) = start(&fixture, 1, 1).await?;
+    configure(&client, &[("share.auto.offset.reset", "earliest")]).await?;
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
+    let take = || eventually("a record arrives", async || Ok(worker.take(1, 20_000).await?.pop()));
+    produce(&client, 0, &["old"]).await?;
+    let old = take().await?;
+    client.admin().delete_topic(TOPIC).await?;
+    client.admin().create_topic(cairn_client::NewTopic::named(TOPIC).partitions(1)).await?;
+    produce(&cluster.client().await?, 0, &["new"]).await?;
+    let new = take().await?;
+    assert_eq!((old.offset, old.delivery_count), (new.offset, new.delivery_count));
+    let results = worker.send(AcknowledgementType::Accept, &[old, new]).await?;
+    assert_eq!(results, [ErrorCode::NotAssigned, ErrorCode::None]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn any_broker_takes_and_acknowledges_across_leaders_and_a_failover() -> Result<()> {
     use {AcknowledgementType::*, ErrorCode::NotAssigned};
     const DONE: ErrorCode = ErrorCode::None;

@@ -89,8 +89,8 @@ pub(crate) struct FailedReceipt {
 }
 
 fn receipt_text(receipt: &v1::Receipt) -> String {
-    let v1::Receipt { topic, partition, offset, leader_epoch, delivery_count, .. } = receipt;
-    format!("{topic}:{partition}:{offset}:{leader_epoch}:{delivery_count}")
+    let v1::Receipt { topic, partition, offset, lock_set, delivery_count, .. } = receipt;
+    format!("{topic}:{partition}:{offset}:{lock_set}:{delivery_count}")
 }
 
 fn parse_receipt(text: &str) -> Option<v1::Receipt> {
@@ -99,7 +99,7 @@ fn parse_receipt(text: &str) -> Option<v1::Receipt> {
         topic: parts.next()?.into(),
         partition: parts.next()?.parse().ok()?,
         offset: parts.next()?.parse().ok()?,
-        leader_epoch: parts.next()?.parse().ok()?,
+        lock_set: parts.next()?.parse().ok()?,
         delivery_count: parts.next()?.parse().ok()?,
     };
     parts.next().is_none().then_some(receipt)

@@ -61,6 +61,8 @@ pub struct Delivered {
     pub ranges: Vec<AcquiredRange>,
     /// The leader epoch in which the locks are valid.
     pub leader_epoch: LeaderEpoch,
+    /// Identifies the loaded state that holds the locks. No other queue, topic or leader has the same number.
+    pub lock_set: u64,
     /// How long the locks last.
     pub lock_duration: Duration,
 }

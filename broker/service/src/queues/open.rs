@@ -22,6 +22,7 @@ use cairn_metadata::group_config::OffsetReset;
 use cairn_replication::{FetchError, Isolation, OffsetQuery};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+use uuid::Uuid;
 
 /// How long an Open is retried before the sessions get its error. It covers a failover of the coordinator.
 const RETRY_FOR: Duration = Duration::from_secs(2);
@@ -75,6 +76,7 @@ impl Broker {
                 now,
             ),
             token,
+            lock_set: Uuid::new_v4().as_u64_pair().1,
             configured: image.index,
             durable: watch::Sender::new(0),
             failing_since: None,

@@ -75,6 +75,8 @@ pub(super) enum Phase {
 pub(super) struct Open {
     pub(super) delivery: Delivery,
     pub(super) token: Token,
+    /// Random. See [`Delivered::lock_set`](super::Delivered::lock_set).
+    pub(super) lock_set: u64,
     /// The image that the machine's settings come from.
     pub(super) configured: MetadataIndex,
     /// The last durable sequence number. The write in flight holds a clone, so it can still succeed after a closing.

@@ -15,7 +15,7 @@ use crate::{Access, Broker, Context, TopicAccessError};
 use cairn_access::Operation;
 use cairn_base::{
     clock::Monotonic,
-    ids::{LeaderEpoch, Offset, TopicPartition},
+    ids::{Offset, TopicPartition},
     levels::Feature,
 };
 use cairn_coordinator::share::{
@@ -209,8 +209,8 @@ impl QueueSession {
         Ok(ready.map(Subscription::pass_on).is_some())
     }
 
-    /// Applies all the acknowledgements or none, and starts their write. With `leader_epoch`, they apply only to locks of
-    /// that epoch.
+    /// Applies all the acknowledgements or none, and starts their write. With `lock_set`, they apply only to locks that were
+    /// delivered with it.
     ///
     /// # Errors
     /// See [`QueueError`]. Nothing was changed.
@@ -218,28 +218,26 @@ impl QueueSession {
         &self,
         context: &Context,
         partition: TopicPartition,
-        leader_epoch: Option<LeaderEpoch>,
+        lock_set: Option<u64>,
         acks: &[Ack],
     ) -> Result<Durable, QueueError> {
         self.broker.admission().admit(context, Access::group(Operation::Read, &self.group))?;
         self.broker.authorize_topic(context, Operation::Read, partition.topic)?;
-        self.apply(partition, leader_epoch, acks)
+        self.apply(partition, lock_set, acks)
     }
 
     fn apply(
         &self,
         partition: TopicPartition,
-        leader_epoch: Option<LeaderEpoch>,
+        lock_set: Option<u64>,
         acks: &[Ack],
     ) -> Result<Durable, QueueError> {
         let broker = &self.broker;
         let applied = broker.inner.queues.get(&self.group, partition).and_then(|queue| {
             let mut state = queue.state.lock();
             queue.refresh(broker, &mut state);
-            let epoch = state.open()?.delivery.leader_epoch();
-            if leader_epoch.is_some_and(|sent| sent != epoch) {
-                return None;
-            }
+            let open = state.open().filter(|open| lock_set.is_none_or(|sent| sent == open.lock_set))?;
+            let epoch = open.delivery.leader_epoch();
             queue.change(&mut state, |open| {
                 (
                     open.delivery.acknowledge(self.owner, acks, broker.queue_time()),
@@ -348,12 +346,12 @@ impl QueueSession {
 
     /// Undoes an acquisition whose records were never sent.
     fn undo(&self, fetched: Fetched) {
-        let Ok(Delivered { ranges, leader_epoch, .. }) = fetched.outcome else { return };
+        let Ok(Delivered { ranges, lock_set, .. }) = fetched.outcome else { return };
         for range in ranges {
             let delivery_count = Some(range.delivery_count);
             let ack = Ack { first: range.first, last: range.last, kind: AckKind::Return, delivery_count };
             // This fails if the locks have already ended.
-            let _ = self.apply(fetched.partition, Some(leader_epoch), &[ack]);
+            let _ = self.apply(fetched.partition, Some(lock_set), &[ack]);
         }
     }
 }

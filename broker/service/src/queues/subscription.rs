@@ -209,6 +209,7 @@ impl Subscription {
             batches: sent.batches,
             ranges: acquired.ranges,
             leader_epoch,
+            lock_set: open.lock_set,
             lock_duration: settings.lock_duration,
         };
         Ok(Taken::Records { delivered, records, needs_proof })

@@ -3,7 +3,7 @@
 use super::{Failure, Handler, RECORDS_MAX, forward::Call};
 use crate::listener::convert::{self, invalid};
 use cairn_access::Operation;
-use cairn_base::ids::{BrokerId, LeaderEpoch, PartitionIndex, TopicPartition};
+use cairn_base::ids::{BrokerId, PartitionIndex, TopicPartition};
 use cairn_proto::v1::{self, AcknowledgementType, ErrorCode};
 use cairn_replication::FetchError;
 use cairn_service::{
@@ -23,8 +23,8 @@ pub(super) fn apply(
 ) -> Result<BoxFuture<'static, Results>, Failure> {
     let view = handler.broker().view(context)?;
     let apply_one = |acknowledgement| {
-        let (partition, leader_epoch, ack) = parse(&view, acknowledgement)?;
-        session.acknowledge(context, partition, Some(leader_epoch), &[ack]).map_err(failure)
+        let (partition, lock_set, ack) = parse(&view, acknowledgement)?;
+        session.acknowledge(context, partition, Some(lock_set), &[ack]).map_err(failure)
     };
     let applied: Vec<Result<Durable, Failure>> = acknowledgements.iter().map(apply_one).collect();
     let confirmed = join_all(applied.into_iter().map(confirm));
@@ -45,7 +45,7 @@ pub(super) fn check_count(acknowledgements: &[v1::Acknowledgement]) -> Result<()
 fn parse(
     view: &ClusterView<'_>,
     acknowledgement: &v1::Acknowledgement,
-) -> Result<(TopicPartition, LeaderEpoch, Ack), Failure> {
+) -> Result<(TopicPartition, u64, Ack), Failure> {
     let receipt = acknowledgement.receipt.as_ref();
     let receipt =
         receipt.ok_or_else(|| invalid("receipt", "not set", "the receipt of a delivered record"))?;
@@ -71,7 +71,7 @@ fn parse(
         count.or(Err(invalid("delivery_count", receipt.delivery_count, "that of a delivered record")))?;
     Ok((
         TopicPartition { topic, partition: PartitionIndex(receipt.partition) },
-        LeaderEpoch(receipt.leader_epoch),
+        receipt.lock_set,
         Ack { first: offset, last: offset, kind, delivery_count: Some(count) },
     ))
 }

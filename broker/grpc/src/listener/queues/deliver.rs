@@ -48,8 +48,8 @@ impl Page {
         delivered: Delivered,
     ) {
         let (broker, left) = (handler.broker(), self.left);
-        let (leader_epoch, lock_ms) =
-            (delivered.leader_epoch, u32::try_from(delivered.lock_duration.as_millis()).unwrap_or(u32::MAX));
+        let (lock_set, lock_ms) =
+            (delivered.lock_set, u32::try_from(delivered.lock_duration.as_millis()).unwrap_or(u32::MAX));
         let memory = broker.admission().response_memory().reserve(delivered.batches.len()).await;
         let permit = Arc::clone(&handler.conversions).acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
@@ -63,7 +63,7 @@ impl Page {
         }
         if !unsent.is_empty() {
             // This fails only if the locks have ended.
-            drop(session.acknowledge(context, partition, Some(leader_epoch), &unsent));
+            drop(session.acknowledge(context, partition, Some(lock_set), &unsent));
         }
         let bytes: usize = records.iter().map(|(record, _)| record.encoded_len()).sum();
         self.left = Bounds {
@@ -79,7 +79,7 @@ impl Page {
                 topic: topic.to_owned(),
                 partition: partition.partition.get(),
                 offset: record.offset,
-                leader_epoch: leader_epoch.get(),
+                lock_set,
                 delivery_count: delivery_count.into(),
             }),
             record: Some(record),
@@ -164,6 +164,7 @@ mod tests {
             batches: batches.into(),
             ranges: [(1, 1), (3, 5)].map(range).into(),
             leader_epoch: LeaderEpoch(0),
+            lock_set: 1,
             lock_duration: Duration::ZERO,
         };
         let Selection { records, unsent, .. } = select(&delivered, bounds);
