@@ -284,12 +284,25 @@ impl Coordinator {
     /// # Errors
     /// A shard is still loading.
     pub fn list(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
+        self.list_groups(true)
+    }
+
+    /// Like [`Self::list`], without share groups.
+    ///
+    /// # Errors
+    /// A shard is still loading.
+    pub fn list_consumer_groups(&self) -> Result<BTreeMap<String, Description>, CoordinatorError> {
+        self.list_groups(false)
+    }
+
+    fn list_groups(&self, with_shares: bool) -> Result<BTreeMap<String, Description>, CoordinatorError> {
         let shards = self.context.shards();
         let mut all = BTreeMap::new();
         for shard in shards {
             let state = shard.state.lock();
             state.check_loaded()?;
-            let groups = state.groups.list().chain(state.shares.list());
+            let groups =
+                state.groups.list().chain(with_shares.then(|| state.shares.list()).into_iter().flatten());
             all.extend(groups.map(|(group, description)| (group.to_string(), description)));
         }
         Ok(all)

@@ -3,7 +3,7 @@
 use super::{Entry, Groups};
 use crate::share::delivery::Snapshot;
 use cairn_base::ids::{Offset, PartitionIndex, TopicPartition};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// The size, rebalances and committed offsets of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,8 +17,8 @@ pub struct GroupSummary {
     pub rebalances: u64,
     /// The committed offsets, or a share group's start offsets. They may include offsets of deleted topics.
     pub offsets: Vec<(TopicPartition, Offset)>,
-    /// For a share group, the durable state of each of those partitions.
-    pub queue: Option<BTreeMap<TopicPartition, Arc<Snapshot>>>,
+    /// For a share group, the durable state of each of those partitions, in ascending order.
+    pub queue: Option<Vec<(TopicPartition, Arc<Snapshot>)>>,
 }
 
 impl Groups {

@@ -194,13 +194,15 @@ impl ShareGroups {
 
     pub(crate) fn summary(&self, name: &str) -> Option<GroupSummary> {
         let group = self.groups.get(name)?;
-        let snapshots = || group.states().map(|(partition, state)| (partition, Arc::clone(&state.snapshot)));
+        // Monitoring summarizes all groups at once, so the vectors have no spare capacity.
+        let mut snapshots = Vec::with_capacity(group.partitions.len());
+        snapshots.extend(group.states().map(|(partition, state)| (partition, Arc::clone(&state.snapshot))));
         Some(GroupSummary {
             group: name.to_owned(),
             members: group.membership.members.len(),
             rebalances: u64::try_from(group.membership.epoch - group.epoch_at_load).unwrap_or(0),
-            offsets: snapshots().map(|(partition, snapshot)| (partition, snapshot.start())).collect(),
-            queue: Some(snapshots().collect()),
+            offsets: snapshots.iter().map(|(partition, snapshot)| (*partition, snapshot.start())).collect(),
+            queue: Some(snapshots),
         })
     }
 }

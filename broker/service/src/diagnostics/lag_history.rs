@@ -1,4 +1,4 @@
-//! The recent lag of each group. It is kept per topic, so that a caller gets only the topics that it may describe. Does no I/O.
+//! The recent lag of each consumer group. It is kept per topic, so that a caller gets only the topics that it may describe. Does no I/O.
 
 use crate::GroupStats;
 use cairn_base::{clock::Monotonic, ids::TopicId};
@@ -30,7 +30,7 @@ impl LagHistory {
     pub(super) fn record(&mut self, now: Monotonic, groups: Vec<GroupStats>) {
         push(&mut self.times, now);
         let (mut earlier, mut room) = (std::mem::take(&mut self.groups), SERIES_MAX);
-        for stats in groups {
+        for stats in groups.into_iter().filter(|stats| !stats.is_queue) {
             let mut lags: BTreeMap<TopicId, u64> =
                 stats.unknown.iter().map(|partition| (partition.topic, UNKNOWN)).collect();
             for lag in &stats.partitions {

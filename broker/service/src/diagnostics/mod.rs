@@ -283,21 +283,21 @@ impl Monitor {
         }
     }
 
-    /// The groups that this broker coordinates, or `None` while it loads some of them.
+    /// The consumer groups that this broker coordinates, or `None` while it loads some of them.
     fn observe_groups(&self) -> Option<Vec<GroupObservation>> {
         let (coordinator, image) = (self.broker.coordinator(), self.broker.image());
         let observe = |(name, description): (String, _)| {
             let offsets = coordinator.offsets(&name, None).ok()?;
             Some(GroupObservation::new(name, &description, &offsets, &image, self.broker.clock().wall_ms()))
         };
-        Some(coordinator.list().ok()?.into_iter().filter_map(observe).collect())
+        Some(coordinator.list_consumer_groups().ok()?.into_iter().filter_map(observe).collect())
     }
 
     fn observe_queues(&self) -> Vec<QueueObservation> {
         let summaries = self.broker.coordinator().summaries().into_iter();
         summaries
             .filter_map(|summary| {
-                let states = summary.queue?.into_iter().collect();
+                let states = summary.queue?;
                 Some(QueueObservation { name: summary.group, members: summary.members, states })
             })
             .collect()

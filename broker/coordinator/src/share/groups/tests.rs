@@ -93,7 +93,7 @@ impl Fixture {
     }
 
     fn states(&self) -> Option<BTreeMap<TopicPartition, Arc<Snapshot>>> {
-        self.groups.summary(GROUP)?.queue
+        self.groups.summary(GROUP)?.queue.map(BTreeMap::from_iter)
     }
 
     fn durable(&self) -> Option<Arc<Snapshot>> {

@@ -188,9 +188,12 @@ impl Measurements {
             let GroupSummary { group, members, rebalances, offsets, queue, .. } = summary;
             let name: Arc<str> = String::as_str(&group).into();
             let (mut partitions, mut unknown) = (Vec::with_capacity(offsets.len()), Vec::new());
-            let mut progress = Vec::with_capacity(queue.as_ref().map_or(0, BTreeMap::len));
+            let mut progress = Vec::with_capacity(queue.as_ref().map_or(0, Vec::len));
             for (partition, _) in offsets {
-                let snapshot = queue.as_ref().and_then(|queue| queue.get(&partition)).map(Arc::as_ref);
+                let snapshot = queue.as_ref().and_then(|queue| {
+                    let index = queue.binary_search_by_key(&partition, |(id, _)| *id).ok()?;
+                    Some(&*queue.get(index)?.1)
+                });
                 progress.extend(snapshot.map(|snapshot| (partition, Progress::from(snapshot))));
                 match self.recent(&(Arc::clone(&name), partition), now) {
                     Some(lag) => {
