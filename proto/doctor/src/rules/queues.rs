@@ -150,14 +150,10 @@ pub(super) fn blocked_dead_letters(snapshot: &Snapshot) -> Vec<Finding> {
             .evidence(lines)
             .impact(format!("{} unfinished; a partition stops delivering at its limit of unfinished records", counted(total, "record")))
             .remedy(
-                "The topic must exist and accept dead letters. The command creates and enables it, and turns on the copying of records.",
+                "The queue needs a worker, and the topic must exist and accept dead letters. The command creates and enables it, and turns on the copying of records.",
                 format!("cairn queue config --dead-letter-topic={} {}", shell_word(topic), operand(name)),
             );
         Some(finding)
     };
-    // Without a member, no leader may have loaded the queue, and then none tries to write.
-    queues(snapshot)
-        .filter(|queue| queue.members > 0 && !queue.dead_letter_topic.is_empty())
-        .filter_map(finding)
-        .collect()
+    queues(snapshot).filter(|queue| !queue.dead_letter_topic.is_empty()).filter_map(finding).collect()
 }

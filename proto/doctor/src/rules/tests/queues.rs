@@ -77,7 +77,8 @@ fn blocked_dead_letters_hide_their_growth() {
         (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 29_000);
     });
     assert_eq!(findings[0].command, "cairn queue redrive --dry-run -- '-q $x'");
-    check_queue(&["dead-letters-blocked"], |_, partition| {
+    check_queue(&["dead-letters-blocked"], |queue, partition| {
+        queue.members = 0;
         (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 30_000);
     });
 }
