@@ -85,18 +85,39 @@ async fn queue_is_consumed_described_redriven_reset_and_deleted() -> Result<()> 
     cairn.run("group describe workers", 4)?;
     cairn.run("group reset-offsets late --queue --topic jobs --to 6", 0)?;
     assert_eq!(cairn.run("consume jobs --queue late -e", 0)?.text()?, "d\n");
+    Box::pin(redrive_of_unusual_letters(&cairn, &client)).await
+}
 
+async fn redrive_of_unusual_letters(cairn: &Cairn, client: &Client) -> Result<()> {
     // An expired position cannot show whether an old dead letter was sent before.
     cairn.run("queue config late --dead-letter-topic dead", 0)?;
-    let origin = [("group", "late"), ("topic", TOPIC), ("partition", "0"), ("offset", "0")];
-    let old = Record::to("dead").partition(0).value("old").timestamp_ms(1);
-    let old =
-        origin.iter().fold(old, |old, (name, value)| old.header(format!("__dlq.errors.{name}"), *value));
+    let letter = |topic: &'static str| {
+        let origin = [("group", "late"), ("topic", topic), ("partition", "0"), ("offset", "0")];
+        let add = |letter: Record, (name, value)| letter.header(format!("__dlq.errors.{name}"), value);
+        origin.into_iter().fold(Record::to("dead").partition(0), add)
+    };
     cairn.run("topic alter dead -c retention.ms=-1", 0)?;
-    client.producer().build().await?.send(old).await?.await?;
+    let producer = client.producer().build().await?;
+    producer.send(letter(TOPIC).value("old").timestamp_ms(1)).await?.await?;
     assert!(cairn.run("queue redrive late", 1)?.errors.contains("--max-age"));
     assert_eq!(cairn.fields("queue redrive late --dry-run --max-age 3d", &["redriven"])?, json!([[0]]));
     assert_eq!(cairn.fields("queue redrive late --max-age 99999d", &["redriven"])?, json!([[1]]));
+
+    // A letter that cannot be sent neither blocks nor repeats its neighbours.
+    cairn.run("topic alter jobs -c max.message.bytes=2000", 0)?;
+    cairn.run("topic create secret", 0)?;
+    for (topic, bytes) in [(TOPIC, 1), ("secret", 1), (TOPIC, 5000), (TOPIC, 1)] {
+        producer.send(letter(topic).value(vec![b'x'; bytes])).await?.await?;
+    }
+    let output = cairn.run("queue redrive late", 1)?;
+    let text = output.text()?;
+    assert!(
+        text.starts_with("sent back 2 dead letters") && text.matches("skipped offset").count() == 2,
+        "{text}"
+    );
+    assert_eq!(cairn.fields("queue redrive late", &["redriven"])?, json!([[0]]));
+    cairn.run("topic create table -c cleanup.policy=compact", 0)?;
+    assert!(cairn.run("queue config late --dead-letter-topic table", 1)?.errors.contains("not compacted"));
     Ok(())
 }
 

@@ -92,6 +92,7 @@ fn check_dead_letter_topic(image: &ClusterState, name: &str) -> Result<(), Confi
     let allowed = match image.topic_by_name(name) {
         // The state machine rejects the setting itself, with a better message.
         _ if !image.feature_level.allows(Feature::ShareGroups) => return Ok(()),
+        Some(topic) if topic.config()?.cleanup.compact => "a topic that is not compacted".into(),
         Some(topic) if topic.accepts_dead_letters() => return Ok(()),
         Some(_) => format!("a topic that has {DEAD_LETTERS_ENABLE}=true"),
         None => format!("a topic that exists, and create it with {DEAD_LETTERS_ENABLE}=true"),

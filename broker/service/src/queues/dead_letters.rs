@@ -92,7 +92,13 @@ impl DeadLetterSender {
         if !topic.accepts_dead_letters() {
             return Err(format!("topic {name:?} does not set errors.deadletterqueue.group.enable"));
         }
-        let bytes_max = topic.config().map_err(|error| error.to_string())?.max_message_bytes;
+        let config = topic.config().map_err(|error| error.to_string())?;
+        if config.cleanup.compact {
+            return Err(format!(
+                "topic {name:?} is compacted, so it would drop dead letters that share a key"
+            ));
+        }
+        let bytes_max = config.max_message_bytes;
         // After a failure the next partition is tried, so that one unavailable partition blocks nothing.
         let preferred = queue.partition.partition.get().wrapping_add(attempt.failures);
         let (target, leader) = choose_partition(&image, topic, preferred)

@@ -11,10 +11,10 @@ use crate::support::{
     values::{DurationArg, now_ms},
 };
 use cairn_client::{
-    Client, ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetAt, Producer, Record, RecordRun,
-    StartAt,
+    Client, ConsumeError, ConsumedRecord, GroupError, Isolation, OffsetAt, ProduceError, Producer,
+    QueuePartition, Record, RecordRun, StartAt,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
@@ -43,11 +43,15 @@ struct Redrive<'a> {
     redriven: u64,
     /// Dead letters without a copy, whose originals no longer exist.
     missing: u64,
+    /// The partitions that the queue reads. Anyone who may write to the dead-letter topic can name others in a header.
+    origins: Vec<QueuePartition>,
+    skipped: Vec<Skipped>,
 }
 
 pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Failure> {
     let (client, admin) = (&session.client, session.client.admin());
-    let topic = admin.describe_queue(&args.name).await?.dead_letter_topic.ok_or_else(|| {
+    let queue = admin.describe_queue(&args.name).await?;
+    let topic = queue.dead_letter_topic.ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("queue '{}' has no dead-letter topic", args.name))
             .advise("to keep dead records from now on, see: cairn queue config --help")
     })?;
@@ -61,8 +65,9 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     // Fix the ends first: a record that fails again must wait for the next run.
     let ends = admin.last_stable_offsets(&topic, &partitions).await?;
     let starts = admin.list_offsets(&topic, &partitions, OffsetAt::Earliest).await?;
+    let (producer, origins) = (client.producer().build().await?, queue.partitions);
     let mut redrive =
-        Redrive { args, client, producer: client.producer().build().await?, redriven: 0, missing: 0 };
+        Redrive { args, client, producer, redriven: 0, missing: 0, origins, skipped: Vec::new() };
     for (start, end) in starts.iter().zip(&ends) {
         let (partition, end) = (start.partition, end.offset.unwrap_or(0));
         let committed = committed.iter().find(|entry| entry.topic == topic && entry.partition == partition);
@@ -80,27 +85,51 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
             }
         }
     }
-    let Redrive { redriven, missing, .. } = redrive;
+    report(redrive, &topic, session)
+}
+
+fn report(redrive: Redrive<'_>, topic: &str, session: &Session) -> Result<(), Failure> {
+    let Redrive { args, redriven, missing, skipped, .. } = redrive;
     let value = json!({
         "group": args.name,
         "dead_letter_topic": topic,
         "redriven": redriven,
         "missing": missing,
+        "skipped": skipped.iter().map(Skipped::json).collect::<Vec<_>>(),
         "dry_run": args.dry_run,
     });
     session.output.print(&value, || {
         let done = if args.dry_run { "would send" } else { "sent" };
-        let text = format!("{done} back {} from '{}'\n", counted(redriven, "dead letter"), printable(&topic));
-        match missing {
-            0 => text,
-            _ => {
-                text + &format!(
-                    "skipped {}: no copy was kept, and the original is gone\n",
-                    counted(missing, "dead letter")
-                )
-            }
-        }
-    })
+        let sent = format!("{done} back {} from '{}'\n", counted(redriven, "dead letter"), printable(topic));
+        let missing = (missing > 0).then(|| {
+            format!(
+                "skipped {}: no copy was kept, and the original is gone\n",
+                counted(missing, "dead letter")
+            )
+        });
+        let skipped = skipped.iter().map(|Skipped { partition, offset, reason }| {
+            format!("skipped offset {offset} of partition {partition}: {}\n", printable(reason))
+        });
+        [sent].into_iter().chain(missing).chain(skipped).collect()
+    })?;
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("{} cannot be sent back", counted(skipped.len() as u64, "dead letter")))
+        .advise("they stay in the dead-letter topic, where cairn consume can read them"))
+}
+
+/// A dead letter that can never be sent back. Stopping at it would block all later ones.
+struct Skipped {
+    partition: u32,
+    offset: i64,
+    reason: String,
+}
+
+impl Skipped {
+    fn json(&self) -> Value {
+        json!({ "partition": self.partition, "offset": self.offset, "reason": self.reason })
+    }
 }
 
 async fn within_timeout<T>(
@@ -129,21 +158,45 @@ impl Redrive<'_> {
                 }
                 _ => {}
             }
+            let place = (letter.partition, letter.offset);
+            let is_origin =
+                |read: &&QueuePartition| (&read.topic, read.partition) == (&origin.topic, origin.partition);
+            let Some(has_dead) =
+                self.origins.iter().find(is_origin).map(|read| read.dead + read.unfinished > 0)
+            else {
+                self.skip(place, format!("the queue does not read {}/{}", origin.topic, origin.partition));
+                continue;
+            };
             let record = match (&letter.key, &letter.value) {
-                (None, None) => origin.read(self.client).await?,
+                // A recreated topic has another record at that offset.
+                (None, None) => {
+                    let original = origin.read(self.client).await?;
+                    original.filter(|original| has_dead && original.timestamp_ms <= letter.timestamp_ms)
+                }
                 _ => Some(letter),
             };
             match record {
                 None => self.missing += 1,
                 Some(_) if self.args.dry_run => self.redriven += 1,
-                Some(record) => deliveries.push(self.producer.send(origin.copy(record)).await?),
+                Some(record) => deliveries.push((place, self.producer.send(origin.copy(record)).await)),
             }
         }
-        for delivery in deliveries {
-            delivery.await?;
-            self.redriven += 1;
+        for (place, delivery) in deliveries {
+            match async { delivery?.await }.await {
+                Ok(_) => self.redriven += 1,
+                Err(
+                    error @ (ProduceError::RecordTooLarge { .. }
+                    | ProduceError::InvalidRecord { .. }
+                    | ProduceError::Refused { code: "BATCH_TOO_LARGE" | "INVALID_RECORD", .. }),
+                ) => self.skip(place, error.to_string()),
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(())
+    }
+
+    fn skip(&mut self, (partition, offset): (u32, i64), reason: String) {
+        self.skipped.push(Skipped { partition, offset, reason });
     }
 }
 
