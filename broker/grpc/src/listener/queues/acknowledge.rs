@@ -8,7 +8,7 @@ use cairn_proto::v1::{self, AcknowledgementType, ErrorCode};
 use cairn_replication::FetchError;
 use cairn_service::{
     ClusterView, Context, NotLeader as _,
-    queues::{Ack, AckKind, Durable, Locks, QueueError, QueueSession},
+    queues::{Ack, AckKind, DELAY_MAX, Durable, Locks, QueueError, QueueSession},
 };
 use futures_util::future::{BoxFuture, join_all};
 use std::{collections::BTreeMap, time::Duration};
@@ -51,6 +51,9 @@ fn parse(
         receipt.ok_or_else(|| invalid("receipt", "not set", "the receipt of a delivered record"))?;
     let topic = view.topic(Operation::Read, &receipt.topic)?.id;
     let kind = match (acknowledgement.r#type(), acknowledgement.delay_ms) {
+        (AcknowledgementType::Release, Some(delay_ms)) if u128::from(delay_ms) > DELAY_MAX.as_millis() => {
+            return Err(invalid("delay_ms", delay_ms, "at most 15 minutes").into());
+        }
         (AcknowledgementType::Release, delay) => {
             AckKind::Release(delay.map(u64::from).map(Duration::from_millis))
         }
