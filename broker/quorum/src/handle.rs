@@ -304,7 +304,7 @@ impl Handle {
     /// The proposal was rejected or failed; each variant says whether the state may have changed. Dropping the future
     /// does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Committed, ProposeError> {
-        let receiver = self.send(&command, None)?;
+        let receiver = self.send(&command)?;
         receiver.await.unwrap_or_else(|_| Err(self.closed_error()))
     }
 
@@ -313,7 +313,7 @@ impl Handle {
     /// # Errors
     /// As for `propose`.
     pub fn propose_blocking(&self, command: Command) -> Result<Committed, ProposeError> {
-        let receiver = self.send(&command, None)?;
+        let receiver = self.send(&command)?;
         receiver.blocking_recv().unwrap_or_else(|_| Err(self.closed_error()))
     }
 
@@ -343,7 +343,9 @@ impl Handle {
         required_term: Option<u64>,
         commands: &[Command],
     ) -> Vec<Result<Committed, ProposeError>> {
-        let sent: Vec<_> = commands.iter().map(|command| self.send(command, required_term)).collect();
+        let sent: Vec<_> = commands.iter().map(|command| self.enqueue(command, required_term)).collect();
+        // Only now, or the quorum's thread could take the commands one by one.
+        self.inner.shared.publisher.forwarder_waker.notify_one();
         let mut outcomes = Vec::with_capacity(sent.len());
         for submitted in sent {
             outcomes.push(match submitted {
@@ -354,7 +356,15 @@ impl Handle {
         outcomes
     }
 
-    fn send(&self, command: &Command, required_term: Option<u64>) -> Result<OutcomeReceiver, ProposeError> {
+    fn send(&self, command: &Command) -> Result<OutcomeReceiver, ProposeError> {
+        self.enqueue(command, None).inspect(|_| self.inner.shared.publisher.forwarder_waker.notify_one())
+    }
+
+    fn enqueue(
+        &self,
+        command: &Command,
+        required_term: Option<u64>,
+    ) -> Result<OutcomeReceiver, ProposeError> {
         let Inner { shared, failures, closed, .. } = &*self.inner;
         if closed.load(Ordering::Acquire) {
             return Err(ProposeError::Closed);
@@ -373,7 +383,6 @@ impl Handle {
             .proposals
             .lock()
             .add(Proposal { command: bytes.into(), required_term, deadline }, sender)?;
-        shared.publisher.forwarder_waker.notify_one();
         Ok(receiver)
     }
 
