@@ -253,10 +253,13 @@ impl World {
     }
 
     /// Marks the broker as possibly having lost data until it registers again, because a partition created in the
-    /// meantime may also count unsynced writes. Returns whether the broker is registered.
+    /// meantime may also count unsynced writes. Returns whether the broker is registered, and has no
+    /// registration in flight, which would clear the mark although it predates the loss.
     fn record_loss(&mut self, broker: BrokerId) -> bool {
-        let epoch = self.env.quorum.latest().broker(broker).map(|record| record.epoch);
-        epoch.is_some_and(|epoch| {
+        let epoch_in = |state: &ClusterState| state.broker(broker).map(|record| record.epoch);
+        let epoch = epoch_in(&self.env.quorum.latest());
+        let is_settled = self.possible_states().iter().all(|state| epoch_in(state) == epoch);
+        epoch.filter(|_| is_settled).is_some_and(|epoch| {
             self.nemesis.lost_data.insert(broker, epoch);
             true
         })
