@@ -230,7 +230,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--records", type=int, default=500_000, help="in a turn of rate (%(default)s)")
     parser.add_argument("--samples", type=int, default=100, help="in a turn of latency (%(default)s)")
     parser.add_argument("--queues", type=int, default=10_000, help="for idle (%(default)s)")
-    parser.add_argument("--warm-up", type=float, default=100, help="most seconds for Kafka's warm-up (%(default)s)")
+    parser.add_argument("--warm-up", type=float, default=320, help="most seconds for Kafka's warm-up (%(default)s)")
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"there is no row {min(unknown)}: use {', '.join(ROWS)}")
