@@ -1,5 +1,5 @@
 //! Two writers sell the same ten tickets with optimistic concurrency. Each reads the partition, decides from what it has read,
-//! and writes its sale only if nobody has written since.
+//! and writes its sale only if the partition has not grown since.
 //!
 //! `cargo run -p cairn-client --example optimistic -- 127.0.0.1:9095 TOPIC`
 

@@ -163,7 +163,7 @@ pub(super) async fn receive(
     drop(memory);
     let permit = (wait_ms > 0).then(|| caller.shared.waits.try_acquire()).transpose();
     let _permit = permit.or(Err(Problem::busy("long polls and streams")))?;
-    // As a member, the worker is visible to operators, and nobody can reset or delete the queue while it works.
+    // As a member, the worker is visible to operators, and they cannot reset or delete the queue while it works.
     let member_id = member_id(worker.as_deref(), &*caller.backend, &topics);
     let join = v1::QueueHeartbeatRequest {
         group: group.clone(),
