@@ -1,0 +1,1 @@
+//! Deploys functions and runs them exactly once.

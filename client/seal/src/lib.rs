@@ -1,0 +1,1 @@
+//! Signs and verifies Merkle trees over partitions.
