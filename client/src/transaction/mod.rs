@@ -12,7 +12,7 @@ pub use builder::TransactionalProducerBuilder;
 pub use error::TransactionError;
 pub use producer::TransactionalProducer;
 
-use crate::{Delivery, GroupConsumer, Record, clock, connection::transactions_client};
+use crate::{ConsumedRecord, Delivery, GroupConsumer, Record, clock, connection::transactions_client};
 use cairn_proto::v1::CommitTransactionOffsetsRequest;
 
 /// Records and consumer offsets that take effect together or not at all. Dropping it aborts it in the background.
@@ -88,10 +88,25 @@ impl<'a> Transaction<'a> {
     /// records since its last [`rewind`](GroupConsumer::rewind), even if it has regained the partition. Fails with
     /// [`InvalidOptions`](TransactionError::InvalidOptions) if the consumer commits automatically.
     pub async fn commit_offsets(&mut self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
+        self.commit_offsets_before(consumer, &[]).await
+    }
+
+    /// Like [`commit_offsets`](Self::commit_offsets), for an application that reads ahead of its transactions.
+    ///
+    /// `unprocessed` holds records that the consumer has returned and that belong to a later transaction. It must include
+    /// the first such record of each partition, whose offset is then committed instead of the consumer's position.
+    ///
+    /// # Errors
+    /// The same as for `commit_offsets`.
+    pub async fn commit_offsets_before(
+        &mut self,
+        consumer: &GroupConsumer,
+        unprocessed: &[&ConsumedRecord],
+    ) -> Result<(), TransactionError> {
         self.check().await?;
         self.failure =
             Some(TransactionError::Aborted { reason: "`commit_offsets` was cancelled".to_owned() });
-        match self.add_offsets(consumer).await {
+        match self.add_offsets(consumer, unprocessed).await {
             Ok(()) => {
                 self.failure = None;
                 Ok(())
@@ -145,12 +160,16 @@ impl<'a> Transaction<'a> {
         self.failure.insert(failure).clone()
     }
 
-    async fn add_offsets(&mut self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
+    async fn add_offsets(
+        &mut self,
+        consumer: &GroupConsumer,
+        unprocessed: &[&ConsumedRecord],
+    ) -> Result<(), TransactionError> {
         if self.has_stray_offsets {
             let reason = "a delayed request from an earlier `commit_offsets` could overwrite the offsets";
             return Err(TransactionError::Aborted { reason: reason.to_owned() });
         }
-        let offsets = consumer.consumed_offsets()?;
+        let offsets = consumer.consumed_offsets(unprocessed)?;
         let deadline = clock::after(offsets.coordinator().core.options.request_timeout);
         for request in offsets.requests() {
             let request = CommitTransactionOffsetsRequest {

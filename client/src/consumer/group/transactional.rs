@@ -7,7 +7,7 @@ use super::{
     read_tracker::ReadPoint,
     start_offsets::{Added, fetch_committed},
 };
-use crate::{GroupError, GroupPartition, TransactionError, coordinator::Coordinator};
+use crate::{ConsumedRecord, GroupError, GroupPartition, TransactionError, coordinator::Coordinator};
 use cairn_proto::v1::CommitTransactionOffsetsRequest;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -82,7 +82,11 @@ impl GroupConsumer {
     }
 
     /// Returns the positions that a transaction must commit, or the reason why it must abort.
-    pub(crate) fn consumed_offsets(&self) -> Result<ConsumedOffsets, TransactionError> {
+    /// No position passes a record in `unprocessed`.
+    pub(crate) fn consumed_offsets(
+        &self,
+        unprocessed: &[&ConsumedRecord],
+    ) -> Result<ConsumedOffsets, TransactionError> {
         if self.shared.options.auto_commit.is_some() {
             let text = "`commit_offsets` needs a group consumer that was built with `manual_commit`";
             return Err(TransactionError::InvalidOptions(text.to_owned()));
@@ -90,9 +94,20 @@ impl GroupConsumer {
         let revoked = |partition: &GroupPartition| TransactionError::Aborted {
             reason: format!("{partition} was revoked before its consumed records were committed"),
         };
+        let mut limits: BTreeMap<(&str, u32), i64> = BTreeMap::new();
+        for record in unprocessed {
+            let limit = limits.entry((&record.topic, record.partition)).or_insert(record.offset);
+            *limit = record.offset.min(*limit);
+        }
         let points = self.installed.iter().filter_map(|(key, assignment)| {
             let progress = self.consumer.progress(&key.partition.topic, key.partition.partition)?;
-            let (position, returned) = (progress.position()?, progress.returned);
+            let (position, returned) = match limits.get(&(&*key.partition.topic, key.partition.partition)) {
+                // Any lower count keeps the partition marked as having uncommitted records.
+                Some(limit) => {
+                    (progress.at((*limit).min(progress.offset)), progress.returned.saturating_sub(1))
+                }
+                None => (progress.position()?, progress.returned),
+            };
             Some(ReadPoint { key: key.clone(), assignment: *assignment, position, returned })
         });
         let points = points.collect();
