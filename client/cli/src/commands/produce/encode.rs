@@ -1,11 +1,9 @@
 //! Encodes JSON keys and values with registered schemas, which the command looks up once, before it reads its input.
 
-use crate::support::{
-    failure::Failure,
-    schemas::{resolver, subject_version},
-};
+use crate::support::{failure::Failure, schemas::resolver};
 use bytes::Bytes;
 use cairn_client::SchemaRegistry;
+use cairn_sandbox::schemas::Selector;
 use cairn_schema::Schema;
 use cairn_values::text::operand;
 use clap::Args;
@@ -14,10 +12,10 @@ use clap::Args;
 #[derive(Debug, Args)]
 pub(super) struct SchemaArgs {
     /// Read each value as JSON, and encode it with this schema: latest (of the subject TOPIC-value), SUBJECT[:VERSION] or id:N
-    #[arg(long, alias = "value-schema", value_name = "SCHEMA", value_parser = selector)]
+    #[arg(long, alias = "value-schema", value_name = "SCHEMA")]
     schema: Option<Selector>,
     /// Like --schema, for keys; latest refers to the subject TOPIC-key
-    #[arg(long, value_name = "SCHEMA", value_parser = selector)]
+    #[arg(long, value_name = "SCHEMA")]
     pub(super) key_schema: Option<Selector>,
     /// Protobuf message type of the values [default: the first in the schema]
     #[arg(long, value_name = "NAME", requires = "schema")]
@@ -25,25 +23,6 @@ pub(super) struct SchemaArgs {
     /// Like --message, for keys
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Selector {
-    Latest,
-    Version(String, Option<i32>),
-    Id(i32),
-}
-
-fn selector(text: &str) -> Result<Selector, String> {
-    if text.eq_ignore_ascii_case("latest") {
-        Ok(Selector::Latest)
-    } else if let Some(id) = text.strip_prefix("id:") {
-        id.parse().map(Selector::Id).map_err(|error| format!("invalid id: {error}"))
-    } else if text.parse::<i32>().is_ok() {
-        Err(format!("write id:{text} for an id, or SUBJECT:{text} for a version"))
-    } else {
-        subject_version(text).map(|(subject, version)| Selector::Version(subject, version))
-    }
 }
 
 impl SchemaArgs {
