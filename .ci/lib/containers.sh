@@ -116,6 +116,22 @@ inside() { "${enter_network[@]}" "$@"; }
 # shellcheck disable=SC2016 # The inner shell expands the arguments.
 enter_network=(nsenter --net=/run/netns/container-10 unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$work/hosts")
 
+# expect_function_output NAME NUMBER COMMAND...: deploys a function from NAME-in to NAME-out unless it exists, and waits until a
+# worker has doubled the number.
+expect_function_output() {
+  local name=$1 number=$2 command=("${@:3}")
+  if ! "${command[@]}" function describe "$name" >/dev/null 2>&1; then
+    "${command[@]}" topic create "$name-in"
+    "${command[@]}" topic create "$name-out"
+    "${command[@]}" function deploy "$name" --from "$name-in" --to "$name-out" --jq '. * 2'
+  fi
+  echo "$number" | "${command[@]}" produce "$name-in"
+  wait_for "a worker runs the function $name" has_record "$name-out" $((number * 2)) "${command[@]}"
+}
+
+# has_record TOPIC VALUE COMMAND...
+has_record() { "${@:3}" consume "$1" --from beginning --exit-at-end | grep -x "$2"; }
+
 install_librdkafka() { python_packages librdkafka confluent-kafka==2.16.1; }
 
 # start_timed_writes LIBRDKAFKA_SETTINGS_JSON COMMAND...: writes with librdkafka and this `cairn` command, on the containers'

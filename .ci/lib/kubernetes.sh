@@ -31,7 +31,7 @@ start_kubernetes() {
   } >/dev/null
   wait_for "the API server is ready" kubectl get --raw /readyz
   start controllers kube-controller-manager --kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false \
-    --controllers statefulset,disruption,serviceaccount,job,persistentvolume-binder,pvc-protection,garbagecollector
+    --controllers statefulset,deployment,replicaset,disruption,serviceaccount,job,persistentvolume-binder,pvc-protection,garbagecollector
   start scheduler kube-scheduler --kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false
   for node in {a,b,c}-{1,2}; do
     cat <<END

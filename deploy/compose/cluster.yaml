@@ -1,5 +1,5 @@
-# Three brokers with a canary, Prometheus and Grafana, for development, without authentication. All ports are published
-# on the host's loopback address only.
+# Three brokers with a function worker, a canary, Prometheus and Grafana, for development, without authentication. All ports
+# are published on the host's loopback address only.
 #
 #     docker compose -f deploy/compose/cluster.yaml up --wait
 #
@@ -77,6 +77,21 @@ services:
         grpc://:39095?name=outside&advertise=localhost
     ports: ["127.0.0.1:39092:39092", "127.0.0.1:39095:39095", "127.0.0.1:39644:9644"]
     volumes: ["data-3:/var/lib/cairn", "store:/var/lib/cairn-store"]
+
+  worker:
+    <<: *broker
+    entrypoint: [cairn, function, worker]
+    environment:
+      CAIRN_BROKER: broker-1,broker-2,broker-3
+    # It replaces the image's check, which needs a broker.
+    healthcheck:
+      test: [CMD, cairn, function, list]
+      interval: 30s
+      start_period: 1m
+    depends_on:
+      broker-1: {condition: service_healthy}
+      broker-2: {condition: service_healthy}
+      broker-3: {condition: service_healthy}
 
   canary:
     <<: *broker

@@ -1,4 +1,5 @@
-# One broker for development, without authentication. Its ports are published on the host's loopback address only.
+# One broker and a function worker for development, without authentication. The ports are published on the host's loopback
+# address only.
 #
 #     docker compose -f deploy/compose/single.yaml up --wait
 #
@@ -37,6 +38,23 @@ services:
     security_opt: ["no-new-privileges:true"]
     restart: unless-stopped
     stop_grace_period: 1m
+
+  worker:
+    image: ${CAIRN_IMAGE:-localhost/cairn:0.1.1}
+    entrypoint: [cairn, function, worker]
+    environment:
+      CAIRN_BROKER: broker:29095
+    # It replaces the image's check, which needs a broker.
+    healthcheck:
+      test: [CMD, cairn, function, list]
+      interval: 30s
+      start_period: 1m
+    depends_on:
+      broker: {condition: service_healthy}
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
 
 volumes:
   data:

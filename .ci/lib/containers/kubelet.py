@@ -4,7 +4,7 @@ Usage: kubelet.py WORK NAMESPACE
 
 It takes commands, variables, volumes, users and probes from each pod, and reports the pod's status to the API server.
 It prints one line for each event of a broker, and never restarts a container, so that a crash fails the check.
-WORK/POD.pid has the process id of a broker.
+WORK/POD.pid has the process id of a broker or a function worker.
 """
 
 import base64
@@ -80,6 +80,8 @@ class Pod:
         else:
             source = volume["configMap"]
             files = {key: value.encode() for key, value in api(f"configmaps/{source['name']}")["data"].items()}
+        if items := source.get("items"):
+            files = {item["path"]: files[item["key"]] for item in items}
         directory = make_directory(WORK / "volumes" / self.metadata["uid"] / name, "0:0")
         for key, content in files.items():
             (directory / key).write_bytes(content)
@@ -119,6 +121,19 @@ class Pod:
         self.report("Running")
         return all(self.start(spec).wait() == 0 for spec in self.spec.get("initContainers", []) + self.spec["containers"])
 
+    def run_worker(self) -> bool:
+        (spec,) = self.spec["containers"]
+        process = self.start(spec)
+        (WORK / f"{self.name}.pid").write_text(str(process.pid))
+        self.report("Running", is_ready=True)
+        while not self.deleted.wait(0.5):
+            if process.poll() is not None:
+                raise RuntimeError(f"{self.name} exited with {process.returncode}")
+        process.terminate()
+        if process.wait(self.spec["terminationGracePeriodSeconds"]) != 0:
+            raise RuntimeError(f"{self.name} exited with {process.returncode} after SIGTERM")
+        return True
+
     def run_broker(self) -> bool:
         (spec,) = self.spec["containers"]
         readiness, liveness = spec["readinessProbe"], spec["livenessProbe"]
@@ -154,7 +169,8 @@ class Pod:
             time.sleep(0.1)
 
     def run(self) -> None:
-        succeeded = self.run_job() if self.spec["restartPolicy"] == "Never" else self.run_broker()
+        runners = {"job": self.run_job, "function-worker": self.run_worker, "broker": self.run_broker}
+        succeeded = runners[self.metadata["labels"]["app.kubernetes.io/component"]]()
         self.report("Succeeded" if succeeded else "Failed")
         self.deleted.wait()
         self.network.detach(self.endpoint)

@@ -57,6 +57,22 @@ apply:
   # A Secret with passwords. The file refers to a key as /etc/cairn/user/KEY.
   secret: ""
 
+# Workers that run the functions of one pool (docs/build/functions.md).
+functions:
+  # The number of worker pods.
+  workers: 0
+  pool: default
+  # On a secure cluster: a Secret whose key `password` becomes the password of the workers' user, function-worker-POOL.
+  secret: ""
+  # The ACLs that the functions need on their inputs, outputs and dead letters, in the format of `users`.
+  allow: []
+  # Allow for the memory limit of each function that runs at the same time.
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  podAnnotations: {}
+  podLabels: {}
+
 storage:
   # To change it later, see "Growing volumes" in docs/operate/kubernetes.md.
   size: 100Gi

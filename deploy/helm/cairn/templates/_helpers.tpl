@@ -61,7 +61,26 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 
-{{/* The fields that the pods of brokers and jobs share. */}}
+{{- define "cairn.functionPool" -}}
+{{ (.Values.functions).pool | default "default" }}
+{{- end }}
+
+{{- define "cairn.functionUser" -}}
+function-worker-{{ include "cairn.functionPool" . }}
+{{- end }}
+
+{{/* The ACLs that a worker needs whatever its functions do, under the key `allow`. */}}
+{{- define "cairn.workerAcls" -}}
+{{- $pool := include "cairn.functionPool" . }}
+{{- $prefix := eq $pool "default" | ternary "cairn-function-" (printf "cairn-function-%s:" $pool) }}
+allow:
+  - {operations: [read], topic: cairn-functions-{{ $pool }}}
+  - {operations: [write], topic: cairn-function-status-{{ $pool }}}
+  - {operations: [read], group: {{ quote $prefix }}, prefixed: true}
+  - {operations: [write], transactionalId: {{ quote $prefix }}, prefixed: true}
+{{- end }}
+
+{{/* The fields that all pods share. */}}
 {{- define "cairn.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false

@@ -65,6 +65,17 @@
   {{- end }}
 {{- end }}
 
+{{- $functions := .Values.functions | default dict }}
+{{- if $security.insecure }}
+  {{- if or $functions.secret $functions.allow }}
+    {{- fail "security.insecure turns off authentication: unset it, or unset functions.secret and functions.allow" }}
+  {{- end }}
+{{- else if and $functions.workers (not $functions.secret) }}
+  {{- fail "on a secure cluster, functions.workers needs functions.secret, a Secret with the key password" }}
+{{- else if and $functions.allow (.Values.apply).prune }}
+  {{- fail (printf "apply.prune could delete the ACLs of functions.allow: declare them and the user %s in apply.file instead" (include "cairn.functionUser" .)) }}
+{{- end }}
+
 {{- $store := .Values.remoteStore | default dict }}
 {{- $url := $store.url | default "" }}
 {{- if not $url }}

@@ -17,9 +17,14 @@
 {{- end }}
 
 {{- /* After an installation or upgrade: store the users and their ACLs. */}}
-{{- if .Values.users }}
+{{- $users := .Values.users }}
+{{- if and (.Values.functions).workers .Values.security.adminSecret (not (.Values.apply).prune) }}
+  {{- $allow := concat (include "cairn.workerAcls" . | fromYaml).allow (.Values.functions.allow | default list) }}
+  {{- $users = append $users (dict "name" (include "cairn.functionUser" .) "secret" .Values.functions.secret "allow" $allow) }}
+{{- end }}
+{{- if $users }}
   {{- $steps = list (dict "args" (list "cluster" "health" "--wait" "30m")) }}
-  {{- range $user := .Values.users }}
+  {{- range $user := $users }}
     {{- $create := list "user" "create" .name "--or-update" "--from-file" "/etc/cairn/user/password" }}
     {{- $steps = append $steps (dict "args" $create "secret" .secret) }}
     {{- range $acl := .allow }}

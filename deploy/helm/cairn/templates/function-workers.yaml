@@ -1,0 +1,54 @@
+{{- if (.Values.functions).workers }}
+{{- $functions := .Values.functions }}
+{{- $adminSecret := .Values.security.adminSecret }}
+{{- $selector := set (include "cairn.selector" . | fromYaml) "app.kubernetes.io/component" "function-worker" }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "cairn.name" . }}-function-workers
+  labels: {{- include "cairn.labels" . | nindent 4 }}
+spec:
+  replicas: {{ $functions.workers }}
+  selector:
+    matchLabels: {{- toYaml $selector | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (deepCopy $selector) ($functions.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- with $functions.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "cairn.pod" . | nindent 6 }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- toYaml $selector | nindent 14 }}
+      containers:
+        # It has no readiness probe: `helm --wait` waits for ready pods before it runs the job that creates their user.
+        - name: worker
+          {{- include "cairn.container" . | nindent 10 }}
+          command: [cairn]
+          args: [function, worker, "--pool={{ include "cairn.functionPool" . }}", --output=json]
+          env:
+            - {name: CAIRN_BROKER, value: {{ include "cairn.bootstrap" . }}}
+            {{- if $adminSecret }}
+            - {name: CAIRN_CA_FILE, value: /etc/cairn/ca/ca.pem}
+            - {name: CAIRN_USERNAME, value: {{ include "cairn.functionUser" . }}}
+            - {name: CAIRN_PASSWORD_FILE, value: /etc/cairn/user/password}
+            {{- end }}
+          {{- /* This repeats the default of values.yaml, which `helm upgrade --reuse-values` does not add to an older release. */}}
+          {{- $resources := dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "memory" "1Gi") }}
+          resources: {{- dig "resources" $resources $functions | toYaml | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+      {{- if $adminSecret }}
+          volumeMounts:
+            - {name: ca, mountPath: /etc/cairn/ca, readOnly: true}
+            - {name: user, mountPath: /etc/cairn/user, readOnly: true}
+      volumes:
+        # The items keep the administrator's password out of the pod.
+        - {name: ca, secret: {secretName: {{ quote $adminSecret }}, items: [{key: ca.pem, path: ca.pem}]}}
+        - {name: user, secret: {secretName: {{ quote $functions.secret }}, items: [{key: password, path: password}], defaultMode: 0440}}
+      {{- end }}
+{{- end }}
