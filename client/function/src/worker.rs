@@ -1,0 +1,108 @@
+//! The worker: runs the functions of one pool, exactly once.
+//!
+//! ```text
+//! definitions ─► one task for each function ─► reporter ─► status topic
+//!                  runner: joins the group, and backs off after a failure
+//!                  session: consumer ─► window ─► sandbox ─► window ─► writer
+//! ```
+//!
+//! Functions share only the client and the reporter, so a slow or failing function delays no other. Decision 072 gives the
+//! reasons for this design.
+
+mod dead_letter;
+mod definitions;
+mod event;
+mod failure;
+mod function;
+mod health;
+mod policy;
+mod reporter;
+mod rules;
+mod runner;
+mod session;
+mod statuses;
+mod window;
+mod writer;
+
+pub use event::{Event, EventKind};
+
+use cairn_client::Client;
+use cairn_sandbox::Launcher;
+use definitions::Definitions;
+use function::Shared;
+use statuses::Statuses;
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinSet,
+};
+
+/// The settings of a worker.
+#[derive(Clone, Debug)]
+pub struct WorkerOptions {
+    /// The pool whose functions the worker runs.
+    pub pool: String,
+    /// The worker's id. Two running workers with the same id would fence each other.
+    pub id: String,
+    /// Starts the sandboxes.
+    pub launcher: Launcher,
+    /// A function without input for this long stops its sandbox and its producer.
+    pub idle_timeout: Duration,
+    /// The other workers take this worker's partitions when it has sent no heartbeat for this long.
+    pub session_timeout: Duration,
+    /// The coordinator aborts a transaction that is open for this long.
+    pub transaction_timeout: Duration,
+}
+
+/// Runs the functions of a pool until `stop` completes, and passes each event to `report`.
+///
+/// The worker waits for a pool that does not exist, and retries after every error. After `stop`, it commits the finished
+/// records and leaves the groups, which takes at most nine seconds.
+pub async fn run_worker(
+    client: Client,
+    options: WorkerOptions,
+    report: impl Fn(Event) + Send + Sync + 'static,
+    stop: impl Future<Output = ()>,
+) {
+    let shared =
+        Arc::new(Shared { client, options, report: Box::new(report), statuses: Statuses::default() });
+    let (publish, definitions) = watch::channel(Definitions::default());
+    let mut tasks = JoinSet::new();
+    let (finish, finished) = oneshot::channel();
+    let work = async {
+        tokio::select! {
+            () = stop => {}
+            never = Box::pin(definitions::follow(&shared, &publish)) => match never {},
+            never = supervise(&shared, definitions.clone(), &mut tasks) => match never {},
+        }
+        publish.send_modify(|definitions| definitions.functions.clear());
+        while tasks.join_next().await.is_some() {}
+        drop(finish);
+    };
+    tokio::join!(work, Box::pin(reporter::run(&shared, definitions.clone(), finished)));
+}
+
+/// Keeps one task running for each function. A task ends by itself when its function is deleted.
+async fn supervise(
+    shared: &Arc<Shared>,
+    mut definitions: watch::Receiver<Definitions>,
+    tasks: &mut JoinSet<()>,
+) -> Infallible {
+    let mut running = BTreeMap::new();
+    loop {
+        let names: Vec<String> = definitions.borrow_and_update().functions.keys().cloned().collect();
+        for name in names {
+            running.entry(name).or_insert_with_key(|name| {
+                tasks.spawn(runner::run(Arc::clone(shared), name.clone(), definitions.clone())).id()
+            });
+        }
+        tokio::select! {
+            // The caller holds the sender.
+            _ = definitions.changed() => {}
+            Some(ended) = tasks.join_next_with_id() => {
+                let ended = ended.map_or_else(|error| error.id(), |(id, ())| id);
+                running.retain(|_, id| *id != ended);
+            }
+        }
+    }
+}

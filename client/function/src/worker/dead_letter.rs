@@ -1,0 +1,90 @@
+//! A failed record, and the dead letter that reports it. The headers are those of a queue's dead letters.
+
+use bytes::Bytes;
+use cairn_client::{ConsumedRecord, Record};
+use std::sync::Arc;
+
+const HEADER_PREFIX: &str = "__dlq.errors.";
+/// The length of the reason in the smallest form of a dead letter.
+const SHORT_REASON_BYTES: usize = 40;
+
+/// How much a dead letter contains. Each form is the fallback for the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Complete,
+    /// Without the input's key, value and headers.
+    Reference,
+    /// Like `Reference`, with only the start of the reason.
+    Short,
+}
+
+/// The outcome of an input record that failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failed {
+    pub(super) reason: String,
+    form: Form,
+}
+
+impl Failed {
+    pub(super) fn new(reason: String) -> Self {
+        Self { reason, form: Form::Complete }
+    }
+
+    /// Selects a smaller form of the dead letter. Returns false if there is none.
+    pub(super) fn shrink(&mut self) -> bool {
+        self.form = match self.form {
+            Form::Complete => Form::Reference,
+            Form::Reference => Form::Short,
+            Form::Short => return false,
+        };
+        true
+    }
+
+    /// Returns the dead letter for `input`. It gets the current time, so that retention does not delete it early.
+    pub(super) fn dead_letter(&self, topic: &Arc<str>, input: &ConsumedRecord, group: &str) -> Record {
+        let mut letter = Record::to(Arc::clone(topic));
+        let message = if self.form == Form::Complete {
+            // A record that was a dead letter before must not name two origins.
+            let headers =
+                input.headers.iter().filter(|header| !header.key.starts_with(HEADER_PREFIX.as_bytes()));
+            let headers =
+                headers.map(|header| (Arc::from(String::from_utf8_lossy(&header.key)), header.value));
+            letter = with_content(letter, input.key.clone(), input.value.clone(), headers);
+            self.reason.clone()
+        } else {
+            let bytes_max = if self.form == Form::Short { SHORT_REASON_BYTES } else { usize::MAX };
+            let reason = self.reason.get(..self.reason.floor_char_boundary(bytes_max)).unwrap_or_default();
+            format!("{reason}; the record is too large to copy")
+        };
+        let added = [
+            ("topic", input.topic.to_string()),
+            ("partition", input.partition.to_string()),
+            ("offset", input.offset.to_string()),
+            ("group", group.to_owned()),
+            ("delivery.count", "1".to_owned()),
+            ("message", message),
+        ];
+        added
+            .into_iter()
+            .fold(letter, |letter, (name, value)| letter.header(format!("{HEADER_PREFIX}{name}"), value))
+    }
+}
+
+/// Adds a key, a value and headers to a record, each of which may be null.
+pub(super) fn with_content(
+    mut record: Record,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: impl Iterator<Item = (Arc<str>, Option<Bytes>)>,
+) -> Record {
+    if let Some(key) = key {
+        record = record.key(key);
+    }
+    if let Some(value) = value {
+        record = record.value(value);
+    }
+    headers.fold(record, |record, (name, value)| match value {
+        Some(value) => record.header(name, value),
+        None => record.null_header(name),
+    })
+}

@@ -1,0 +1,79 @@
+//! Follows the pool's definitions. During an outage, the last known ones stay in effect.
+
+use super::{Event, EventKind, function::Shared};
+use cairn_client::{ConsumeError, StartAt};
+use cairn_pool::{DEFINITIONS_PARTITION, Definition, Pool, definitions_topic};
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use tokio::{sync::watch, time::sleep};
+
+/// How often the worker checks for a pool that does not exist.
+const MISSING_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after any other error.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The functions that the worker must run.
+#[derive(Debug, Default)]
+pub(super) struct Definitions {
+    pub(super) pool_exists: bool,
+    pub(super) functions: BTreeMap<String, Definition>,
+}
+
+/// Publishes the definitions whenever they change.
+pub(super) async fn follow(shared: &Shared, publish: &watch::Sender<Definitions>) -> Infallible {
+    let (topic, mut last_problem) = (definitions_topic(&shared.options.pool), String::new());
+    loop {
+        match read(shared, &topic, publish, &mut last_problem).await {
+            Err(ConsumeError::UnknownTopic { .. }) => {
+                publish.send_if_modified(|definitions| std::mem::take(definitions).pool_exists);
+                sleep(MISSING_INTERVAL).await;
+            }
+            Err(error) => {
+                shared.report_retry(&mut last_problem, format!("cannot read {topic}: {error}"));
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Reads the topic from its beginning. Publishes only at its end, so that no replaced definition runs.
+async fn read(
+    shared: &Shared,
+    topic: &str,
+    publish: &watch::Sender<Definitions>,
+    last_problem: &mut String,
+) -> Result<Infallible, ConsumeError> {
+    let builder = shared.client.consumer().assign(topic, [DEFINITIONS_PARTITION]).from(StartAt::Beginning);
+    let mut consumer = builder.buffer_bytes(1 << 20).build().await?;
+    let end = consumer.end_offset(topic, DEFINITIONS_PARTITION);
+    let (mut pool, mut unreadable) = (Pool::default(), BTreeMap::new());
+    loop {
+        if consumer.position(topic, DEFINITIONS_PARTITION) >= end {
+            last_problem.clear();
+            let mut functions = BTreeMap::new();
+            for (name, stored) in &pool.definitions {
+                match stored {
+                    Ok(definition) => {
+                        unreadable.remove(name);
+                        functions.insert(name.clone(), definition.clone());
+                    }
+                    Err(reason)
+                        if unreadable.insert(name.clone(), reason.clone()).as_ref() != Some(reason) =>
+                    {
+                        let message = format!("cannot read the definition: {reason}");
+                        (shared.report)(Event {
+                            kind: EventKind::Stopped,
+                            function: Some(name.clone()),
+                            message,
+                        });
+                    }
+                    Err(_) => {}
+                }
+            }
+            publish.send_replace(Definitions { pool_exists: true, functions });
+        }
+        for record in consumer.next_batch().await.ok_or(ConsumeError::Closed)?? {
+            let record = record?;
+            pool.apply_definition(record.key.as_deref(), record.value.as_deref());
+        }
+    }
+}

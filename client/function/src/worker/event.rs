@@ -1,0 +1,48 @@
+//! What a worker reports to its operator.
+
+use serde::Serialize;
+
+/// One line of a worker's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Event {
+    /// What happened.
+    #[serde(rename = "event")]
+    pub kind: EventKind,
+    /// The function, if the event concerns one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub function: Option<String>,
+    /// The description. It can contain text from records and from the function's code.
+    pub message: String,
+}
+
+/// The kind of an [`Event`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum EventKind {
+    /// The worker has begun to run a revision of a function.
+    Started,
+    /// The worker has left a paused function's group.
+    Paused,
+    /// The worker has ended a function, because the function was deleted or the worker is exiting.
+    Ended,
+    /// A function keeps its position, and retries.
+    Failing,
+    /// A function waits for an operator.
+    Stopped,
+    /// A function that was failing or stopped works again.
+    Recovered,
+    /// Input was deleted before a function read it.
+    Loss,
+    /// The worker cannot use one of its pool's topics, and retries.
+    Retrying,
+}
+
+impl EventKind {
+    /// Whether an operator may have to act.
+    #[must_use]
+    pub fn is_warning(self) -> bool {
+        matches!(self, Self::Failing | Self::Stopped | Self::Loss | Self::Retrying)
+    }
+}

@@ -1,0 +1,77 @@
+//! Why a session ended, and how long the runner waits before the next. Does no I/O.
+
+use std::{fmt::Display, time::Duration};
+
+const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const ENVIRONMENT_BACKOFF_MAX: Duration = Duration::from_secs(10);
+const CODE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// What has to change before the function can continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The cluster or the worker's host: an outage, a full disk, a missing topic or permission.
+    Environment,
+    /// The function's code, or its input.
+    Code,
+    /// The definition or the group's offsets. Only an operator can change them.
+    Stop,
+}
+
+/// A fault that keeps a function at its position. It never makes a record a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) cause: Cause,
+    pub(super) message: String,
+    /// The input partition and offset that the function cannot pass.
+    pub(super) position: Option<(u32, i64)>,
+}
+
+impl Failure {
+    pub(super) fn new(cause: Cause, message: String) -> Self {
+        Self { cause, message, position: None }
+    }
+
+    /// Returns the failure for an error of the client. `action` continues the word "cannot".
+    pub(super) fn cannot(action: &str, error: &impl Display) -> Self {
+        Self::new(Cause::Environment, format!("cannot {action}: {error}"))
+    }
+
+    pub(super) fn at(self, partition: u32, offset: i64) -> Self {
+        Self { position: Some((partition, offset)), ..self }
+    }
+
+    /// Returns the pause after `earlier` failed attempts, or `None` if only a changed offset can help.
+    pub(super) fn backoff(&self, earlier: u32) -> Option<Duration> {
+        let doubled = BACKOFF_FIRST.saturating_mul(2_u32.saturating_pow(earlier));
+        match self.cause {
+            Cause::Environment => Some(doubled.min(ENVIRONMENT_BACKOFF_MAX)),
+            Cause::Code => Some(doubled.min(CODE_BACKOFF_MAX)),
+            // Without a position, the next attempt only checks the group's offsets.
+            Cause::Stop => self.position.is_none().then_some(BACKOFF_FIRST * 2),
+        }
+    }
+}
+
+impl From<cairn_sandbox::Error> for Failure {
+    fn from(error: cairn_sandbox::Error) -> Self {
+        let is_code = matches!(error, cairn_sandbox::Error::Invalid(_));
+        Self::new(if is_code { Cause::Code } else { Cause::Environment }, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_doubles_up_to_the_limit_of_its_cause() {
+        let seconds = |cause| {
+            let failure = Failure::new(cause, String::new()).at(0, 0);
+            [0, 1, 3, 5, 6, u32::MAX]
+                .map(|earlier| failure.backoff(earlier).map_or(0, |pause| pause.as_secs()))
+        };
+        assert_eq!(seconds(Cause::Code), [1, 2, 8, 32, 60, 60]);
+        assert_eq!(seconds(Cause::Environment), [1, 2, 8, 10, 10, 10]);
+        assert_eq!(seconds(Cause::Stop), [0; 6]);
+    }
+}

@@ -1,0 +1,91 @@
+//! The context of one revision of a function, and the state that all functions of a worker share.
+
+use super::{
+    Event, EventKind, WorkerOptions,
+    definitions::Definitions,
+    failure::{Cause, Failure},
+    statuses::Statuses,
+};
+use cairn_client::Client;
+use cairn_pool::{Definition, Status};
+use std::{
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+use tokio::sync::watch;
+
+/// What all functions of a worker share.
+pub(super) struct Shared {
+    pub(super) client: Client,
+    pub(super) options: WorkerOptions,
+    pub(super) report: Box<dyn Fn(Event) + Send + Sync>,
+    pub(super) statuses: Statuses,
+}
+
+impl Shared {
+    /// Reports a problem with the pool's topics, unless it equals `last`.
+    pub(super) fn report_retry(&self, last: &mut String, message: String) {
+        if message != *last {
+            last.clone_from(&message);
+            (self.report)(Event { kind: EventKind::Retrying, function: None, message });
+        }
+    }
+}
+
+/// One revision of a function.
+pub(super) struct Function {
+    pub(super) shared: Arc<Shared>,
+    pub(super) name: String,
+    pub(super) group: String,
+    pub(super) definition: Definition,
+    pub(super) definitions: watch::Receiver<Definitions>,
+}
+
+impl Function {
+    /// Completes when this revision must end, because the definition has changed or the worker is exiting.
+    pub(super) async fn ended(&self) {
+        let identity = |definition: &Definition| (definition.incarnation, definition.revision);
+        let own = Some(identity(&self.definition));
+        let mut definitions = self.definitions.clone();
+        // An error means that the worker is gone, which ends the revision too.
+        let _ = definitions.wait_for(|current| current.functions.get(&self.name).map(identity) != own).await;
+    }
+
+    pub(super) fn update_status(&self, change: impl FnOnce(&mut Status)) {
+        self.shared.statuses.update(&self.name, change);
+    }
+
+    /// Reports an event in the worker's output and in the function's log.
+    pub(super) fn report(&self, kind: EventKind, message: String) {
+        self.update_status(|status| status.log(now_ms(), &message));
+        (self.shared.report)(Event { kind, function: Some(self.name.clone()), message });
+    }
+
+    /// Whether the input topic is a different one than at the deployment. Fails if it does not exist.
+    pub(super) async fn is_input_recreated(&self) -> Result<bool, Failure> {
+        let described = self.shared.client.admin().describe_topic(&self.definition.spec.input).await;
+        let described = described.map_err(|error| Failure::cannot("read the input topic", &error))?;
+        Ok(described.summary.topic_id != self.definition.input_topic_id)
+    }
+
+    /// Returns the failure of a function whose position is unknown.
+    pub(super) fn offsets_missing(&self) -> Failure {
+        let message = format!(
+            "the committed offsets have expired or were deleted; choose where to continue with `{} --to earliest` or `--to latest`",
+            self.reset_command()
+        );
+        Failure::new(Cause::Stop, message)
+    }
+
+    /// Returns the command that moves the function's position, without its last options. Group and topic names need no quoting.
+    pub(super) fn reset_command(&self) -> String {
+        format!("cairn group reset-offsets {} --topic={}", self.group, self.definition.spec.input)
+    }
+}
+
+/// Returns the time in milliseconds since the Unix epoch.
+#[expect(clippy::disallowed_methods, reason = "this is the wall clock of the worker")]
+pub(super) fn now_ms() -> i64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+}

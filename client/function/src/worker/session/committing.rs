@@ -1,0 +1,184 @@
+//! A session's transactions: what they contain, and what follows when one does not commit.
+
+use super::{Flow, Session, receive};
+use crate::worker::{
+    dead_letter::Failed,
+    failure::{Cause, Failure},
+    function::now_ms,
+    rules::{self, Rules},
+    writer::WriteError,
+};
+use cairn_pool::{Counters, Fault, OnError};
+use std::{convert::Infallible, time::Duration};
+use tokio::time::Instant;
+
+/// The function is failing when this many consecutive transactions were aborted.
+const ABORTS_MAX: u32 = 2;
+/// The most failed records of one transaction that the function's log names.
+const LOGGED_FAILURES_MAX: usize = 10;
+
+impl Session<'_, '_> {
+    /// Commits as many outcomes as the policy admits. Fails if the function must not pass its oldest record.
+    pub(super) async fn commit_next(&mut self) -> Result<Flow, Failure> {
+        match self.policy.admit(self.outcomes.list()) {
+            0 => Err(self.halt()),
+            count => self.commit(count).await.map(|(flow, _)| flow),
+        }
+    }
+
+    /// Commits the outcomes that the sandbox has returned so far.
+    pub(super) async fn commit_finished(&mut self) -> Result<Flow, Failure> {
+        let unfinished = self.inputs.records().len() - self.outcomes.list().len();
+        while self.inputs.records().len() > unfinished {
+            if self.commit_next().await? == Flow::Rejoin {
+                return Ok(Flow::Rejoin);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Runs one transaction for the first `count` outcomes, while the sandbox continues. Also returns whether it committed.
+    pub(super) async fn commit(&mut self, count: usize) -> Result<(Flow, bool), Failure> {
+        let (started, mut later, mut sandbox_failure) = (Instant::now(), self.outcomes.continuation(), None);
+        let outcomes = self.outcomes.list().get(..count).unwrap_or_default();
+        let keep_receiving = async {
+            while sandbox_failure.is_none() {
+                sandbox_failure = receive(&mut self.sandbox, &mut later).await.err();
+            }
+            std::future::pending::<Infallible>().await
+        };
+        let result = tokio::select! {
+            biased;
+            never = keep_receiving => match never {},
+            result = Box::pin(self.writer.commit(&self.consumer, &self.inputs, outcomes, self.health)) => result,
+        };
+        self.outcomes.append(later);
+        if count > 0 {
+            self.commit_at = started;
+        }
+        let is_committed = result.is_ok();
+        if is_committed {
+            self.on_commit(count, started.elapsed());
+        }
+        if let Some(failure) = sandbox_failure {
+            return Err(failure);
+        }
+        let flow = match result {
+            Ok(()) => Flow::Continue,
+            Err(WriteError::Rejected { reason, is_too_large }) => {
+                self.on_rejection(count, &reason, is_too_large).await?;
+                Flow::Continue
+            }
+            Err(WriteError::Aborted(failure)) => self.on_abort(count, started.elapsed(), failure).await?,
+            Err(WriteError::Failed(failure)) => return Err(failure),
+        };
+        Ok((flow, is_committed))
+    }
+
+    fn on_commit(&mut self, count: usize, time: Duration) {
+        self.aborts = 0;
+        if count == 0 {
+            return;
+        }
+        let inputs = self.inputs.records().get(..count).unwrap_or_default();
+        let outcomes = self.outcomes.list().get(..count).unwrap_or_default();
+        self.policy.on_commit(outcomes, time, self.function.shared.options.transaction_timeout);
+        let blocked = self.health.failure().and_then(|failure| failure.position);
+        if blocked.is_none_or(|(partition, _)| inputs.iter().any(|input| input.partition == partition)) {
+            self.health.recover();
+        }
+        let (mut counters, mut faults) = (Counters::default(), Vec::new());
+        let has_dead_letters = self.function.definition.spec.dead_letters().is_some();
+        for (input, outcome) in inputs.iter().zip(outcomes).rev() {
+            counters.input += 1;
+            match outcome {
+                Ok(outputs) => counters.output += outputs.len() as u64,
+                Err(_) if has_dead_letters => counters.dead_letters += 1,
+                Err(_) => counters.skipped += 1,
+            }
+            if let Err(failed) = outcome
+                && faults.len() < LOGGED_FAILURES_MAX
+            {
+                let (partition, offset) = (Some(input.partition), Some(input.offset));
+                faults.push(Fault {
+                    message: failed.reason.clone(),
+                    partition,
+                    offset,
+                    timestamp_ms: now_ms(),
+                });
+            }
+        }
+        let is_healthy = self.health.failure().is_none();
+        self.function.update_status(|status| {
+            status.counters += counters;
+            faults.iter().rev().for_each(|fault| status.log(fault.timestamp_ms, &fault.to_string()));
+            status.error = faults.into_iter().next().filter(|_| is_healthy).or(status.error.take());
+        });
+        self.inputs.remove_first(count);
+        self.outcomes.remove_first(count);
+        self.has_committed = true;
+    }
+
+    /// Finds the input whose record a topic has rejected. If the topics' rules do not name it, the next transaction takes half of
+    /// the inputs, until one is left.
+    async fn on_rejection(&mut self, count: usize, reason: &str, is_too_large: bool) -> Result<(), Failure> {
+        let spec = &self.function.definition.spec;
+        let rules = Rules::load(&self.function.shared.client, &spec.outputs).await;
+        if self.outcomes.modify(|outcomes| rules::apply(&rules, outcomes)).is_some_and(|first| first < count)
+        {
+            return Ok(());
+        }
+        if count > 1 {
+            self.policy.shrink(count, 2);
+            return Ok(());
+        }
+        let can_continue =
+            self.outcomes.modify(|outcomes| match outcomes.first_mut().filter(|_| count == 1) {
+                Some(Err(failed)) => is_too_large && failed.shrink(),
+                Some(outcome) => {
+                    *outcome = Err(Failed::new(format!("an output topic rejected an output: {reason}")));
+                    true
+                }
+                None => false,
+            });
+        let action = format!("write a dead letter to {}", spec.dead_letter_topic);
+        if can_continue { Ok(()) } else { Err(Failure::cannot(&action, &reason)) }
+    }
+
+    async fn on_abort(&mut self, count: usize, time: Duration, failure: Failure) -> Result<Flow, Failure> {
+        if time > self.function.shared.options.transaction_timeout / 2 {
+            self.policy.shrink(count, 8);
+        }
+        self.aborts += 1;
+        if self.aborts >= ABORTS_MAX { Err(failure) } else { self.rewind().await }
+    }
+
+    /// Returns the failure for the oldest record, which begins a run of failed records that reaches the limit.
+    fn halt(&mut self) -> Failure {
+        self.policy.on_halt();
+        let spec = &self.function.definition.spec;
+        let (partition, offset) =
+            self.inputs.records().first().map_or((0, 0), |input| (input.partition, input.offset));
+        let failed = self.outcomes.list().first().and_then(|outcome| outcome.as_ref().err());
+        let reason = failed.map_or("", |failed| &failed.reason);
+        let failure = match spec.on_error {
+            OnError::Stop => {
+                let skip =
+                    format!("{} --partition {partition} --to {}", self.function.reset_command(), offset + 1);
+                Failure::new(
+                    Cause::Stop,
+                    format!("{reason}; deploy corrected code, or skip the record with `{skip}`"),
+                )
+            }
+            OnError::DeadLetter | OnError::Skip => {
+                let message = format!(
+                    "{} consecutive records failed: {reason}; deploy corrected code, or deploy with \
+                     --max-consecutive-failures 0 to continue past bad records",
+                    spec.max_consecutive_failures
+                );
+                Failure::new(Cause::Code, message)
+            }
+        };
+        failure.at(partition, offset)
+    }
+}
