@@ -7,6 +7,7 @@ pub(crate) mod credentials;
 pub(crate) mod encoding;
 pub(crate) mod escape;
 pub(crate) mod event;
+pub(crate) mod event_line;
 pub(crate) mod exit;
 pub(crate) mod failure;
 pub(crate) mod format;

@@ -9,6 +9,7 @@ mod status;
 pub(crate) use args::{EXAMPLES, MirrorArgs, allow_topic_named_status};
 
 use crate::support::{
+    event_line::print,
     exit::Exit,
     failure::Failure,
     global_args::CommonOptions,
@@ -20,7 +21,7 @@ use crate::support::{
 use args::{Clusters, MirrorCommand};
 use cairn_mirror::{Mirror, MirrorError, Side, Status};
 use connection::connect;
-use events::{print, print_event};
+use events::print_event;
 use serde_json::json;
 use tokio::{
     net::TcpListener,

@@ -1,27 +1,9 @@
 //! Prints the mirror's events, one per line.
 
-use crate::support::{
-    output::Output,
-    table::printable,
-    values::{format_timestamp, now_ms},
-};
+use crate::support::{event_line::print, output::Output};
 use cairn_mirror::Event;
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub(super) fn print_event(output: Output, event: &Event) {
     print(output, json!(event), event.is_warning(), &event.to_string());
-}
-
-/// Prints one line. In text form, a warning goes to standard error.
-pub(super) fn print(output: Output, mut event: Value, is_warning: bool, text: &str) {
-    let (now, text) = (now_ms(), printable(text));
-    if is_warning && !output.is_json() {
-        return output.print_note(&format!("{} warning: {text}", format_timestamp(now)));
-    }
-    if let Some(fields) = event.as_object_mut() {
-        fields.insert("timestamp_ms".into(), now.into());
-        fields.insert("message".into(), text.as_str().into());
-    }
-    // A closed log must not stop the copy. The state topic keeps each loss.
-    drop(output.print(&event, || format!("{} {text}\n", format_timestamp(now))));
 }
