@@ -1,1 +1,40 @@
-//! The definitions and status of a pool of functions, as its topics store them.
+//! The definitions and status of a pool of functions, as its topics store them. Does no I/O.
+//!
+//! | topic | partition | key | value |
+//! |---|---|---|---|
+//! | [`definitions_topic`] | 0 | the function's name | a [`Definition`] |
+//! | [`definitions_topic`] | 1 | `FUNCTION/INDEX` | a chunk of the function's WebAssembly module |
+//! | [`status_topic`] | 0 | `/WORKER` | a [`Heartbeat`] |
+//! | [`status_topic`] | 0 | `FUNCTION/WORKER` | a [`Status`] |
+//!
+//! Every value but a chunk is a JSON object with a `format` number. [`Pool`] folds the committed records of both topics,
+//! and derives the [`FunctionView`] that the command line, the doctor and the console show.
+
+mod conflict;
+mod cycle;
+mod definition;
+mod format;
+mod names;
+mod pool;
+mod status;
+#[cfg(test)]
+mod tests;
+mod validate;
+mod view;
+
+pub use conflict::Conflict;
+pub use cycle::Cycle;
+pub use definition::{Code, Definition, Jq, Limits, Module, OnError, Spec};
+pub use format::Unreadable;
+pub use names::{
+    DEFAULT_POOL, DEFINITIONS_PARTITION, MODULES_PARTITION, check_function_name, check_pool_name, chunk_key,
+    dead_letter_topic, definitions_topic, deployer_id, group, heartbeat_key, is_function_group,
+    is_pool_topic, pool_of_topic, status_key, status_topic,
+};
+pub use pool::Pool;
+pub use status::{
+    Counters, Fault, HEARTBEAT_INTERVAL, Heartbeat, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, LogLine, Loss,
+    STATUS_REFRESH_INTERVAL, STATUS_RETENTION, Status, WORKER_TIMEOUT, WorkerState,
+};
+pub use validate::{CHUNK_BYTES, Invalid, MODULE_BYTES_MAX, OUTPUT_TOPICS_MAX};
+pub use view::{FunctionState, FunctionView, WorkerView};
