@@ -4,7 +4,7 @@ use crate::{
     process::{Death, Launcher, Process},
     protocol::{self, CHUNK_BYTES, Malformed, Start, kind},
     recovery::Recovery,
-    registry::{self, REQUEST_BYTES_MAX, Request},
+    registry::{Call, REQUEST_BYTES_MAX},
     spec::{Error, Input, Outcome, Spec},
 };
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub struct Sandbox {
     process: Option<Process>,
     recovery: Recovery,
     /// The child's registry request, until the response is queued.
-    request: Option<Request>,
+    request: Option<Call>,
     /// The records without an outcome.
     pending: VecDeque<Input>,
     /// The size of those that the current child was sent.
@@ -122,10 +122,10 @@ impl Sandbox {
                 self.process.insert(process)
             }
         };
-        if let Some(request) = &self.request {
-            let response = Box::pin(registry::respond(self.registry.as_ref(), request)).await?;
-            process.respond(&protocol::json(&response));
+        if let Some(call) = &mut self.request {
+            let response = call.response().await;
             self.request = None;
+            process.respond(&protocol::json(&response?));
         }
         let event = match process.frame(protocol::output_bytes_max(&self.spec.limits).max(REQUEST_BYTES_MAX))
         {
@@ -170,7 +170,8 @@ impl Sandbox {
             kind::INVALID => return Ok(Event::Invalid(protocol::text(&body))),
             kind::READY => self.recovery.is_ready = true,
             kind::REQUEST if self.process.as_ref().is_some_and(Process::has_responded) => {
-                self.request = Some(serde_json::from_slice(&body).map_err(Malformed::from)?)
+                let request = serde_json::from_slice(&body).map_err(Malformed::from)?;
+                self.request = Some(Call::new(self.registry.clone(), request));
             }
             kind::LOG => {
                 if self.logs.len() == LOG_LINES_MAX {

@@ -3,6 +3,7 @@
 use crate::{schemas::Resolver, spec::Error};
 use cairn_client::{Schema, SchemaError, SchemaRegistry};
 use serde::{Deserialize, Serialize};
+use std::{fmt, pin::Pin};
 
 /// The maximum size of a request as JSON. It leaves room for the largest schema with every character escaped.
 pub(crate) const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -45,12 +46,31 @@ pub(crate) struct Found {
     pub(crate) dependencies: Vec<(String, String)>,
 }
 
-/// Returns the response for the child. An outage or a missing permission is an error for the parent's caller instead,
+/// The inner result goes to the child. An outage or a missing permission is the outer error, for the parent's caller,
 /// because it must not fail a record.
-pub(crate) async fn respond(
-    registry: Option<&SchemaRegistry>,
-    request: &Request,
-) -> Result<Result<Found, String>, Error> {
+type Response = Result<Result<Found, String>, Error>;
+
+/// A request in flight. It outlives a cancelled wait, so it finishes or times out however often the caller cancels.
+pub(crate) struct Call(Pin<Box<dyn Future<Output = Response> + Send>>);
+
+impl Call {
+    pub(crate) fn new(registry: Option<SchemaRegistry>, request: Request) -> Self {
+        Self(Box::pin(async move { respond(registry.as_ref(), &request).await }))
+    }
+
+    /// Waits for the response. Drop the call once this returns.
+    pub(crate) async fn response(&mut self) -> Response {
+        self.0.as_mut().await
+    }
+}
+
+impl fmt::Debug for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Call")
+    }
+}
+
+async fn respond(registry: Option<&SchemaRegistry>, request: &Request) -> Response {
     let Some(registry) = registry else { return Ok(Err("no schema registry is connected".into())) };
     match send(registry, request).await {
         Ok(response) => Ok(response),
