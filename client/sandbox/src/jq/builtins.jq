@@ -6,7 +6,11 @@ def halt_error($code): error;
 
 # Paths. `_field` is one step of an assignment's target.
 def _field($index): _container($index) | .[$index];
-def setpath($path; $new): (reduce $path[] as $index (.; _field($index))) = $new;
+def _at($path): reduce $path[] as $index (.; _field($index));
+def setpath($path; $new): _at($path) = $new;
+# Array elements go last and backwards, because an update may delete them.
+def _target(target):
+  ([path(target)] | (.[] | select(.[-1] | isnumber | not)), (reverse[] | select(.[-1] | isnumber))) as $path | _at($path);
 def _delete($index):
   if . == null then .
   elif isobject then _without($index)
@@ -28,7 +32,10 @@ def del(target): delpaths([path(target)]);
 def pick(target): . as $whole | reduce path(target) as $path (null; setpath($path; $whole | getpath($path)));
 def leaf_paths: paths(scalars);
 
-# Objects.
+# Arrays and objects.
+def flatten($depth):
+  if $depth < 0 then error("the depth of flatten must not be negative")
+  else [.[] | if isarray and $depth > 0 then flatten($depth - 1)[] end] end;
 def from_entries:
   reduce .[] as $entry ({};
     ($entry | first((.key, .k, .name, .Name, .K, .Key | values), null) | tostring) as $name

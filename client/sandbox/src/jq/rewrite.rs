@@ -7,7 +7,7 @@
 use jaq_core::{
     load::{
         lex::StrPart,
-        parse::{BinaryOp, Pattern, Term},
+        parse::{BinaryOp, Term},
     },
     ops::Math,
     path::{Opt, Part, Path},
@@ -75,47 +75,21 @@ fn children<'a, 's>(node: &'a mut Node<'s>) -> Vec<&'a mut Node<'s>> {
     }
 }
 
-/// Rewrites the target of an assignment from `.a[f]` to `. as $r | _field("a") | _field($r | f)`.
+/// Makes the target of an assignment create what is missing on its paths.
 fn create_objects(target: &mut Node<'_>) {
-    const ROOT: &str = "$_root";
-    match target {
-        Term::BinOp(left, BinaryOp::Pipe(None) | BinaryOp::Comma, right) => {
-            create_objects(left);
-            create_objects(right);
-        }
-        Term::Path(base, Path(parts)) => {
-            create_objects(base);
-            let from_root = |index| pipe(Term::Var(ROOT), index);
-            let mut needs_root = false;
-            let steps = take(parts).into_iter().fold(take(&mut **base), |steps, (part, optional)| {
-                let step = |part| Term::Path(Term::Id.into(), Path(vec![(part, optional)]));
-                let mut bind = |index| match index {
-                    Term::Num(_) | Term::Var(_) => index,
-                    Term::Str(None, ref parts)
-                        if !parts.iter().any(|part| matches!(part, StrPart::Term(_))) =>
-                    {
-                        index
-                    }
-                    _ => {
-                        needs_root = true;
-                        from_root(index)
-                    }
-                };
-                pipe(
-                    steps,
-                    match (part, optional) {
-                        (Part::Index(index), Opt::Essential) => Term::Call("_field", vec![bind(index)]),
-                        (Part::Index(index), _) => step(Part::Index(bind(index))),
-                        (Part::Range(from, to), _) => {
-                            step(Part::Range(from.map(&mut bind), to.map(&mut bind)))
-                        }
-                    },
-                )
-            });
-            // A binding shares the input, so an update would copy it. Constant indexes need none.
-            let binding = BinaryOp::Pipe(Some(Pattern::Var(ROOT)));
-            *target = if needs_root { Term::BinOp(Term::Id.into(), binding, steps.into()) } else { steps };
-        }
-        _ => {}
-    }
+    *target = constant_path(target).unwrap_or_else(|| Term::Call("_target", vec![take(target)]));
+}
+
+/// Rewrites `.a[0]` to `_field("a") | _field(0)`, which is faster than computing the path for each record.
+fn constant_path<'s>(target: &Node<'s>) -> Option<Node<'s>> {
+    let Term::Path(base, Path(parts)) = target else { return None };
+    let Term::Id = **base else { return None };
+    parts.iter().try_fold(Term::Id, |steps, part| {
+        let (Part::Index(index), Opt::Essential) = part else { return None };
+        let is_constant = match index {
+            Term::Str(None, parts) => !parts.iter().any(|part| matches!(part, StrPart::Term(_))),
+            other => matches!(other, Term::Num(_) | Term::Var(_)),
+        };
+        is_constant.then(|| pipe(steps, Term::Call("_field", vec![index.clone()])))
+    })
 }

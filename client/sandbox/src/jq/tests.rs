@@ -48,9 +48,8 @@ fn numbers_keep_their_digits_and_outputs_are_valid_json() {
 
 #[test]
 fn assignments_and_deletions_follow_jq() {
-    let expression =
-        r#"[(.x.y[1] = 1), (.n[.k] += 2), del(.k), del(.a[0, -1], .no.such).a, (try (1 / 0) catch .)]"#;
-    let expected = r#"[{"k":"z","a":[1,2,3],"b":0,"x":{"y":[null,1]}},{"k":"z","a":[1,2,3],"b":0,"n":{"z":2}},{"a":[1,2,3],"b":0},[2],"cannot divide by zero"]"#;
+    let expression = r#"[(.x.y[1] = 1), (.n[.k] += 2), del(.k), del(.a[0, -1], .no.such).a, (.a[] |= select(. > 2)).a, (.no[]?.x = 1 | has("no")), (try (1 / 0) catch .)]"#;
+    let expected = r#"[{"k":"z","a":[1,2,3],"b":0,"x":{"y":[null,1]}},{"k":"z","a":[1,2,3],"b":0,"n":{"z":2}},{"a":[1,2,3],"b":0},[2],[3],false,"cannot divide by zero"]"#;
     assert_eq!(values(expression, &[r#"{"k":"z","a":[1,2,3],"b":0}"#]), [expected]);
 }
 
@@ -100,10 +99,7 @@ fn key_and_route_apply_to_each_result_and_tombstones_bypass_them() {
 #[test]
 fn invalid_code_is_rejected_with_its_position() {
     for (code, message) in [
-        (
-            jq(".a |\n select(.b > )"),
-            "invalid jq expression: expected term at line 2, column 14, before `)`",
-        ),
+        (jq(".a |\n select(.b > )"), "invalid jq expression: expected term at line 2, column 14, before `)`"),
         (jq("selekt($x)"), "selekt/1 is not defined"),
         (jq("input"), "input/0 is not defined"),
         (jq(r#"import "data" as $data; ."#), "cannot load modules"),
