@@ -1,1 +1,21 @@
 //! Deploys functions and runs them exactly once.
+//!
+//! A [`Deployment`] stores a function in its pool's topics, whose records `cairn-pool` defines. Each [worker](run_worker) of the pool
+//! follows those topics, and runs its share of every function's input partitions.
+
+mod deploy;
+mod editor;
+mod error;
+mod manage;
+mod module;
+mod read;
+mod start;
+mod topics;
+mod worker;
+
+pub use deploy::{Deployed, Deployment, Effect};
+pub use error::PoolError;
+pub use manage::{delete, delete_group, set_paused, wait_for_workers_to_leave};
+pub use module::{load_module, module_of};
+pub use read::{StatusReader, read_definitions, read_pool};
+pub use worker::{Event, EventKind, WorkerOptions, run_worker};

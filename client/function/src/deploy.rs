@@ -1,0 +1,190 @@
+//! Creates a function, or replaces it with a new version.
+//!
+//! The start offsets of a new function are committed before its definition. No worker can therefore see a definition without
+//! offsets, and a record that is produced after the deployment is never skipped, however late the first worker starts.
+
+use crate::{
+    PoolError,
+    editor::{Editor, retrying},
+    load_module,
+    module::chunk_records,
+    read_definitions, start, topics,
+};
+use bytes::Bytes;
+use cairn_client::{Admin, Client, GroupError, SchemaRegistry, TopicSummary};
+use cairn_pool::{Definition, Spec, check_function_name, check_pool_name};
+use cairn_sandbox::{Launcher, Sandbox};
+use cairn_values::Position;
+
+/// A function to deploy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deployment {
+    /// The pool whose workers run the function.
+    pub pool: String,
+    /// The function's name.
+    pub name: String,
+    /// What the function does.
+    pub spec: Spec,
+    /// The module that `spec` identifies, if it has one.
+    pub module: Option<Bytes>,
+    /// Where a new function starts. A new version ignores it, and continues at the committed offsets.
+    pub start: Position,
+}
+
+/// What a deployment did to the function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Effect {
+    /// The function is new.
+    Created,
+    /// The function has a new version.
+    Updated,
+    /// The function already had this spec.
+    Unchanged,
+}
+
+/// The result of a deployment.
+#[derive(Clone, Debug)]
+pub struct Deployed {
+    /// What the deployment did.
+    pub effect: Effect,
+    /// The function's version.
+    pub version: u64,
+    /// Whether the function is paused. A deployment does not resume it.
+    pub paused: bool,
+    /// The topics that the deployment created.
+    pub created_topics: Vec<String>,
+}
+
+impl Deployment {
+    /// Checks the names and the spec.
+    ///
+    /// # Errors
+    /// Returns the first rule that the deployment breaks.
+    pub fn validate(&self) -> Result<(), cairn_pool::Invalid> {
+        check_pool_name(&self.pool)?;
+        check_function_name(&self.name)?;
+        self.spec.validate()
+    }
+
+    /// Compiles and starts the code in a sandbox. Without a registry, the sandbox looks up no schema.
+    ///
+    /// # Errors
+    /// Fails if the code is invalid, or if the sandbox cannot start.
+    pub async fn check_code(&self, registry: Option<SchemaRegistry>) -> Result<(), cairn_sandbox::Error> {
+        let spec = cairn_sandbox::Spec::of(&self.name, &self.spec, self.module.clone());
+        Box::pin(Sandbox::start(spec, Launcher::current(), registry)).await.map(drop)
+    }
+
+    /// Checks the function, creates the pool's topics and the dead-letter topic if they are missing, and stores the function.
+    /// The input and output topics must exist.
+    ///
+    /// # Errors
+    /// See [`PoolError`]. The call is safe to repeat.
+    pub async fn deploy(&self, client: &Client, now_ms: i64) -> Result<Deployed, PoolError> {
+        self.validate()?;
+        self.check_code(Some(client.schemas())).await?;
+        let admin = client.admin();
+        let input = admin.describe_topic(&self.spec.input).await?;
+        for output in &self.spec.outputs {
+            admin.describe_topic(output).await?;
+        }
+        // The attempt checks again. This check keeps a rejected deployment from creating topics.
+        read_definitions(client, &self.pool).await?.check_deployment(&self.name, &self.spec)?;
+        let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
+        let (effect, definition) = retrying(|| self.attempt(client, &input.summary, now_ms)).await?;
+        Ok(Deployed { effect, version: definition.version, paused: definition.paused, created_topics })
+    }
+
+    async fn attempt(
+        &self,
+        client: &Client,
+        input: &TopicSummary,
+        now_ms: i64,
+    ) -> Result<(Effect, Definition), PoolError> {
+        let (admin, group) = (client.admin(), cairn_pool::group(&self.pool, &self.name));
+        let (editor, state) = Editor::open(client, &self.pool).await?;
+        state.check_deployment(&self.name, &self.spec)?;
+        let stored = state.definitions.get(&self.name);
+        let (mut start_offsets, mut has_module) = (None, false);
+        let (effect, definition) = match stored {
+            Some(Ok(current)) => {
+                has_module = self.is_module_stored(client, current).await?;
+                if has_module && current.spec == self.spec {
+                    return Ok((Effect::Unchanged, current.clone()));
+                }
+                let module_offset = current.module_offset.filter(|_| has_module);
+                (Effect::Updated, Definition { module_offset, ..self.next_version(current, now_ms) })
+            }
+            _ => {
+                let mut definition = self.first_version(input, now_ms);
+                // A stray record that overwrote the definition must not cost the function its position.
+                match committed_partitions(&admin, &group, &input.name).await?.filter(|_| stored.is_some()) {
+                    Some(partitions) => definition.input_partitions = partitions,
+                    None => start_offsets = Some(start::resolve(&admin, input, self.start, now_ms).await?),
+                }
+                (Effect::Created, definition)
+            }
+        };
+        let chunks = match has_module {
+            true => Vec::new(),
+            false => chunk_records(&self.pool, &self.name, stored, &self.module.clone().unwrap_or_default()),
+        };
+        // The offsets were resolved before the records are written. If a later deployment of the same name overtakes this
+        // one, they are therefore no later than the end of the log when that deployment returned.
+        let commit_start = async {
+            let Some(offsets) = start_offsets else { return Ok(()) };
+            Ok(admin.set_group_offsets(&group, offsets).await?)
+        };
+        Box::pin(editor.commit(&self.name, Some(definition.clone()), chunks, commit_start)).await?;
+        Ok((effect, definition))
+    }
+
+    /// Whether the chunks need no change, because `current` has the same intact module, or neither has one.
+    async fn is_module_stored(&self, client: &Client, current: &Definition) -> Result<bool, PoolError> {
+        if current.spec.module() != self.spec.module() {
+            return Ok(false);
+        }
+        match load_module(client, &self.pool, &self.name, current).await {
+            Err(PoolError::Module(_)) => Ok(false),
+            loaded => loaded.map(|_| true),
+        }
+    }
+
+    fn first_version(&self, input: &TopicSummary, now_ms: i64) -> Definition {
+        Definition {
+            incarnation: now_ms,
+            version: 1,
+            revision: 1,
+            deployed_ms: now_ms,
+            paused: false,
+            input_topic_id: input.topic_id.clone(),
+            input_partitions: input.partitions,
+            module_offset: None,
+            spec: self.spec.clone(),
+        }
+    }
+
+    fn next_version(&self, current: &Definition, now_ms: i64) -> Definition {
+        Definition {
+            version: current.version.saturating_add(1),
+            revision: current.revision.saturating_add(1),
+            deployed_ms: now_ms,
+            spec: self.spec.clone(),
+            ..current.clone()
+        }
+    }
+}
+
+/// Returns the number of partitions up to the last one with a committed offset, or `None` if there is no such offset.
+async fn committed_partitions(admin: &Admin, group: &str, topic: &str) -> Result<Option<u32>, GroupError> {
+    match admin.describe_group(group).await {
+        Err(GroupError::Unknown { .. }) => Ok(None),
+        group => Ok(group?
+            .offsets
+            .iter()
+            .filter(|entry| entry.topic == topic)
+            .map(|entry| entry.partition + 1)
+            .max()),
+    }
+}

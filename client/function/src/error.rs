@@ -1,0 +1,53 @@
+//! The error of reading or changing a pool.
+
+use cairn_client::{AdminError, ConsumeError, GroupError, TransactionError};
+use cairn_pool::{Conflict, Invalid, Unreadable};
+use cairn_values::ProbableTime;
+
+/// Why a pool could not be read or changed. A change has no effect unless the error
+/// [says otherwise](TransactionError::may_have_committed).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PoolError {
+    /// A name or the spec breaks a rule.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// The code does not compile or start, or no sandbox could check it.
+    #[error(transparent)]
+    Code(#[from] cairn_sandbox::Error),
+    /// The pool's other definitions rule out the deployment.
+    #[error(transparent)]
+    Conflict(#[from] Conflict),
+    /// The start offset was probably meant as a time.
+    #[error("{0}")]
+    ProbableTime(ProbableTime),
+    /// The pool has no function of this name.
+    #[error("function '{0}' does not exist")]
+    UnknownFunction(String),
+    /// The function's definition cannot be changed, because it cannot be read.
+    #[error("cannot read the function's definition: {0}")]
+    Unreadable(#[from] Unreadable),
+    /// The stored chunks do not make up the definition's module.
+    #[error(
+        "the stored module of function '{0}' is incomplete or has been replaced: if this persists, deploy it again"
+    )]
+    Module(String),
+    /// A topic has the name of the pool's definitions topic, but would lose definitions.
+    #[error("topic {0} cannot store functions: it needs 2 partitions and cleanup.policy=compact")]
+    UnusableTopic(String),
+    /// A topic's leader sent nothing for too long.
+    #[error("timed out reading topic {0}")]
+    Timeout(String),
+    /// A request about a topic failed.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    /// A topic could not be read.
+    #[error(transparent)]
+    Consume(#[from] ConsumeError),
+    /// A request about the function's group failed.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// The change's transaction failed.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}

@@ -1,0 +1,91 @@
+//! Pauses, resumes and deletes a function.
+
+use crate::{
+    PoolError,
+    editor::{Editor, retrying},
+    module::chunk_records,
+    read_definitions,
+};
+use bytes::Bytes;
+use cairn_client::{Client, GroupError};
+use cairn_pool::Definition;
+use std::{future::ready, time::Duration};
+use tokio::time::{Instant, sleep};
+
+/// How long to wait for the workers to leave a group. A dead worker leaves when its session expires.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Pauses or resumes a function. Resuming also restarts a function that has stopped or is backing off.
+///
+/// # Errors
+/// See [`PoolError`]. The call is safe to repeat.
+pub async fn set_paused(client: &Client, pool: &str, name: &str, paused: bool) -> Result<(), PoolError> {
+    require_function(client, pool, name).await?;
+    retrying(|| async move {
+        let (editor, mut state) = Editor::open(client, pool).await?;
+        let current = state.definitions.remove(name).ok_or_else(|| unknown(name))??;
+        let definition = Definition { paused, revision: current.revision.saturating_add(1), ..current };
+        Box::pin(editor.commit(name, Some(definition), Vec::new(), ready(Ok(())))).await
+    })
+    .await
+}
+
+/// Deletes a function's definition and its module. [`delete_group`] then deletes its offsets.
+///
+/// # Errors
+/// See [`PoolError`].
+pub async fn delete(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
+    require_function(client, pool, name).await?;
+    retrying(|| async move {
+        let (editor, state) = Editor::open(client, pool).await?;
+        // An earlier attempt may have committed before it was fenced.
+        let Some(stored) = state.definitions.get(name) else { return Ok(()) };
+        let chunks = chunk_records(pool, name, Some(stored), &Bytes::new());
+        Box::pin(editor.commit(name, None, chunks, ready(Ok(())))).await
+    })
+    .await
+}
+
+/// Deletes the group of a deleted function once its workers have left, unless the function has been deployed again.
+///
+/// # Errors
+/// See [`PoolError`]. A group that remains does no harm, because a new function of the same name overwrites its offsets.
+pub async fn delete_group(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
+    wait_for_workers_to_leave(client, pool, name).await?;
+    // This also fences a deployment that has committed its start offsets but not yet its definition.
+    let (_editor, state) = retrying(|| Editor::open(client, pool)).await?;
+    if state.definitions.contains_key(name) {
+        return Ok(());
+    }
+    match client.admin().delete_group(&cairn_pool::group(pool, name)).await {
+        Err(GroupError::Unknown { .. }) => Ok(()),
+        deleted => Ok(deleted?),
+    }
+}
+
+/// Waits until the group of a paused or deleted function has no members.
+///
+/// # Errors
+/// Fails with [`GroupError::NotEmpty`] after 30 seconds.
+pub async fn wait_for_workers_to_leave(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
+    let (admin, group, deadline) =
+        (client.admin(), cairn_pool::group(pool, name), Instant::now() + LEAVE_TIMEOUT);
+    while Instant::now() < deadline {
+        match admin.describe_group(&group).await {
+            Ok(description) if !description.members.is_empty() => sleep(Duration::from_millis(100)).await,
+            Ok(_) | Err(GroupError::Unknown { .. }) => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(GroupError::NotEmpty { group }.into())
+}
+
+/// Fails before the editor would write to a pool that may not exist.
+async fn require_function(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
+    let exists = read_definitions(client, pool).await?.definitions.contains_key(name);
+    exists.then_some(()).ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &str) -> PoolError {
+    PoolError::UnknownFunction(name.to_owned())
+}

@@ -1,0 +1,49 @@
+//! Resolves a new function's start position to an offset in each input partition.
+
+use crate::PoolError;
+use cairn_client::{Admin, OffsetAt, PartitionOffset, TopicSummary};
+use cairn_values::{
+    Position,
+    reset::{self, PartitionOffsets, Rejection, Target},
+};
+
+/// Returns the offsets to commit for the function's group.
+pub(crate) async fn resolve(
+    admin: &Admin,
+    input: &TopicSummary,
+    start: Position,
+    now_ms: i64,
+) -> Result<Vec<(String, u32, i64)>, PoolError> {
+    let (topic, partitions) = (input.name.as_str(), Vec::from_iter(0..input.partitions));
+    let starts = admin.list_offsets(topic, &partitions, OffsetAt::Earliest).await?;
+    let ends = admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
+    let found = match start {
+        Position::Time(time_ms) => {
+            admin.list_offsets(topic, &partitions, OffsetAt::Timestamp(time_ms)).await?
+        }
+        _ => admin.last_stable_offsets(topic, &partitions).await?,
+    };
+    let offsets =
+        |((start, end), found): ((PartitionOffset, PartitionOffset), PartitionOffset)| PartitionOffsets {
+            topic,
+            partition: start.partition,
+            // A shift counts from here.
+            committed: found.offset.or(end.offset),
+            log_start: start.offset.unwrap_or(0),
+            high_watermark: end.offset.unwrap_or(0),
+            found: found.offset,
+        };
+    let offsets: Vec<_> = starts.into_iter().zip(ends).zip(found).map(offsets).collect();
+    let target = match start {
+        Position::Beginning => Target::Beginning,
+        Position::End => Target::End,
+        Position::Offset(offset) => Target::Offset(offset),
+        Position::Last(count) => Target::Shift(0_i64.saturating_sub_unsigned(count)),
+        Position::Time(time_ms) => Target::Time(time_ms),
+    };
+    match reset::plan(target, &offsets, now_ms) {
+        Ok(plan) => Ok(plan.iter().map(|change| (topic.to_owned(), change.partition, change.to)).collect()),
+        Err(Rejection::ProbableTime(probable)) => Err(PoolError::ProbableTime(probable)),
+        Err(Rejection::NoCommittedOffset { .. }) => Err(PoolError::Timeout(topic.to_owned())),
+    }
+}
