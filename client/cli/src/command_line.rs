@@ -10,6 +10,7 @@ use crate::{
         cluster::ClusterCommand,
         consume::ConsumeArgs,
         doctor::DoctorArgs,
+        function::{self, FunctionCommand},
         group::GroupCommand,
         mirror::{self, MirrorArgs},
         produce::ProduceArgs,
@@ -17,6 +18,7 @@ use crate::{
         queue::{self, QueueCommand},
         quota::{self, QuotaCommand},
         schema::{self, SchemaCommand},
+        seal::{self, SealCommand},
         security::SecurityCommand,
         tier::TierCommand,
         topic::TopicCommand,
@@ -83,6 +85,9 @@ pub(crate) enum Command {
     /// Register, check, list, show and delete Avro, Protobuf and JSON schemas
     #[command(subcommand, arg_required_else_help = true, alias = "schemas", after_help = schema::EXAMPLES)]
     Schema(SchemaCommand),
+    /// Filter, map or route records between topics with jq or WebAssembly, exactly once
+    #[command(subcommand, arg_required_else_help = true, alias = "functions", after_help = function::EXAMPLES)]
+    Function(FunctionCommand),
     /// Show cluster status, drain or remove brokers, change quorum voters, or start a local cluster
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
@@ -92,6 +97,9 @@ pub(crate) enum Command {
     /// Copy topics and consumer group offsets to another cluster, exactly once
     #[command(after_help = mirror::EXAMPLES)]
     Mirror(Box<MirrorArgs>),
+    /// Make a topic tamper-evident: sign its records, and verify them later
+    #[command(subcommand, arg_required_else_help = true, after_help = seal::EXAMPLES)]
+    Seal(SealCommand),
     /// Create, list and delete users, and set their passwords
     #[command(subcommand, arg_required_else_help = true, alias = "users")]
     User(UserCommand),
@@ -101,10 +109,10 @@ pub(crate) enum Command {
     /// Limit the bytes, request time and connections of clients
     #[command(subcommand, arg_required_else_help = true, alias = "quotas", after_help = quota::EXAMPLES)]
     Quota(QuotaCommand),
-    /// Make topics, schemas, users, ACLs and quotas match a file, and show the difference
+    /// Make topics, schemas, functions, users, ACLs and quotas match a file, and show the difference
     #[command(after_help = apply::EXAMPLES)]
     Apply(ApplyArgs),
-    /// Print the topics, users, ACLs and quotas as a file for `cairn apply`
+    /// Print the topics, functions, users, ACLs and quotas as a file for `cairn apply`
     Export(ExportArgs),
     /// Generate the certificates and the first user of a secure cluster
     #[command(subcommand, arg_required_else_help = true)]

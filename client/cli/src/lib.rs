@@ -14,7 +14,9 @@ use command_line::{Command, CommandLine};
 use commands::{
     acl, apply, bench, canary, chaos,
     cluster::{self, ClusterCommand},
-    consume, doctor, group, mirror, produce, profile, queue, quota, schema, security, tier, topic,
+    consume, doctor,
+    function::{self, FunctionCommand},
+    group, mirror, produce, profile, queue, quota, schema, seal, security, tier, topic,
     transaction, user, verify,
 };
 use std::process::ExitCode;
@@ -31,6 +33,7 @@ use tokio::task::JoinSet;
 /// Parses the process's arguments, runs the command and returns its exit code.
 #[must_use]
 pub fn run() -> ExitCode {
+    cairn_sandbox::serve_if_child();
     let mut line = match CommandLine::from_process() {
         Ok(line) => line,
         Err(error) => return print_clap_output(&error),
@@ -87,6 +90,10 @@ fn execute(line: &mut CommandLine, output: Output) -> Result<(), Failure> {
         Command::Profile(command) => profile::run(command, &line.options),
         Command::Cluster(ClusterCommand::Up(_)) => with_runtime(line),
         Command::Mirror(args) => block_on(Box::pin(mirror::run((**args).clone(), &mut line.options, output))),
+        Command::Seal(command) => block_on(Box::pin(seal::run(command, &mut line.options, output))),
+        Command::Function(FunctionCommand::Test(args)) if !args.connects() => {
+            block_on(Box::pin(function::test::run(args, None, output)))
+        }
         Command::Consume(args) => args.check(output).and_then(|()| with_profile(line)),
         Command::Produce(args) => args.check().and_then(|()| with_profile(line)),
         _ => with_profile(line),
@@ -142,6 +149,9 @@ async fn run_async(line: &CommandLine) -> Result<(), Failure> {
             };
         }
         Command::Doctor(args) => return Box::pin(doctor::run(args, &line.options.global, interrupt)).await,
+        Command::Function(FunctionCommand::Worker(args)) => {
+            return Box::pin(function::worker::run(args, &line.options.global, interrupt)).await;
+        }
         Command::Canary(args) => return Box::pin(canary::run(args, &line.options.global, interrupt)).await,
         _ => {}
     }
@@ -166,6 +176,9 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
             session.unless_interrupted(Box::pin(cluster::run(command, session))).await
         }
         Command::Schema(command) => session.unless_interrupted(Box::pin(schema::run(command, session))).await,
+        Command::Function(command) => {
+            session.unless_interrupted(Box::pin(function::run(command, session))).await
+        }
         Command::Tier(command) => session.unless_interrupted(Box::pin(tier::run(command, session))).await,
         Command::User(command) => session.unless_interrupted(Box::pin(user::run(command, session))).await,
         Command::Acl(command) => session.unless_interrupted(Box::pin(acl::run(command, session))).await,
@@ -184,6 +197,7 @@ async fn command(command: &Command, session: &Session) -> Result<(), Failure> {
         | Command::Doctor(_)
         | Command::Canary(_)
         | Command::Mirror(_)
+        | Command::Seal(_)
         | Command::Chaos(_) => Ok(()),
     }
 }

@@ -13,12 +13,14 @@ pub(crate) enum Exit {
     Usage,
     /// No broker responded.
     Unreachable,
-    /// The topic, partition, group, schema or transactional id does not exist.
+    /// The topic, partition, group, function, schema or transactional id does not exist.
     NotFound,
     /// Records may or may not have been written.
     OutcomeUnknown,
     /// The partition does not end at the expected offset.
     Conflict,
+    /// A topic, its evidence or a proof failed its verification.
+    Mismatch,
     /// The user pressed Ctrl-C.
     Interrupted,
     /// The reader of standard output closed it.
@@ -42,10 +44,11 @@ const TABLE: &[Row] = &[
         Exit::NotFound,
         4,
         "not-found",
-        "the topic, partition, group, schema or transactional id does not exist",
+        "the topic, partition, group, function, schema or transactional id does not exist",
     ),
     (Exit::OutcomeUnknown, 5, "outcome-unknown", "some records may or may not have been written"),
     (Exit::Conflict, 6, "conflict", "for produce --expect-offset: the partition ends at another offset"),
+    (Exit::Mismatch, 7, "mismatch", "for seal: a record, the evidence or a proof failed its verification"),
     (Exit::Interrupted, 130, "interrupted", "interrupted by Ctrl-C"),
     (Exit::ClosedPipe, 141, "closed-pipe", "standard output was closed by its reader (as in `| head -1`)"),
 ];
@@ -97,6 +100,7 @@ mod tests {
             (Exit::NotFound, 4),
             (Exit::OutcomeUnknown, 5),
             (Exit::Conflict, 6),
+            (Exit::Mismatch, 7),
             (Exit::Interrupted, 130),
             (Exit::ClosedPipe, 141),
         ];

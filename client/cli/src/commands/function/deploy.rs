@@ -1,0 +1,110 @@
+//! `cairn function deploy`: creates a function, or replaces it with a new version.
+
+use super::{
+    code::{CodeArgs, Loaded},
+    target::PoolArg,
+};
+use crate::support::{failure::Failure, position, session::Session, values};
+use cairn_function::{Deployed, Deployment, Effect};
+use cairn_pool::{OnError, Spec};
+use cairn_values::Position;
+use clap::Args;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Arguments of `function deploy`.
+#[derive(Debug, Args)]
+pub(crate) struct DeployArgs {
+    /// Function name
+    pub(crate) name: String,
+    /// Input topic; a new version cannot change it
+    #[arg(long, value_name = "TOPIC")]
+    pub(crate) from: String,
+    /// Output topics, separated by commas
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', required = true)]
+    pub(crate) to: Vec<String>,
+    /// Where a new function starts in each partition: beginning, end, an offset, -N for the last N records, an age such as 2h,
+    /// or a time. A new version continues at the committed offsets [default: end]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse)]
+    pub(crate) start: Option<Position>,
+    /// What happens to a record that fails: dead-letter, skip or stop [default: dead-letter]
+    #[arg(long, value_name = "ACTION", value_parser = parse_on_error)]
+    pub(crate) on_error: Option<OnError>,
+    /// Topic for failed records, which is created if it is missing [default: NAME-dead-letters]
+    #[arg(long, value_name = "TOPIC")]
+    pub(crate) dead_letter_topic: Option<String>,
+    /// After this many failed records in a row, keep the position and retry; 0 for no limit [default: 100]
+    #[arg(long, value_name = "N")]
+    pub(crate) max_consecutive_failures: Option<u32>,
+    #[command(flatten)]
+    pub(crate) pool: PoolArg,
+    #[command(flatten)]
+    pub(crate) code: CodeArgs,
+}
+
+/// Parses the value of `--on-error`.
+pub(crate) fn parse_on_error(text: &str) -> Result<OnError, String> {
+    let mut actions = [OnError::DeadLetter, OnError::Skip, OnError::Stop].into_iter();
+    let found = actions.find(|action| action.name().eq_ignore_ascii_case(text.trim()));
+    found.ok_or_else(|| "expected dead-letter, skip or stop".to_owned())
+}
+
+impl DeployArgs {
+    /// Returns the valid deployment that the options describe.
+    pub(crate) fn deployment(&self, loaded: Loaded) -> Result<Deployment, Failure> {
+        let outputs = self.to.iter().map(|topic| topic.trim().to_owned()).collect();
+        let default = Spec::new(&self.name, self.from.clone(), outputs, loaded.code);
+        let spec = Spec {
+            env: loaded.env,
+            limits: loaded.limits,
+            on_error: self.on_error.unwrap_or(default.on_error),
+            dead_letter_topic: self.dead_letter_topic.clone().unwrap_or(default.dead_letter_topic),
+            max_consecutive_failures: self
+                .max_consecutive_failures
+                .unwrap_or(default.max_consecutive_failures),
+            ..default
+        };
+        let (pool, name, start) =
+            (self.pool.pool.clone(), self.name.clone(), self.start.unwrap_or(Position::End));
+        let deployment = Deployment { pool, name, spec, module: loaded.module, start };
+        deployment.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
+        Ok(deployment)
+    }
+}
+
+pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Failure> {
+    let deployment = args.deployment(args.code.load()?)?;
+    let Deployed { effect, version, paused, created_topics } =
+        Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
+    let (name, pool) = (&args.name, &args.pool);
+    let workers = pool.count_workers(session).await;
+    let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
+    if paused {
+        notes.insert(format!("the function is paused; resume it with: {}", pool.command("resume", name)));
+    }
+    if args.start.is_some() && effect != Effect::Created {
+        notes.insert(format!(
+            "--start has no effect on an existing function; to move it, pause it and run: cairn group reset-offsets {} --all-topics --to POSITION",
+            cairn_pool::group(&pool.pool, name)
+        ));
+    }
+    let value = json!({
+        "function": name,
+        "pool": pool.pool,
+        "version": version,
+        "result": effect,
+        "workers": workers,
+        "created_topics": created_topics,
+    });
+    session.output.print_with_notes(value, &notes, || {
+        let topics: Vec<_> =
+            created_topics.iter().map(|topic| format!("created topic '{topic}'\n")).collect();
+        let route = format!("{} -> {}", args.from, deployment.spec.outputs.join(", "));
+        topics.concat()
+            + &match effect {
+                Effect::Created => format!("deployed function '{name}': {route}\n"),
+                Effect::Updated => format!("deployed version {version} of function '{name}': {route}\n"),
+                Effect::Unchanged => format!("function '{name}' is unchanged at version {version}\n"),
+            }
+    })
+}

@@ -1,0 +1,59 @@
+//! Maps the errors of reading and changing a pool to an exit code and advice.
+
+use crate::support::{exit::Exit, failure::Failure, position};
+use cairn_client::{GroupError, TransactionError};
+use cairn_function::PoolError;
+use cairn_values::text::operand;
+
+const PERMISSION_ADVICE: &str = "\
+reading a pool needs read on the topics cairn-functions-POOL and cairn-function-status-POOL
+changing it also needs write on the topic and on the transactional id cairn-functions-POOL, read on the function's input and group,
+describe on its outputs, and create on any missing topic; grant them with: cairn acl allow";
+
+impl From<PoolError> for Failure {
+    fn from(error: PoolError) -> Self {
+        let message = error.to_string();
+        let failure = match error {
+            PoolError::Invalid(_) | PoolError::Code(cairn_sandbox::Error::Invalid(_)) => invalid(&message),
+            PoolError::ProbableTime(probable) => position::time_as_offset("--start", &probable),
+            PoolError::UnknownFunction(name) => Self::new(Exit::NotFound, message)
+                .advise("list a pool's functions with: cairn function list [--pool POOL]")
+                .detail("function", name),
+            PoolError::Unreadable(_) => {
+                Self::failed(message).advise("deploy the function again, or delete it")
+            }
+            PoolError::UnusableTopic(topic) => Self::failed(message)
+                .advise(format!("inspect it with: cairn topic describe {}", operand(&topic))),
+            PoolError::Group(GroupError::NotEmpty { group }) => Self::failed(format!(
+                "group '{group}' still has members, so the function cannot get its start offsets"
+            ))
+            .advise(format!("list them with: cairn group describe {}", operand(&group))),
+            PoolError::Admin(error) => error.into(),
+            PoolError::Consume(error) => error.into(),
+            PoolError::Group(error) => error.into(),
+            PoolError::Transaction(error) if error.may_have_committed() => Self::new(
+                Exit::OutcomeUnknown,
+                "the cluster did not confirm the change, which may have taken effect",
+            )
+            .advise("run the command again; repeating it is safe"),
+            PoolError::Transaction(TransactionError::Fenced { .. }) => {
+                Self::failed("other commands kept changing the pool; nothing was changed")
+                    .advise("run the command again")
+            }
+            PoolError::Transaction(TransactionError::Produce(error)) => error.into(),
+            PoolError::Timeout(_) | PoolError::Transaction(TransactionError::Unreachable(_)) => {
+                Self::new(Exit::Unreachable, message).advise("check the brokers with: cairn cluster status")
+            }
+            _ => Self::failed(message),
+        };
+        if failure.message.contains("not authorized") { failure.advise(PERMISSION_ADVICE) } else { failure }
+    }
+}
+
+/// A compiler's report may have several lines, which only the advice can show.
+fn invalid(report: &str) -> Failure {
+    match report.split_once('\n') {
+        Some((first, rest)) => Failure::usage(first).advise(rest),
+        None => Failure::usage(report),
+    }
+}
