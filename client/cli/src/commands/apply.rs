@@ -1,9 +1,11 @@
-//! `cairn apply` makes topics, schemas, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
+//! `cairn apply` makes topics, schemas, functions, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
 
 mod current;
 mod difference;
 mod document;
 mod export;
+mod function_entry;
+mod functions;
 mod parse;
 mod plan;
 mod schemas;
@@ -11,14 +13,15 @@ mod state;
 mod unique_keys;
 
 use crate::support::{
-    credentials, failure::Failure, output::print_text, prompt, session::Session, table::counted,
+    credentials, exit::Exit, failure::Failure, output::print_text, prompt, session::Session, table::counted,
 };
 use cairn_client::Change;
 use cairn_values::text::{printable, shell_word};
-use clap::Args;
+use clap::{Args, ValueEnum as _};
+use functions::FunctionPlan;
 use plan::{Options, Plan, Step};
 use serde_json::json;
-use state::{PasswordSource, Section};
+use state::{PasswordSource, Section, State};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
@@ -57,15 +60,8 @@ pub(crate) struct ApplyArgs {
 /// Arguments of `export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// Comma-separated sections to print
-    #[arg(
-        long,
-        value_enum,
-        ignore_case = true,
-        value_name = "SECTIONS",
-        value_delimiter = ',',
-        default_value = "topics,users,acls,quotas"
-    )]
+    /// Comma-separated sections to print [default: all]
+    #[arg(long, value_enum, ignore_case = true, value_name = "SECTIONS", value_delimiter = ',')]
     only: Vec<Section>,
     /// Print what a broker returns, even if it has no quorum or hides topics from this user
     #[arg(long)]
@@ -75,13 +71,27 @@ pub(crate) struct ExportArgs {
 /// Prints the cluster's state as a declaration.
 pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
+    let sections = if args.only.is_empty() { Section::value_variants() } else { &args.only };
     if !args.allow_incomplete {
-        let checked = current::check_view(&admin, args.only.contains(&Section::Topics)).await;
+        let checked = current::check_view(&admin, sections.contains(&Section::Topics)).await;
         checked.map_err(|failure| {
             failure.advise("to export what the broker returns anyway, add --allow-incomplete")
         })?;
     }
-    let document = export::document(current::read(&admin, &args.only, state::is_managed_topic).await?);
+    let mut state = current::read(&admin, sections, state::is_managed_topic).await?;
+    if sections.contains(&Section::Functions) {
+        match Box::pin(functions::export(&session.client)).await {
+            Ok(entries) => state.functions = Some(entries),
+            // The other sections need no permission to read records. A file without this section prunes no function.
+            Err(failure) if args.only.is_empty() && failure.exit == Exit::Failed => {
+                session
+                    .output
+                    .print_note(&format!("note: the export omits the functions: {}", failure.message));
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    let document = export::document(state);
     let text = export::toml_text(&document)
         .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
     session.output.print(&document, || text)
@@ -89,7 +99,7 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
 
 /// Plans the changes, has the broker validate all of them, and then makes them.
 pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failure> {
-    let plan = prepare(args, session).await?;
+    let plan = Box::pin(prepare(args, session)).await?;
     validate(&plan, session).await?;
     let differences = plan.differences();
     if !session.output.is_json() {
@@ -157,16 +167,47 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
     if is_declared(cairn_proto::schemas::TOPIC) {
         current::check_declared_schemas_topic(&admin).await?;
     }
-    let current = current::read(&admin, &declared.sections(), is_declared).await?;
+    let mut current = current::read(&admin, &declared.sections(), is_declared).await?;
     let directory = args.file.parent().unwrap_or(Path::new(""));
     let schemas = schemas::plan(&declared.schemas, directory, &session.client.schemas()).await?;
+    let mut functions = Box::pin(plan_functions(args, &declared, &mut current, session)).await?;
+    functions.check_code(schemas.steps.is_empty().then(|| session.client.schemas())).await;
     let options = Options {
         prune: args.prune,
         update_passwords: args.update_passwords,
         caller: session.global.credentials.username.as_deref(),
         password: &|source| read_password(source, &args.file),
     };
-    Ok(Plan { schemas, ..plan::plan(&declared, &current, &options) })
+    let mut plan = plan::plan(&declared, &current, &options);
+    plan.kept.append(&mut functions.kept);
+    plan.problems.append(&mut functions.problems);
+    Ok(Plan { schemas, functions, ..plan })
+}
+
+/// Plans the functions, and removes their undeclared dead-letter topics from `current`, so that pruning keeps those.
+async fn plan_functions(
+    args: &ApplyArgs,
+    declared: &State,
+    current: &mut State,
+    session: &Session,
+) -> Result<FunctionPlan, Failure> {
+    let Some(entries) = &declared.functions else { return Ok(FunctionPlan::default()) };
+    let directory = args.file.parent().unwrap_or(Path::new(""));
+    let mut plan = functions::plan(entries, directory, args.prune, &session.client).await?;
+    let dead_letters: BTreeSet<String> = plan.dead_letter_topics().map(str::to_owned).collect();
+    let mut remaining: BTreeSet<String> = dead_letters.clone();
+    let listed = session.client.admin().list_topics().await?.into_iter().map(|topic| topic.name);
+    match declared.topics.as_ref().zip(current.topics.as_mut()) {
+        Some((declared, current)) => {
+            current.retain(|name, _| declared.contains_key(name) || !dead_letters.contains(name));
+            let is_pruned =
+                |name: &String| args.prune && current.contains_key(name) && state::is_managed_topic(name);
+            remaining.extend(listed.filter(|name| !is_pruned(name)).chain(declared.keys().cloned()));
+        }
+        None => remaining.extend(listed),
+    }
+    plan.check_topics(&remaining);
+    Ok(plan)
 }
 
 fn read_password(source: &PasswordSource, declaration: &Path) -> Result<String, String> {
@@ -207,15 +248,23 @@ fn subject(step: &Step) -> String {
 
 /// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
 async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Failure> {
-    let ((before, after), mut made) = (plan.around_schemas(), 0);
-    let mut notes = execute_steps(before, &mut made, session).await?;
+    let ([grants, changes, deletions], mut made) = (plan.stages(), 0);
+    let mut notes = execute_steps(grants, &mut made, session).await?;
     let (registry, mut registered) = (session.client.schemas(), BTreeMap::new());
     for step in &plan.schemas.steps {
         let result = step.execute(&registry, &mut registered).await;
         result.map_err(|error| stopped(&format!("schema {}", step.difference.name), &error.into(), made))?;
         made += 1;
     }
-    notes.extend(execute_steps(after, &mut made, session).await?);
+    notes.extend(execute_steps(changes, &mut made, session).await?);
+    for step in &plan.functions.steps {
+        let result = Box::pin(step.execute(session)).await;
+        notes.extend(
+            result.map_err(|cause| stopped(&format!("function {}", step.difference.name), &cause, made))?,
+        );
+        made += 1;
+    }
+    notes.extend(execute_steps(deletions, &mut made, session).await?);
     Ok(notes)
 }
 

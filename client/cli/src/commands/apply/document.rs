@@ -1,5 +1,6 @@
 //! The layout of a declaration file, in TOML and JSON. Unknown keys are errors, so that a typo cannot cause a deletion.
 
+use super::function_entry::FunctionEntry;
 use cairn_schema::{Format, Level};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value};
@@ -23,6 +24,8 @@ pub(super) struct Document {
     pub(super) quotas: Option<Vec<QuotaEntry>>,
     #[serde(skip_serializing)]
     pub(super) schemas: Option<Vec<SchemaEntry>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) functions: Option<Vec<FunctionEntry>>,
 }
 
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
@@ -127,6 +130,6 @@ fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::E
     }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

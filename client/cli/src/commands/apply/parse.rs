@@ -4,6 +4,8 @@ use super::{
     document::{
         AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, SchemaEntry, TopicEntry, UserEntry,
     },
+    function_entry::FunctionEntry,
+    functions::label,
     state::{PasswordSource, State, Topic, User},
     unique_keys::UniqueKeys,
 };
@@ -16,17 +18,19 @@ use serde_json::{Map, Value};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
+    path::Path,
 };
 
 /// Returns what the file declares, or its first problem.
 pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
-    let Document { topics, users, acls, quotas, schemas } = document(bytes)?;
+    let Document { topics, users, acls, quotas, schemas, functions } = document(bytes)?;
     Ok(State {
         topics: topics.map(|entries| section("topics", entries, topic)).transpose()?,
         users: users.map(|entries| section("users", entries, user)).transpose()?,
         acls: acls.map(acl_section).transpose()?,
         quotas: quotas.map(|entries| section("quotas", entries, limits)).transpose()?,
         schemas: schema_section(schemas.unwrap_or_default())?,
+        functions: functions.map(function_section).transpose()?,
     })
 }
 
@@ -48,7 +52,7 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     }
     let document = toml_document(text)?;
     if !has_start && document == Document::default() {
-        return Err("it declares no topics, schemas, users, acls or quotas".into());
+        return Err("it declares no topics, schemas, functions, users, acls or quotas".into());
     }
     Ok(document)
 }
@@ -56,7 +60,8 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
 fn toml_document(text: &str) -> Result<Document, String> {
     toml::from_str(text).map_err(|error| {
         if text.lines().any(|line| {
-            ["---", "topics:", "schemas:", "users:", "acls:", "quotas:"].contains(&line.trim_end())
+            ["---", "topics:", "schemas:", "functions:", "users:", "acls:", "quotas:"]
+                .contains(&line.trim_end())
         }) {
             return "it looks like YAML; write TOML or JSON".into();
         }
@@ -123,7 +128,7 @@ fn flatten(
     Ok(())
 }
 
-fn text(name: &str, value: &Value) -> Result<String, String> {
+pub(super) fn text(name: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.trim().to_owned()),
         // Template engines write whole numbers as `2.0` or `6.048e8`.
@@ -161,6 +166,14 @@ fn schema_section(entries: Vec<SchemaEntry>) -> Result<Vec<SchemaEntry>, String>
         ordered.extend(ready.iter().filter_map(|subject| waiting.remove(subject)));
     }
     Ok(ordered)
+}
+
+fn function_section(entries: Vec<FunctionEntry>) -> Result<Vec<FunctionEntry>, String> {
+    let checked = section("functions", entries, |entry| {
+        entry.options(Path::new(""))?;
+        Ok((label(entry.pool(), &entry.name), entry))
+    });
+    Ok(checked?.into_values().collect())
 }
 
 fn acl_section(entries: Vec<AclEntry>) -> Result<BTreeSet<Acl>, String> {

@@ -5,6 +5,7 @@
 
 use super::{
     difference::{Action, Difference},
+    functions::FunctionPlan,
     schemas::SchemaPlan,
     state::{
         PasswordSource, Quotas, State, Topic, Topics, User, Users, is_managed_setting, is_managed_topic,
@@ -48,28 +49,42 @@ pub(super) struct Plan {
     pub(super) data_loss: Vec<String>,
     /// Why the cluster cannot match the file.
     pub(super) problems: Vec<String>,
+    /// The user that runs the command.
+    pub(super) caller: Option<String>,
     /// The caller adds these, because planning them needs the registry.
     pub(super) schemas: SchemaPlan,
+    /// The caller adds these too, because planning them needs their pools.
+    pub(super) functions: FunctionPlan,
 }
 
 impl Plan {
-    /// Returns the steps before and after the schemas. New ACLs may permit a registration, and a topic's validation needs it.
-    pub(super) fn around_schemas(&self) -> (&[Step], &[Step]) {
-        let grants = |step: &Step| matches!(step.change, Change::CreateUser(..) | Change::CreateAcls(_));
-        self.steps.split_at(self.steps.partition_point(grants))
+    /// Returns the steps before the schemas, between the schemas and the functions, and after the functions.
+    ///
+    /// New ACLs may permit a registration, and a topic's validation needs it. A function needs its topics, and is deleted
+    /// before them.
+    pub(super) fn stages(&self) -> [&[Step]; 3] {
+        let end_of = |last_phase| {
+            self.steps.partition_point(|step| phase(&step.change, self.caller.as_deref()) <= last_phase)
+        };
+        let (creations, deletions) = self.steps.split_at(end_of(2));
+        let (grants, changes) = creations.split_at(end_of(1));
+        [grants, changes, deletions]
     }
 
     /// Returns all differences, in the order of execution.
     pub(super) fn differences(&self) -> Vec<&Difference> {
-        let (before, after) = self.around_schemas();
-        let [before, after] = [before, after].map(|steps| steps.iter().flat_map(|step| &step.differences));
-        before.chain(self.schemas.steps.iter().map(|step| &step.difference)).chain(after).collect()
+        let [grants, changes, deletions] =
+            self.stages().map(|steps| steps.iter().flat_map(|step| &step.differences));
+        let schemas = self.schemas.steps.iter().map(|step| &step.difference);
+        let functions = self.functions.steps.iter().map(|step| &step.difference);
+        grants.chain(schemas).chain(changes).chain(functions).chain(deletions).collect()
     }
 }
 
 /// Plans the sections that both states have.
 pub(super) fn plan(declared: &State, current: &State, options: &Options<'_>) -> Plan {
-    let mut planner = Planner { options, plan: Plan::default() };
+    let mut planner =
+        Planner { options, plan: Plan { caller: options.caller.map(str::to_owned), ..Plan::default() } };
     if let (Some(declared), Some(current)) = (&declared.topics, &current.topics) {
         planner.topics(declared, current);
     }

@@ -1,6 +1,6 @@
 //! The topics, users, ACLs and quotas that a file declares or that a cluster has.
 
-use super::document::SchemaEntry;
+use super::{document::SchemaEntry, function_entry::FunctionEntry};
 use crate::commands::{canary, topic::throttles};
 use cairn_client::{Acl, Pattern, QuotaEntity, QuotaKey, ResourceType};
 use std::{
@@ -21,6 +21,7 @@ pub(super) struct State {
     pub(super) quotas: Option<Quotas>,
     /// Only in a file. Each entry follows those that it references.
     pub(super) schemas: Vec<SchemaEntry>,
+    pub(super) functions: Option<Vec<FunctionEntry>>,
 }
 
 /// A count is `None` if the file leaves it open.
@@ -53,6 +54,7 @@ pub(super) enum Section {
     Users,
     Acls,
     Quotas,
+    Functions,
 }
 
 impl State {
@@ -67,10 +69,11 @@ impl State {
     }
 }
 
-/// Whether to export and prune this topic. The canary, mirrors and schema registries manage their own.
+/// Whether to export and prune this topic. The canary, mirrors, pools of functions and schema registries manage their own.
 pub(super) fn is_managed_topic(name: &str) -> bool {
     ![canary::probe::TOPIC, cairn_proto::schemas::TOPIC].contains(&name)
         && !name.starts_with(cairn_mirror::STATE_TOPIC_PREFIX)
+        && !cairn_pool::is_pool_topic(name)
 }
 
 /// Whether to export and prune this setting. Throttles belong to a reassignment.

@@ -1,0 +1,269 @@
+//! Plans, deploys and exports the functions of a declaration.
+//!
+//! Each pool has its own owners, so pruning affects only the pools that the file names.
+
+use super::{
+    difference::{Action, Difference},
+    function_entry::FunctionEntry,
+};
+use crate::{
+    commands::function::{code::read_module, manage, target::PoolArg},
+    support::{failure::Failure, session::Session, values},
+};
+use cairn_client::{Client, SchemaRegistry};
+use cairn_function::{Deployment, load_module, read_definitions};
+use cairn_pool::{DEFAULT_POOL, Definition, Pool, Spec};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+/// The name of the import module with which a WebAssembly module uses the schema registry.
+const REGISTRY_IMPORT: &[u8] = b"redpanda_schema_registry";
+
+pub(super) struct FunctionStep {
+    pub(super) difference: Difference,
+    change: FunctionChange,
+}
+
+enum FunctionChange {
+    Deploy(Box<Deployment>),
+    Delete { pool: String, name: String },
+}
+
+impl FunctionStep {
+    /// Makes the change, and returns a note for the user if there is one.
+    pub(super) async fn execute(&self, session: &Session) -> Result<Option<String>, Failure> {
+        match &self.change {
+            FunctionChange::Delete { pool, name } => manage::delete_with_group(pool, name, session).await,
+            FunctionChange::Deploy(deployment) => {
+                Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
+                let pool = PoolArg { pool: deployment.pool.clone() };
+                Ok(pool.no_worker_note(pool.count_workers(session).await))
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct FunctionPlan {
+    pub(super) steps: Vec<FunctionStep>,
+    /// The functions that the file lacks, and only pruning would delete.
+    pub(super) kept: Vec<String>,
+    pub(super) problems: Vec<String>,
+    /// The spec of each declared function, by its label.
+    declared: BTreeMap<String, Spec>,
+}
+
+/// Names a function in differences and problems.
+pub(super) fn label(pool: &str, name: &str) -> String {
+    if pool == DEFAULT_POOL { name.to_owned() } else { format!("{pool}:{name}") }
+}
+
+/// Plans the entries. Their files are relative to `directory`.
+pub(super) async fn plan(
+    entries: &[FunctionEntry],
+    directory: &Path,
+    prune: bool,
+    client: &Client,
+) -> Result<FunctionPlan, Failure> {
+    let mut pools: BTreeSet<&str> = entries.iter().map(FunctionEntry::pool).collect();
+    pools.extend(entries.is_empty().then_some(DEFAULT_POOL));
+    let mut plan = FunctionPlan::default();
+    for pool in pools {
+        let (current, mut deployments) = (read_definitions(client, pool).await?, Vec::new());
+        for entry in entries.iter().filter(|entry| entry.pool() == pool) {
+            let loaded = Box::pin(deployment(entry, directory, &current, client)).await;
+            deployments.push(loaded.map_err(|failure| Failure {
+                message: format!("function {}: {}", label(pool, &entry.name), failure.message),
+                ..failure
+            })?);
+        }
+        plan.add_pool(pool, current, deployments, prune);
+    }
+    Ok(plan)
+}
+
+async fn deployment(
+    entry: &FunctionEntry,
+    directory: &Path,
+    current: &Pool,
+    client: &Client,
+) -> Result<Deployment, Failure> {
+    let options = entry.options(directory).map_err(Failure::usage)?;
+    let module = match (&options.code.wasm, &entry.wasm_sha256, current.definitions.get(&entry.name)) {
+        (Some(path), ..) => Some(read_module(path)?),
+        (None, Some(_), Some(Ok(deployed))) => {
+            load_module(client, entry.pool(), &entry.name, deployed).await?
+        }
+        _ => None,
+    };
+    let loaded = options.code.load_with(module)?;
+    match (&entry.wasm_sha256, &loaded.code) {
+        (None, _) => options.deployment(loaded),
+        (Some(digest), cairn_pool::Code::Wasm(module))
+            if module.sha256.eq_ignore_ascii_case(digest.trim()) =>
+        {
+            options.deployment(loaded)
+        }
+        _ => Err(Failure::failed(
+            "neither the file in wasm nor the deployed module has the digest in wasm-sha256",
+        )
+        .advise("set wasm to the module's file, and correct or remove wasm-sha256")),
+    }
+}
+
+impl FunctionPlan {
+    /// Deletes first, and then deploys in an order in which no intermediate state has a cycle. Does no I/O.
+    fn add_pool(&mut self, pool: &str, mut state: Pool, mut waiting: Vec<Deployment>, prune: bool) {
+        self.declared.extend(waiting.iter().map(|new| (label(pool, &new.name), new.spec.clone())));
+        state.definitions.retain(|name, _| {
+            if waiting.iter().any(|new| new.name == *name) {
+                return true;
+            }
+            if prune {
+                let change = FunctionChange::Delete { pool: pool.to_owned(), name: name.clone() };
+                let difference = Difference::new(Action::Delete, "function", label(pool, name));
+                self.steps.push(FunctionStep { difference, change });
+            } else {
+                self.kept.push(format!("function {}", label(pool, name)));
+            }
+            !prune
+        });
+        let specs = state.specs();
+        waiting.retain(|new| specs.get(new.name.as_str()) != Some(&&new.spec));
+        while let Some(index) =
+            waiting.iter().position(|new| state.check_deployment(&new.name, &new.spec).is_ok())
+        {
+            let new = waiting.remove(index);
+            let old = state.definitions.insert(new.name.clone(), Ok(planned_definition(&new)));
+            let difference = difference(&new, old.and_then(Result::ok));
+            self.steps.push(FunctionStep { difference, change: FunctionChange::Deploy(Box::new(new)) });
+        }
+        for new in waiting {
+            let conflict = state.check_deployment(&new.name, &new.spec).err();
+            self.problems
+                .extend(conflict.map(|conflict| format!("function {}: {conflict}", label(pool, &new.name))));
+        }
+    }
+
+    /// Checks the code of each deployment in a sandbox. `registry` is `None` if the run has yet to register schemas.
+    pub(super) async fn check_code(&mut self, registry: Option<SchemaRegistry>) {
+        for step in &self.steps {
+            let FunctionChange::Deploy(deployment) = &step.change else { continue };
+            // Such a module may register schemas when it starts, which a plan must not do. Its deployment checks it.
+            let mut windows = deployment.module.as_deref().unwrap_or_default().windows(REGISTRY_IMPORT.len());
+            if !windows.any(|window| window == REGISTRY_IMPORT)
+                && let Err(error) = deployment.check_code(registry.clone()).await
+            {
+                self.problems.push(format!("function {}: {error}", step.difference.name));
+            }
+        }
+    }
+
+    /// Returns the dead-letter topics of the declared functions. A deployment creates them, so the file need not.
+    pub(super) fn dead_letter_topics(&self) -> impl Iterator<Item = &str> {
+        self.declared.values().filter_map(Spec::dead_letters)
+    }
+
+    /// Reports each input or output that is not among the topics that exist after the run.
+    pub(super) fn check_topics(&mut self, remaining: &BTreeSet<String>) {
+        for (label, spec) in &self.declared {
+            for topic in spec.outputs.iter().chain([&spec.input]) {
+                if !remaining.contains(topic) {
+                    self.problems.push(format!(
+                        "function {label}: it needs topic {topic}; add that to the file's topics"
+                    ));
+                }
+            }
+        }
+    }
+}
+
+/// Stands in for a deployment's result. The plan reads only its spec.
+fn planned_definition(deployment: &Deployment) -> Definition {
+    Definition {
+        incarnation: 0,
+        version: 0,
+        revision: 0,
+        deployed_ms: 0,
+        paused: false,
+        input_topic_id: String::new(),
+        input_partitions: 0,
+        module_offset: None,
+        spec: deployment.spec.clone(),
+    }
+}
+
+fn difference(Deployment { pool, name, spec, .. }: &Deployment, old: Option<Definition>) -> Difference {
+    let fields = |spec: &Spec| FunctionEntry::of(pool, name, spec).fields();
+    let (action, from) =
+        old.map_or((Action::Create, BTreeMap::new()), |old| (Action::Update, fields(&old.spec)));
+    let (to, mut difference) = (fields(spec), Difference::new(action, "function", label(pool, name)));
+    for key in from.keys().chain(to.keys()).collect::<BTreeSet<_>>() {
+        difference.field(key, from.get(key), to.get(key));
+    }
+    difference
+}
+
+/// Returns an entry for each function of every pool. Fails on an unreadable definition, which the result would lack.
+pub(super) async fn export(client: &Client) -> Result<Vec<FunctionEntry>, Failure> {
+    let (topics, mut entries) = (client.admin().list_topics().await?, Vec::new());
+    for pool in topics.iter().filter_map(|topic| cairn_pool::pool_of_topic(&topic.name)) {
+        for (name, stored) in read_definitions(client, pool).await?.definitions {
+            let unreadable =
+                |reason| Failure::failed(format!("cannot read function {}: {reason}", label(pool, &name)));
+            entries.push(FunctionEntry::of(pool, &name, &stored.map_err(unreadable)?.spec));
+        }
+    }
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::parse::parse, *};
+
+    fn deployments(functions: &str) -> Vec<Deployment> {
+        let entries = parse(format!("functions = [{functions}]").as_bytes()).unwrap().functions.unwrap();
+        let options = entries.iter().map(|entry| entry.options(Path::new("")).unwrap());
+        options.map(|options| options.deployment(options.code.load().unwrap()).unwrap()).collect()
+    }
+
+    fn planned(declared: &str, current: &str, prune: bool) -> (Vec<String>, Vec<String>) {
+        let (mut state, mut plan) = (Pool::default(), FunctionPlan::default());
+        state.definitions =
+            deployments(current).iter().map(|old| (old.name.clone(), Ok(planned_definition(old)))).collect();
+        plan.add_pool(DEFAULT_POOL, state, deployments(declared), prune);
+        (plan.steps.iter().map(|step| step.difference.to_string()).collect(), plan.problems)
+    }
+
+    #[test]
+    fn deployments_are_ordered_so_that_no_step_makes_a_cycle() {
+        let forward = "{name = 'f', from = 'a', to = 'b', jq = '.'}";
+        let back = "{name = 'back', from = 'b', to = 'a', jq = '.'}";
+        let (steps, problems) =
+            planned(&format!("{back}, {{name = 'f', from = 'a', to = 'c', jq = '.'}}"), forward, false);
+        assert_eq!(
+            steps,
+            ["~ function f\n    to: b -> c\n", "+ function back\n    from: b\n    jq: .\n    to: a\n"]
+        );
+        assert_eq!(problems, [""; 0]);
+        assert!(planned(back, forward, false).1[0].contains("cycle"));
+        assert_eq!(planned(back, forward, true).0[0], "- function f\n");
+        assert_eq!(planned(forward, forward, true), (Vec::new(), Vec::new()));
+    }
+
+    #[test]
+    fn exported_entry_declares_the_same_function() {
+        let declared = deployments(
+            "{name = 'f', pool = 'p', from = 'a', to = ['b', 'c'], jq = ' .x ', key = '.k', route = '.r', schema = 'input', \
+             message = 'M', on-error = 'skip', dead-letter-topic = 'd', max-consecutive-failures = 0, record-timeout = '1500ms', \
+             fuel = 2e6, max-output = 5000, memory = '1GiB', env = {A = ' a ', B = 2}}",
+        );
+        let exported = serde_json::to_string(&FunctionEntry::of("p", "f", &declared[0].spec)).unwrap();
+        let options =
+            serde_json::from_str::<FunctionEntry>(&exported).unwrap().options(Path::new("")).unwrap();
+        assert_eq!(options.deployment(options.code.load().unwrap()).unwrap(), declared[0]);
+        assert_eq!((declared[0].spec.env["A"].as_str(), declared[0].spec.limits.fuel), (" a ", 2_000_000));
+    }
+}
