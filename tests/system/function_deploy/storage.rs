@@ -1,0 +1,73 @@
+//! Concurrent changes to a pool, and the chunks of modules, in a cluster of three.
+
+use super::{Background, expect, json, run, write_module};
+use anyhow::{Result, ensure};
+use cairn_client::Client;
+use cairn_tests::{
+    cluster::{Cluster, ClusterOptions},
+    command_line::CommandLine,
+    reading::read_all,
+    waiting::eventually,
+};
+use std::collections::BTreeMap;
+
+/// Waits until compaction would keep exactly these chunks.
+async fn expect_chunks(client: &Client, expected: &[&str]) -> Result<()> {
+    let matches = async || {
+        let records = read_all(client, "cairn-functions-default").await?.into_iter();
+        let chunks = records.filter(|record| record.partition == 1);
+        let latest: BTreeMap<_, _> = chunks.map(|record| (record.key, record.value)).collect();
+        let keys: Vec<_> = latest.into_iter().filter_map(|(key, value)| value.and(key)).collect();
+        ensure!(keys == expected, "{keys:?}");
+        Ok(Some(()))
+    };
+    eventually("the chunks", matches).await
+}
+
+/// Runs the deployments at once, and returns their sorted exit codes.
+fn race(cairn: &CommandLine, deployments: &[String]) -> Result<Vec<Option<i32>>> {
+    let start = |arguments| Background::start(cairn, &format!("function deploy {arguments}"));
+    let mut running = deployments.iter().map(start).collect::<Result<Vec<_>>>()?;
+    let mut codes =
+        running.iter_mut().map(|command| Ok(command.0.wait()?.code())).collect::<Result<Vec<_>>>()?;
+    codes.sort_unstable();
+    Ok(codes)
+}
+
+#[tokio::test]
+async fn concurrent_deployments_make_no_cycle_and_keep_modules_intact() -> Result<()> {
+    let fixture = crate::fixture()?;
+    let options = ClusterOptions::of(3).argument("--offsets-topic-partitions", "1");
+    let cluster = Cluster::start(
+        &fixture,
+        &options.argument("--default-replication-factor", "1").expecting_warnings(),
+    )?;
+    let (cairn, client) = (&fixture.cairn(cluster.broker(1)?), cluster.client().await?);
+    run(cairn, "cairn topic create a b c in out --replication-factor 3")?;
+
+    // All three find the pool empty in their first check. Whichever commits last would close the ring.
+    let ring = ["a --to b", "b --to c", "c --to a"].map(|route| format!("{route:.1} --jq . --from {route}"));
+    assert_eq!(race(cairn, &ring)?, [Some(0), Some(0), Some(1)]);
+    assert_eq!(json(cairn, "function list")?.len(), 2);
+    let topics = client.admin().list_topics().await?;
+    ensure!(topics.iter().all(|topic| topic.internal || topic.replication_factor == 3), "{topics:?}");
+
+    let mut deployments = Vec::new();
+    for (name, padding) in [("first", 1_200_000), ("second", 1_300_000), ("small", 1)] {
+        let path = fixture.path().join(name);
+        write_module(&path, padding)?;
+        deployments.push(format!("copy --from in --to out --wasm {}", path.display()));
+    }
+    assert_eq!(race(cairn, &deployments[..2])?, [Some(0), Some(0)]);
+    ensure!(json(cairn, "function describe copy")?[0]["version"] == 2);
+    expect_chunks(&client, &["copy/0", "copy/1", "copy/2"]).await?;
+    let _worker = Background::start(cairn, "function worker")?;
+    expect(cairn, "echo copied | cairn produce in && cairn consume out --count 1", 0, "copied")?;
+
+    let small = format!("cairn function deploy {}", deployments[2]);
+    expect(cairn, &small, 0, "version 3")?;
+    expect(cairn, &small, 0, "unchanged")?;
+    expect_chunks(&client, &["copy/0"]).await?;
+    run(cairn, "cairn function delete copy")?;
+    expect_chunks(&client, &[]).await
+}

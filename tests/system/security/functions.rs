@@ -1,0 +1,45 @@
+//! The ACLs that the manual lists for a pool's workers and its deployer.
+
+use super::{PASSWORD, Secured, cairn};
+use crate::function_deploy::{Background, expect, manual_script, run};
+use anyhow::Result;
+
+#[tokio::test]
+async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
+    let secured = Secured::start(&[]).await?;
+    let user = |name: &str, password: &str| {
+        cairn(secured.broker.grpc_address())
+            .with_variable("CAIRN_CA_FILE", secured.files.0.join("clients/ca.pem"))
+            .with_variable("CAIRN_USERNAME", name)
+            .with_variable("CAIRN_PASSWORD", password)
+            .with_variable("CAIRN_POOL", "shop")
+    };
+    for name in ["worker", "deployer"] {
+        secured.admin.create_user(name, PASSWORD).await?;
+    }
+    let (admin, deployer) = (&user("admin", &secured.files.admin_password()?), &user("deployer", PASSWORD));
+    let deploy = "cairn function deploy big --from orders --to big-orders --jq .id";
+    run(admin, "cairn topic create orders big-orders")?;
+    expect(deployer, deploy, 1, "cairn acl allow")?;
+    expect(deployer, "cairn function list", 1, "not authorized")?;
+
+    run(admin, &manual_script("cairn acl allow"))?;
+    expect(deployer, deploy, 0, "deployed function 'big'")?;
+    expect(deployer, &format!("{deploy} --pool other"), 1, "not authorized")?;
+    let _worker = Background::start(&user("worker", PASSWORD), "function worker")?;
+    run(admin, r#"printf '{"id": 7}\nnot JSON\n' | cairn produce orders"#)?;
+    expect(
+        admin,
+        "cairn consume big-orders -n 1 && cairn consume big-dead-letters -n 1",
+        0,
+        "7\nnot JSON\n",
+    )?;
+    expect(deployer, "cairn function pause big && cairn function describe big", 0, "lag         0\n")?;
+
+    // An export that needed no permission to read records before the pool existed still succeeds.
+    run(admin, "cairn acl allow app --operation describe,describe-configs --topic '*' --cluster")?;
+    expect(&user("app", PASSWORD), "cairn export", 0, "the export omits the functions")?;
+    expect(&user("app", PASSWORD), "cairn export --only functions", 1, "not authorized")?;
+    assert_eq!(run(deployer, "cairn function delete big")?, "deleted function 'big'\n");
+    Ok(())
+}
