@@ -32,13 +32,15 @@ pub(crate) async fn run(context: &Context) -> Infallible {
 /// Translates the offsets of all selected groups once, and records each group that fails as a problem. Returns whether one of
 /// those failures is transient.
 pub(crate) async fn sync(context: &Context) -> Result<bool, Interruption> {
-    let Some(pattern) = &context.options.groups else { return Ok(false) };
+    if context.options.groups.is_none() {
+        return Ok(false);
+    }
     let _permit = context.translating.acquire().await;
     // The state must be older than the offsets. A newer one could belong to a topic that was recreated meanwhile.
     let Some(state) = &context.status.state() else { return Ok(false) };
     let time = unix_time();
     let listed = context.source.admin().list_groups().await.on(Source)?;
-    let groups = listed.into_iter().filter(|group| pattern.is_match(&group.name));
+    let groups = listed.into_iter().filter(|group| context.options.selects_group(&group.name));
     let synced = stream::iter(groups)
         .map(|group| async move { (sync_group(context, state, &group.name).await, group.name) });
     let mut synced = synced.buffer_unordered(CONCURRENT_REQUESTS);

@@ -1,6 +1,7 @@
 //! A mirror's options, and the rules that select and name topics. Does no I/O.
 
 use cairn_client::{Compression, TopicSummary};
+use cairn_pool::{is_function_group, is_pool_topic};
 use regex_lite::Regex;
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
@@ -8,6 +9,8 @@ use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 pub const STATE_TOPIC_PREFIX: &str = "cairn-mirror-";
 /// Each cluster has its own canary, which must read only its own probes.
 const CANARY_TOPIC: &str = "cairn-canary";
+/// A sealer's group describes an evidence directory for the source's offsets, which the target does not share.
+const SEALER_GROUP_PREFIX: &str = "cairn-seal.";
 /// The schema registry's topic: the one internal topic that a mirror can copy, if the options name it.
 pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 
@@ -52,10 +55,17 @@ impl Options {
         let name = &topic.name;
         let matches =
             |pattern: &Option<Regex>| pattern.as_ref().is_some_and(|pattern| pattern.is_match(name));
-        let is_local = name.starts_with(STATE_TOPIC_PREFIX) || name == CANARY_TOPIC;
+        let is_local = name.starts_with(STATE_TOPIC_PREFIX) || name == CANARY_TOPIC || is_pool_topic(name);
         let is_matched = matches(&self.include) && !matches(&self.exclude) && !is_local;
         let is_named = self.topics.contains(name);
         if topic.internal { is_named && name == SCHEMAS_TOPIC } else { is_named || is_matched }
+    }
+
+    /// Returns whether the mirror translates this group's offsets. A function's offsets are valid only together with its
+    /// outputs: translated ones could pass input whose outputs the target lacks, or move a paused function of the target.
+    pub(crate) fn selects_group(&self, group: &str) -> bool {
+        let is_local = is_function_group(group) || group.starts_with(SEALER_GROUP_PREFIX);
+        !is_local && self.groups.as_ref().is_some_and(|pattern| pattern.is_match(group))
     }
 
     /// Returns a topic's name on the target.
@@ -120,6 +130,15 @@ mod tests {
             !selects("named-tmp", true) && !selects(SCHEMAS_TOPIC, true) && selects(SCHEMAS_TOPIC, false)
         );
         assert!(!selects("cairn-mirror-edge", false) && !selects("cairn-canary", false));
+        assert!(!selects("cairn-functions-default", false) && !selects("cairn-function-status-a", false));
+        assert!(selects("big-dead-letters", false));
+    }
+
+    #[test]
+    fn group_pattern_omits_functions_and_sealers() {
+        let options = Options { groups: Regex::new("^.*$").ok(), ..options() };
+        let groups = ["billing", "cairn-function-big", "cairn-function-a:big", "cairn-seal.orders.1"];
+        assert_eq!(groups.map(|group| options.selects_group(group)), [true, false, false, false]);
     }
 
     #[test]
