@@ -1,0 +1,105 @@
+//! What an auditor does: [`verify`] a topic, [`prove`] one record, and [check](Proof::check) a proof.
+//!
+//! The auditor trusts the sealer's public key, the witnesses' keys and its own saved checkpoints. It does not trust the brokers or the
+//! evidence directory: it takes a tree's topic, partition, first offset and generation from the signed origin, authenticates every
+//! tile, and computes every leaf from the record.
+
+mod compare;
+mod proof;
+mod prove;
+mod quorum;
+mod report;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod trees;
+
+pub use proof::{Proof, ProvenRecord};
+pub use prove::prove;
+pub use quorum::Quorum;
+pub use report::{Finding, Kind, PartitionReport, Report, TreeReport};
+pub use scan::verify;
+
+use crate::{PublicKey, SealError};
+use cairn_client::{AdminError, ConsumeError, Consumer, RecordRun};
+use std::{path::PathBuf, time::Duration};
+
+/// A consumer retries indefinitely, and a broker can report offsets that it never serves.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What to verify, and whom to trust.
+#[derive(Clone, Debug)]
+pub struct VerifyOptions {
+    /// The topic name.
+    pub topic: String,
+    /// The evidence directory.
+    pub dir: PathBuf,
+    /// The sealer's public key.
+    pub key: PublicKey,
+    /// The cosignatures that every tree needs.
+    pub quorum: Quorum,
+    /// A directory of saved checkpoints, which the evidence must extend.
+    pub since: Option<PathBuf>,
+    /// Where to save the checkpoints if the topic passes. The evidence must extend those that are already there.
+    pub save: Option<PathBuf>,
+    /// Which findings pass.
+    pub policy: Policy,
+}
+
+/// Which findings pass, and how many a report lists.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// Records may be missing where the log is compacted.
+    pub compacted: bool,
+    /// The sealer may have replaced trees.
+    pub accept_loss: bool,
+    /// No offset may have been removed, even by retention.
+    pub forbid_removal: bool,
+    /// The most ranges that a report lists for each partition and kind. It counts the others.
+    pub ranges_max: usize,
+}
+
+/// An audit could not be completed, or a record cannot be proved.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AuditError {
+    /// A file cannot be read or written, or an argument is invalid.
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    /// The topic's partitions or offsets are not available.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    /// The topic cannot be read.
+    #[error(transparent)]
+    Consume(#[from] ConsumeError),
+    /// The brokers stopped sending records.
+    #[error("received no records of {topic}/{partition} at offset {offset} for {} s", READ_TIMEOUT.as_secs())]
+    Stalled {
+        /// The topic name.
+        topic: String,
+        /// One of the partitions that have records left to read.
+        partition: u32,
+        /// Its next offset.
+        offset: i64,
+    },
+    /// The evidence has no record at the offset to prove.
+    #[error("{0}")]
+    NotSealed(String),
+    /// The record to prove is not the sealed one.
+    #[error("{0}")]
+    Mismatch(String),
+}
+
+/// Returns the consumer's next run, or `None` after [`READ_TIMEOUT`].
+async fn next_run(consumer: &mut Consumer) -> Option<Result<RecordRun, ConsumeError>> {
+    let next = tokio::time::timeout(READ_TIMEOUT, consumer.next_batch()).await.ok()?;
+    Some(next.unwrap_or(Err(ConsumeError::Closed)))
+}
+
+/// Starts `work` on the blocking pool at once, and returns its result.
+fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, SealError> + Send + 'static,
+) -> impl Future<Output = Result<T, SealError>> {
+    let task = tokio::task::spawn_blocking(work);
+    async { task.await.map_err(|error| SealError::Invalid(format!("the audit was aborted: {error}")))? }
+}
