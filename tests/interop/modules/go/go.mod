@@ -1,0 +1,3 @@
+module cairn.test/modules
+
+go 1.26.0

@@ -1,0 +1,16 @@
+//! Keeps the records whose value contains `"region":"eu"`. The manual shows this program, and the benchmark measures it.
+
+use redpanda_transform_sdk::{RecordWriter, WriteError, WriteEvent, on_record_written};
+
+fn main() {
+    on_record_written(keep_european);
+}
+
+fn keep_european(event: WriteEvent, writer: &mut RecordWriter) -> Result<(), WriteError> {
+    let wanted = br#""region":"eu""#;
+    let value = event.record.value().unwrap_or_default();
+    if value.windows(wanted.len()).any(|window| window == wanted) {
+        writer.write(event.record)?;
+    }
+    Ok(())
+}
