@@ -1,4 +1,4 @@
-//! `cairn cluster up --demo`.
+//! `cairn cluster up --demo`, and its function worker.
 
 use super::text;
 use anyhow::{Context as _, Result, ensure};
@@ -7,17 +7,22 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::{
     io::{BufRead as _, BufReader},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 #[test]
-fn demo_turns_orders_into_payments() -> Result<()> {
+fn demo_turns_orders_into_payments_and_runs_a_function() -> Result<()> {
     let fixture = crate::fixture()?;
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_test-cairn-broker"), fixture.path().join("cairn-broker"))?;
     let cairn = |address: &str| CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), address);
     let _ports = crate::CLUSTER_UP_PORTS.lock();
     let arguments = "cluster up --demo --brokers 1 --output json".split(' ');
-    let mut up = cairn("127.0.0.1:1").command(arguments).env("PATH", fixture.path()).spawn()?;
+    // The worker must ignore variables that describe another cluster.
+    let mut up = cairn("127.0.0.1:1")
+        .command(arguments)
+        .env("PATH", fixture.path())
+        .env("CAIRN_TLS", "true")
+        .spawn()?;
     let mut check = || {
         let line =
             BufReader::new(up.stdout.as_mut().context("piped")?).lines().next().context("a line")??;
@@ -28,10 +33,21 @@ fn demo_turns_orders_into_payments() -> Result<()> {
         ensure!(ready["brokers"][0]["pid"] == lock.trim().parse::<u32>()?, "{ready}");
         let payment = text(&cairn(field("/brokers/0/grpc_address")?), "consume demo.payments -n 1")?;
         ensure!(payment.contains("order-"), "{payment}");
+        let broker = cairn(field("/brokers/0/grpc_address")?);
+        let large = text(&broker, "consume demo.large-orders -n 1")?;
+        ensure!(large.contains("cents") && !large.contains("product"), "{large}");
+        let worker = ready["workers"][0]["pid"].as_i64().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        kill_process(worker.context(line.clone())?, Signal::KILL)?;
+        let (log, started) = (format!("{}/worker-1.log", field("/data_dir")?), Instant::now());
+        while std::fs::read_to_string(&log)?.matches("runs the functions").count() < 2 {
+            ensure!(started.elapsed() < Duration::from_secs(60), "the worker was not restarted");
+            std::thread::sleep(Duration::from_millis(200));
+        }
         Ok(())
     };
     let checked: Result<()> = check();
     kill_process(Pid::from_child(&up), Signal::TERM)?;
-    finish(up, b"", Duration::from_secs(60))?.expect_code(0)?;
+    let ended = finish(up, b"", Duration::from_secs(60))?.expect_code(0)?;
+    ensure!(ended.output.is_empty(), "a restart must add nothing to the JSON output: {ended:?}");
     checked
 }

@@ -148,6 +148,10 @@ fn cluster_up_secure_serves_only_clients_that_log_in() -> Result<()> {
         let files = Directory(ready["security_dir"].as_str().context("a directory")?.into());
         as_admin(&files, "", &["topic", "create", "hello"])?.expect_code(0)?;
         as_admin(&files, "", &["doctor"])?.expect_code(0)?;
+        as_admin(&files, "", &["topic", "create", "copies"])?.expect_code(0)?;
+        let deploy = ["function", "deploy", "copy", "--from", "hello", "--to", "copies", "--jq", "."];
+        as_admin(&files, "", &deploy)?.expect_code(0)?;
+        as_admin(&files, "", &["consume", "cairn-function-status-default", "-n", "1"])?.expect_code(0)?;
         cairn(ready["brokers"][0]["grpc_address"].as_str().context("an address")?)
             .run(["topic", "list"])?
             .expect_code(3)

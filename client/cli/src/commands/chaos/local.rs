@@ -79,7 +79,7 @@ impl LocalCluster {
         let (mut network, mut brokers) = (Network::new(ports, BROKERS), Vec::new());
         for number in 1..=BROKERS {
             let start = || Broker::start(&program, &ports, number, data.path(), &flags);
-            brokers.push(network.attach(number, || start().map(|mut broker| (broker.process_id(), broker)))?);
+            brokers.push(network.attach(number, || start().map(|mut broker| (broker.process.id(), broker)))?);
         }
         let cluster =
             Self { brokers, network, ports, output, may_corrupt, store, active: None, segment: None, data };
@@ -149,7 +149,7 @@ impl LocalCluster {
         self.signal(step, Signal::KILL)?;
         for broker in targets(&mut self.brokers, step) {
             self.network.detach(broker.number);
-            broker.kill().await;
+            broker.process.kill().await;
             if step.fault == Fault::Wipe {
                 fs::remove_dir_all(&broker.directory).map_err(|error| {
                     Failure::failed(format!("cannot delete '{}': {error}", broker.directory.display()))
@@ -161,7 +161,7 @@ impl LocalCluster {
 
     fn signal(&mut self, step: &Step, signal: Signal) -> Result<(), Failure> {
         for broker in targets(&mut self.brokers, step) {
-            let process = broker.process_id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+            let process = broker.process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
             kill_process(process.ok_or_else(|| crashed(broker))?, signal).map_err(|error| {
                 Failure::failed(format!("cannot signal broker {}: {error}", broker.number))
             })?;
@@ -177,9 +177,10 @@ impl LocalCluster {
             Fault::Pause => self.signal(&step, Signal::CONT),
             Fault::Kill | Fault::KillAll | Fault::Wipe => {
                 for broker in targets(&mut self.brokers, &step) {
-                    if broker.process_id().is_none() {
-                        self.network
-                            .attach(broker.number, || broker.spawn().map(|()| (broker.process_id(), ())))?;
+                    if broker.process.id().is_none() {
+                        self.network.attach(broker.number, || {
+                            broker.process.spawn().map(|()| (broker.process.id(), ()))
+                        })?;
                     }
                 }
                 Ok(())
@@ -191,7 +192,7 @@ impl LocalCluster {
     /// Describes a corrupt segment that is not repaired yet. Fails if a broker is not running.
     pub(super) fn remaining_damage(&mut self) -> Result<Option<String>, Failure> {
         for broker in &mut self.brokers {
-            broker.process_id().ok_or_else(|| crashed(broker))?;
+            broker.process.id().ok_or_else(|| crashed(broker))?;
         }
         let corrupt = self.segment.as_ref().filter(|path| path.exists());
         Ok(corrupt.map(|path| format!("the corrupt segment '{}' is not repaired", path.display())))
@@ -200,7 +201,7 @@ impl LocalCluster {
     /// Kills the brokers. SIGKILL also ends a paused one, and leaves the files as they were for a diagnosis.
     pub(super) async fn stop(&mut self, keep_data: bool) {
         for broker in &mut self.brokers {
-            broker.kill().await;
+            broker.process.kill().await;
         }
         if keep_data {
             self.data.keep();
@@ -219,5 +220,5 @@ fn targets<'a>(brokers: &'a mut [Broker], step: &'a Step) -> impl Iterator<Item 
 
 fn crashed(broker: &Broker) -> Failure {
     Failure::failed(format!("broker {} exited although no fault killed it", broker.number))
-        .advise(broker.log_tail())
+        .advise(broker.process.log_tail())
 }

@@ -1,27 +1,30 @@
-//! `cairn cluster up`: runs a development cluster of real broker processes on this machine until Ctrl-C. It restarts
-//! brokers that exit, so that the user can watch a failover.
+//! `cairn cluster up`: runs a development cluster of real broker and function worker processes on this machine until
+//! Ctrl-C. It restarts those that exit, so that the user can watch a failover.
 //!
-//! Invariant: no broker outlives this process, however it exits. Each broker's standard input is a pipe from this
-//! process, and the broker shuts down cleanly when the pipe closes.
+//! Invariant: no child outlives this process, however it exits. Each child's standard input is a pipe from this process,
+//! and the child shuts down cleanly when the pipe closes.
 
 pub(crate) mod broker;
 pub(crate) mod data;
 mod demo;
 pub(crate) mod ports;
+pub(crate) mod process;
 mod secure;
+mod worker;
 
 use crate::support::{
     failure::Failure,
     output::{Output, print_text},
     table,
 };
-use broker::{Broker, Program, RESTART_DELAY};
+use broker::{Broker, Program};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::Client;
 use cairn_values::text::shell_word;
 use clap::{Args, value_parser};
 use data::DataDirectory;
 use ports::Ports;
+use process::{Process, RESTART_DELAY};
 use secure::Secured;
 use serde_json::json;
 use std::{fmt::Write as _, path::PathBuf, time::Duration};
@@ -34,6 +37,7 @@ use tokio::{
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A broker that exits soon after starting, this many times in a row, ends the command.
 const EARLY_EXITS_MAX: u32 = 3;
 
 /// Arguments of `cluster up`.
@@ -42,6 +46,9 @@ pub(crate) struct UpArgs {
     /// Number of brokers; the first one, three or five form the metadata quorum
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=9))]
     brokers: u16,
+    /// Number of function workers
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(0..=9))]
+    workers: u16,
     /// Directory for the brokers' data, kept for the next run [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -52,7 +59,7 @@ pub(crate) struct UpArgs {
     /// Use TLS, passwords and ACLs, and write client settings for the superuser admin
     #[arg(long)]
     secure: bool,
-    /// Add sample topics with live producers and consumer groups
+    /// Add sample topics with live producers, consumer groups and a function
     #[arg(long)]
     demo: bool,
     /// Ignored. It replaces the global option, whose alias `--brokers` is the number of brokers in this command.
@@ -60,7 +67,7 @@ pub(crate) struct UpArgs {
     _broker: Vec<String>,
 }
 
-/// Starts the brokers, prints their addresses, and supervises them until a stop signal arrives.
+/// Starts the brokers and workers, prints their addresses, and supervises them until a stop signal arrives.
 pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
     let program = Program::find()?;
@@ -76,24 +83,31 @@ pub(crate) async fn run(args: &UpArgs, output: Output) -> Result<(), Failure> {
         let flag = secured.as_ref().map(|secured| secured.flag(number));
         brokers.push(Broker::start(&program, &ports, number, data.path(), flag.as_deref().as_slice())?);
     }
+    let mut workers = Vec::new();
+    let serving = Box::pin(serve(args, &mut brokers, &mut workers, &ports, &data, secured.as_ref(), output));
     let outcome = tokio::select! {
-        outcome = Box::pin(serve(&mut brokers, &ports, &data, secured.as_ref(), args.demo, output)) => outcome,
+        outcome = serving => outcome,
         () = stop.next() => Ok(()),
     };
-    brokers.iter_mut().for_each(Broker::request_stop);
+    let stop_cleanly = async {
+        // Workers need the brokers to commit their transactions and leave their groups.
+        stop_all(workers.iter_mut().collect()).await;
+        stop_all(brokers.iter_mut().map(|broker| &mut broker.process).collect()).await;
+    };
     tokio::select! {
-        () = wait_for_exit(&mut brokers) => {}
+        () = stop_cleanly => {}
         () = stop.next() => {}
     }
-    for broker in &mut brokers {
-        broker.kill().await;
+    for process in workers.iter_mut().chain(brokers.iter_mut().map(|broker| &mut broker.process)) {
+        process.kill().await;
     }
     outcome
 }
 
-async fn wait_for_exit(brokers: &mut [Broker]) {
-    for broker in brokers {
-        broker.wait_for_exit().await;
+async fn stop_all(mut processes: Vec<&mut Process>) {
+    processes.iter_mut().for_each(|process| process.request_stop());
+    for process in processes {
+        process.wait_for_exit().await;
     }
 }
 
@@ -121,62 +135,79 @@ impl StopSignals {
 }
 
 async fn serve(
+    args: &UpArgs,
     brokers: &mut [Broker],
+    workers: &mut Vec<Process>,
     ports: &Ports,
     data: &DataDirectory,
     secured: Option<&Secured>,
-    has_demo: bool,
     output: Output,
 ) -> Result<(), Failure> {
     wait_until_ready(brokers, ports, secured).await?;
+    let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
+    for number in 1..=args.workers {
+        workers.push(worker::start(number, &addresses, data.path(), secured)?);
+    }
     let mut demo_client = None;
-    if has_demo {
-        let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
+    if args.demo {
         let security = secured.map(|secured| secured.admin.clone()).unwrap_or_default();
         let client = Client::builder(addresses).client_id("cairn-demo").security(security).build().await?;
         demo::create_topics(&client).await?;
+        // On a reused data directory, the user's own functions may conflict with this one.
+        if args.workers > 0
+            && let Err(error) = demo::deploy_function(&client).await
+        {
+            output.print_note(&format!("cannot deploy the sample function: {error}"));
+        }
         demo_client = Some(client);
     }
     let addresses: Vec<_> = brokers.iter_mut().map(Broker::json).collect();
+    let worker_ids = (1_u16..).zip(workers.iter_mut());
+    let worker_ids: Vec<_> =
+        worker_ids.map(|(number, worker)| json!({ "worker": number, "pid": worker.id() })).collect();
     let mut summary = json!({
         "brokers": addresses,
+        "workers": worker_ids,
         "console_url": console_url(ports, secured),
         "data_dir": data.path().display().to_string(),
     });
     if let Some((fields, secured)) = summary.as_object_mut().zip(secured) {
         fields.insert("security_dir".into(), secured.directory.display().to_string().into());
     }
-    output.print(&summary, || ready_text(brokers, ports, data, secured, has_demo))?;
-    let Some(client) = demo_client else { return supervise(brokers, output).await };
+    output.print(&summary, || ready_text(brokers, workers, ports, data, secured, args.demo))?;
+    let Some(client) = demo_client else { return supervise(brokers, workers, output).await };
     tokio::select! {
-        outcome = supervise(brokers, output) => outcome,
+        outcome = supervise(brokers, workers, output) => outcome,
         never = demo::run(&client) => match never {},
     }
 }
 
-/// Restarts the brokers that exit.
-async fn supervise(brokers: &mut [Broker], output: Output) -> Result<(), Failure> {
+/// Restarts the processes that exit. A worker that keeps exiting does not stop the brokers.
+async fn supervise(brokers: &mut [Broker], workers: &mut [Process], output: Output) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        for broker in brokers.iter_mut() {
-            let was_down = broker.process_id().is_none();
-            let Some(exit) = broker.poll_exit()? else {
+        let brokers = brokers.iter_mut().map(|broker| (&mut broker.process, true));
+        for (process, is_broker) in brokers.chain(workers.iter_mut().map(|worker| (worker, false))) {
+            let was_down = process.id().is_none();
+            let Some(exit) = process.poll_exit()? else {
                 if was_down
                     && !output.is_json()
-                    && let Some(pid) = broker.process_id()
+                    && let Some(pid) = process.id()
                 {
-                    print_text(&format!("broker {} restarted with pid {pid}\n", broker.number))?;
+                    print_text(&format!("{} restarted with pid {pid}\n", process.name))?;
                 }
                 continue;
             };
-            if broker.early_exits >= EARLY_EXITS_MAX {
-                return Err(Failure::failed(format!("broker {} repeatedly {exit}", broker.number))
-                    .advise(broker.log_tail()));
+            if is_broker && process.early_exits >= EARLY_EXITS_MAX {
+                let failure = Failure::failed(format!("{} repeatedly {exit}", process.name));
+                return Err(failure.advise(process.log_tail()));
+            }
+            if process.early_exits == EARLY_EXITS_MAX {
+                output.print_note(process.log_tail().trim_end());
             }
             if !output.is_json() {
                 let seconds = RESTART_DELAY.as_secs();
-                let text = format!("broker {} {exit}; restarting it in {seconds} s\n", broker.number);
-                print_text(&text)?;
+                print_text(&format!("{} {exit}; restarting it in {seconds} s\n", process.name))?;
             }
         }
     }
@@ -194,9 +225,9 @@ pub(crate) async fn wait_until_ready(
     let (mut client, mut all_serve) = (None, false);
     while clock.elapsed() < READY_TIMEOUT {
         for broker in brokers.iter_mut() {
-            if let Some(exit) = broker.poll_exit()? {
+            if let Some(exit) = broker.process.poll_exit()? {
                 let failure = Failure::failed(format!("broker {} {exit} before it was ready", broker.number));
-                return Err(failure.advise(broker.log_tail()));
+                return Err(failure.advise(broker.process.log_tail()));
             }
         }
         if client.is_none() {
@@ -217,7 +248,7 @@ pub(crate) async fn wait_until_ready(
     if all_serve {
         return Ok(());
     }
-    let logs: String = brokers.iter().map(Broker::log_tail).collect();
+    let logs: String = brokers.iter().map(|broker| broker.process.log_tail()).collect();
     Err(Failure::failed(format!("the cluster is not ready after {} s", READY_TIMEOUT.as_secs())).advise(logs))
 }
 
@@ -252,6 +283,7 @@ fn console_url(ports: &Ports, secured: Option<&Secured>) -> String {
 
 fn ready_text(
     brokers: &mut [Broker],
+    workers: &mut [Process],
     ports: &Ports,
     data: &DataDirectory,
     secured: Option<&Secured>,
@@ -260,7 +292,7 @@ fn ready_text(
     let count = table::counted(brokers.len() as u64, "broker");
     let mut text = format!("a cluster of {count} is ready\n");
     for broker in brokers.iter_mut() {
-        let (number, pid) = (broker.number, broker.process_id().map_or("-".into(), |pid| pid.to_string()));
+        let (number, pid) = (broker.number, broker.process.id().map_or("-".into(), |pid| pid.to_string()));
         let (grpc, kafka, http) = (ports.grpc(number), ports.kafka(number), ports.http(number));
         // Writing into a String cannot fail.
         let _ = writeln!(text, "  broker {number}  grpc {grpc}  kafka {kafka}  http {http}  pid {pid}");
@@ -268,6 +300,11 @@ fn ready_text(
     let _ = writeln!(text, "  console {}", console_url(ports, secured));
     let kept = if data.is_kept() { "kept" } else { "removed on exit" };
     let _ = writeln!(text, "  data and logs in {} ({kept})", data.path().display());
+    for worker in workers {
+        // Scripts find the brokers' lines by the word "pid".
+        let id = worker.id().map_or("-".into(), |id| id.to_string());
+        let _ = writeln!(text, "  {}  process {id}", worker.name);
+    }
     let all: Vec<_> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
     let variable = match secured.map(|secured| secured.directory.join("clients")) {
         Some(clients) => {

@@ -1,8 +1,11 @@
 //! The workload of `cluster up --demo`: a small shop. Its clients start again after any error, because the user may kill
 //! brokers and delete topics.
 
-use crate::support::failure::Failure;
+use crate::support::{failure::Failure, values::now_ms};
 use cairn_client::{AdminError, Client, NewTopic, OffsetReset, Record};
+use cairn_function::{Deployment, PoolError};
+use cairn_pool::{Code, DEFAULT_POOL, Jq, Spec};
+use cairn_values::Position;
 use rand::{random_range, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 use std::{convert::Infallible, time::Duration};
@@ -11,11 +14,18 @@ const ORDERS: &str = "demo.orders";
 const PAYMENTS: &str = "demo.payments";
 const PAGE_VIEWS: &str = "demo.page-views";
 const STOCK: &str = "demo.stock";
+/// The name of the function, and of its output topic.
+const LARGE_ORDERS: &str = "demo.large-orders";
 const BILLING: &str = "demo.billing";
 const ANALYTICS: &str = "demo.analytics";
 /// Each topic's name, partition count and cleanup policy.
-const TOPICS: [(&str, u32, &str); 4] =
-    [(ORDERS, 6, "delete"), (PAYMENTS, 3, "delete"), (PAGE_VIEWS, 3, "delete"), (STOCK, 3, "compact")];
+const TOPICS: [(&str, u32, &str); 5] = [
+    (ORDERS, 6, "delete"),
+    (LARGE_ORDERS, 3, "delete"),
+    (PAYMENTS, 3, "delete"),
+    (PAGE_VIEWS, 3, "delete"),
+    (STOCK, 3, "compact"),
+];
 const PRODUCTS: [&str; 6] = ["boots", "compass", "lamp", "map", "rope", "tent"];
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -41,6 +51,19 @@ pub(super) async fn create_topics(client: &Client) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Deploys the function that selects the large orders.
+pub(super) async fn deploy_function(client: &Client) -> Result<(), PoolError> {
+    let code = Code::Jq(Jq { expression: "select(.cents > 10000) | {id, cents}".into(), ..Jq::default() });
+    let deployment = Deployment {
+        pool: DEFAULT_POOL.into(),
+        name: LARGE_ORDERS.into(),
+        spec: Spec::new(LARGE_ORDERS, ORDERS.into(), vec![LARGE_ORDERS.into()], code),
+        module: None,
+        start: Position::End,
+    };
+    Box::pin(deployment.deploy(client, now_ms())).await.map(drop)
 }
 
 /// Produces and consumes until the caller drops the future.

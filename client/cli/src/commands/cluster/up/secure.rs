@@ -11,6 +11,7 @@ use crate::{
 use cairn_client::{AclMode, Security};
 use cairn_security::{rustls::pki_types::ServerName, tls};
 use std::{
+    ffi::OsString,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -20,6 +21,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// The most brokers that `cluster up` starts. Each gets a folder, so that a later run may start more of them.
 const BROKERS_MAX: usize = 9;
+const CA_FILE: &str = "clients/ca.pem";
+const PASSWORD_FILE: &str = "clients/admin.password";
 
 /// The files and the administrator's login of a secure cluster.
 pub(crate) struct Secured {
@@ -40,7 +43,7 @@ impl Secured {
                 &Plan { hosts, kafka, grpc, acl_mode: AclMode::Enforce, clients: Vec::new() },
             )?;
         }
-        let (ca, password) = (directory.join("clients/ca.pem"), directory.join("clients/admin.password"));
+        let (ca, password) = (directory.join(CA_FILE), directory.join(PASSWORD_FILE));
         let config = tls::client_config(&credentials::read(&ca)?)
             .map_err(|error| Failure::failed(format!("{}: {error}", ca.display())))?;
         let login = CredentialArgs {
@@ -54,6 +57,15 @@ impl Secured {
 
     pub(super) fn path(data: &Path) -> PathBuf {
         data.join("security")
+    }
+
+    /// The environment variables with which a `cairn` command logs in as the administrator.
+    pub(super) fn admin_variables(&self) -> [(&'static str, OsString); 3] {
+        [
+            ("CAIRN_CA_FILE", self.directory.join(CA_FILE).into()),
+            ("CAIRN_USERNAME", ADMIN.into()),
+            ("CAIRN_PASSWORD_FILE", self.directory.join(PASSWORD_FILE).into()),
+        ]
     }
 
     pub(super) fn flag(&self, broker: u16) -> String {
