@@ -6,7 +6,7 @@ use anyhow::Result;
 use cairn_sim::seed;
 use cairn_tests::{
     fixture::Fixture,
-    nemesis::{self, FAULTS, Fault},
+    nemesis::{self, FAULTS, Fault, functions::FunctionFault},
     sandbox,
 };
 use rand::seq::IndexedRandom as _;
@@ -149,4 +149,38 @@ fn queues_survive_a_cut_off_broker_and_kills() -> Result<()> {
 #[ignore = "takes minutes: .ci/extended queues-nemesis"]
 fn queues_survive_every_fault_repeatedly() -> Result<()> {
     run_queues(&FAULTS.iter().flat_map(|(fault, _)| [*fault; CYCLES as usize]).collect::<Vec<_>>())
+}
+
+/// Injects the faults that `choose` returns while two workers run functions.
+fn run_functions(choose: impl FnOnce(&mut ChaCha8Rng) -> Vec<FunctionFault>) -> Result<()> {
+    in_sandbox(async |fixture, random| {
+        let (program, faults) = (env!("CARGO_BIN_EXE_test-cairn"), choose(random));
+        println!("{}", Box::pin(nemesis::functions::run(fixture, program, &faults, random)).await?);
+        Ok(())
+    })
+}
+
+#[test]
+fn functions_survive_kills_and_a_stale_worker() -> Result<()> {
+    use FunctionFault::*;
+    run_functions(|_| vec![KillSandboxes, PauseSandboxes, KillWorker, PauseWorker, Brokers(Fault::KillOne)])
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended functions-nemesis"]
+fn functions_survive_every_fault_of_workers_repeatedly() -> Result<()> {
+    run_functions(|_| FunctionFault::OF_WORKERS.repeat(CYCLES as usize))
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended functions-nemesis"]
+fn functions_survive_every_fault_of_brokers_repeatedly() -> Result<()> {
+    run_functions(|_| FunctionFault::of_brokers().collect::<Vec<_>>().repeat(CYCLES as usize))
+}
+
+#[test]
+#[ignore = "takes minutes: .ci/extended functions-nemesis"]
+fn functions_survive_random_faults() -> Result<()> {
+    let all: Vec<_> = FunctionFault::of_brokers().chain(FunctionFault::OF_WORKERS).collect();
+    run_functions(|random| (0..30).filter_map(|_| all.choose(random)).copied().collect())
 }

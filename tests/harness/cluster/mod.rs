@@ -32,6 +32,8 @@ pub struct ClusterOptions {
     pub brokers: u8,
     /// Whether each broker has its own host. Needs a sandbox.
     pub hosts: bool,
+    /// The number of further hosts, for other programs. Their numbers follow the brokers' ids.
+    pub spare_hosts: u8,
     /// If set, each broker stores its data on its own in-memory disk of this size. Needs a sandbox.
     pub disk_bytes: Option<u64>,
     /// Whether each broker is in its own rack: `rack-1` and so on.
@@ -50,6 +52,7 @@ impl ClusterOptions {
         Self {
             brokers,
             hosts: false,
+            spare_hosts: 0,
             disk_bytes: None,
             racks: false,
             round_trip: None,
@@ -122,7 +125,7 @@ impl Cluster {
     /// The addresses or disks cannot be set up.
     pub fn stopped(fixture: &Fixture, options: &ClusterOptions) -> anyhow::Result<Self> {
         let topology = match options.hosts {
-            true => Topology::Hosts(Network::with_hosts(options.brokers)?),
+            true => Topology::Hosts(Network::with_hosts(options.brokers + options.spare_hosts)?),
             false => Topology::Loopback(Loopback::claim()?),
         };
         let ids = 1..=options.brokers;
@@ -313,7 +316,15 @@ impl Cluster {
         Ok(fs::remove_dir_all(member.command.data_directory())?)
     }
 
-    /// Disconnects or reconnects a broker's host. While it is disconnected, all its traffic is dropped silently.
+    /// Returns the command prefix that runs a program on a host.
+    ///
+    /// # Errors
+    /// There is no such host.
+    pub fn host_prefix(&self, host: u8) -> anyhow::Result<Vec<String>> {
+        self.network()?.nsenter_prefix(host)
+    }
+
+    /// Disconnects or reconnects a host. While it is disconnected, all its traffic is dropped silently.
     ///
     /// # Errors
     /// The brokers have no hosts of their own.

@@ -2,6 +2,7 @@
 //! client history. A successful run reports its number of cycles and the longest client waits.
 
 mod fault;
+pub mod functions;
 pub mod queues;
 pub mod transactions;
 
