@@ -5,6 +5,8 @@
 
 mod effect;
 mod finding;
+mod pool_reader;
+mod pools;
 mod remedy;
 mod rules;
 mod runbook;
@@ -13,6 +15,8 @@ mod snapshot;
 
 pub use effect::Effect;
 pub use finding::{Finding, FindingId, Severity, broker_list, worst};
+pub use pool_reader::PoolReader;
+pub use pools::{FunctionReport, excerpt};
 pub use remedy::{Fix, plan_fixes};
 pub use rules::{diagnose, repeats_needed};
 pub use runbook::explain;

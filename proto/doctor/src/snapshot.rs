@@ -1,5 +1,6 @@
 //! Everything that the doctor knows about a cluster at one moment. The rules read only this.
 
+use crate::pools::FunctionReport;
 use cairn_proto::v1::{
     BrokerReport, BrokerStatus, HealthReport, OpenTransaction, PeerProbe, StatusResponse,
     TransactionDescription,
@@ -29,6 +30,10 @@ pub struct Snapshot {
     pub transactions: Vec<CoordinatedTransaction>,
     /// The open transactions that the partition leaders reported, one entry per partition.
     pub partition_transactions: Vec<PartitionTransaction>,
+    /// The functions of each pool that could be read.
+    pub pools: BTreeMap<String, Vec<FunctionReport>>,
+    /// Why each other pool could not be read.
+    pub unexamined_pools: BTreeMap<String, String>,
 }
 
 /// An open transaction, as its coordinator sees it.

@@ -1,0 +1,110 @@
+//! The part of a [`Snapshot`] that describes functions. It has no code, environment variable or log line.
+
+use crate::snapshot::Snapshot;
+use cairn_pool::{
+    Counters, DEFINITIONS_PARTITION, Fault, FunctionState, FunctionView, Loss, Pool, definitions_topic,
+    pool_of_topic, status_topic,
+};
+use cairn_proto::v1::TopicOutage;
+use cairn_values::text::printable;
+use serde::Serialize;
+
+/// The length at which a function's error is truncated.
+const ERROR_CHARACTERS_MAX: usize = 500;
+
+/// Returns the start of a function's error as one printable line, with an ellipsis if it is incomplete.
+pub fn excerpt(message: &str, characters_max: usize) -> String {
+    match message.char_indices().nth(characters_max).and_then(|(end, _)| message.get(..end)) {
+        Some(start) => printable(start) + "…",
+        None => printable(message),
+    }
+}
+
+/// One function, without the definition's contents.
+#[derive(Clone, Debug, Serialize)]
+pub struct FunctionReport {
+    /// The function's name.
+    pub name: String,
+    /// Its state in the whole pool.
+    pub state: FunctionState,
+    /// The input topic. `None` if the definition is unreadable.
+    pub input: Option<String>,
+    /// The output topics and the dead-letter topic.
+    pub written: Vec<String>,
+    /// The last error. Its message can quote a record, the code or an environment variable.
+    pub error: Option<Fault>,
+    /// The last loss that each worker has found since the function was last deployed, paused or resumed.
+    pub losses: Vec<Loss>,
+    /// The totals of its workers.
+    pub counters: Counters,
+}
+
+impl FunctionReport {
+    /// Summarizes every function of a pool. `now_ms` is the time by a broker's clock.
+    pub fn all(pool: &Pool, now_ms: i64) -> Vec<Self> {
+        pool.definitions.keys().filter_map(|name| pool.function(name, now_ms)).map(Self::of).collect()
+    }
+
+    fn of(view: FunctionView) -> Self {
+        let written = view.definition.iter().flat_map(|definition| definition.spec.written_topics());
+        let written = written.map(str::to_owned).collect();
+        let revision = view.definition.as_ref().map(|definition| definition.revision);
+        let losses = view.workers.into_iter().filter_map(|worker| worker.status.last_loss);
+        let shorten =
+            |error: Fault| Fault { message: excerpt(&error.message, ERROR_CHARACTERS_MAX), ..error };
+        Self {
+            name: view.name,
+            state: view.state,
+            input: view.definition.map(|definition| definition.spec.input),
+            written,
+            error: view.error.map(shorten),
+            losses: losses.filter(|loss| Some(loss.revision) == revision).collect(),
+            counters: view.counters,
+        }
+    }
+}
+
+impl Snapshot {
+    /// Lists the pools that the caller must read and pass to [`Self::add_pool`]. A pool with an offline topic counts as
+    /// unexamined at once, because its read would only time out.
+    pub fn pools_to_read(&mut self) -> Vec<String> {
+        let topics = self.newest_report().into_iter().flat_map(|report| &report.topics);
+        let names = topics.filter_map(|topic| pool_of_topic(&topic.name)).map(str::to_owned);
+        let (offline, online): (Vec<_>, Vec<_>) = names.partition(|pool| {
+            let topics = [definitions_topic(pool), status_topic(pool)];
+            let mut outages = self.outages().filter(|outage| topics.contains(&outage.topic));
+            outages.any(|outage| outage.unreadable.contains(&DEFINITIONS_PARTITION))
+        });
+        self.unexamined_pools.extend(offline.into_iter().map(|pool| (pool, "its topics are offline".into())));
+        online
+    }
+
+    /// Records a pool's functions, or why the caller could not read them.
+    pub fn add_pool(&mut self, name: String, functions: Result<Vec<FunctionReport>, String>) {
+        match functions {
+            Ok(functions) => drop(self.pools.insert(name, functions)),
+            Err(reason) => drop(self.unexamined_pools.insert(name, reason)),
+        }
+    }
+
+    /// The time of the snapshot by the slowest broker's clock. Brokers timestamp the heartbeats of workers, so no clock that is
+    /// wrong makes a live worker look dead.
+    pub fn broker_time_ms(&self) -> i64 {
+        let offsets = self.brokers.values().filter_map(|broker| Some(broker.clock?.offset_ms));
+        self.time_ms.saturating_add(offsets.min().unwrap_or(0))
+    }
+
+    /// Removes the text of the functions' errors, before the snapshot or its findings go to someone else.
+    pub fn redact(&mut self) {
+        for error in self.pools.values_mut().flatten().filter_map(|function| function.error.as_mut()) {
+            "(error text omitted)".clone_into(&mut error.message);
+        }
+    }
+
+    /// The partitions that fail, as the brokers in contact with the quorum see them. Without a quorum, as all brokers see them.
+    pub(super) fn outages(&self) -> impl Iterator<Item = &TopicOutage> {
+        let observed = || self.health_reports().filter_map(|(_, health)| health.availability.as_ref());
+        let has_quorum = observed().any(|found| !found.is_stale);
+        observed().filter(move |found| found.is_stale != has_quorum).flat_map(|found| &found.outages)
+    }
+}
