@@ -7,6 +7,7 @@ mod clients;
 mod configuration;
 mod connections;
 mod disks;
+mod functions;
 mod groups;
 mod network;
 mod order;
@@ -14,6 +15,7 @@ mod partitions;
 mod queues;
 mod quorum_flag;
 mod schemas;
+mod sealers;
 mod security;
 mod tiering;
 mod traffic;
@@ -48,6 +50,10 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     tiering::adoption,
     schemas::unavailable,
     transactions::long_running,
+    functions::without_workers,
+    functions::failing,
+    functions::stopped,
+    functions::lost_input,
     groups::rebalance_storms,
     groups::stalled,
     groups::gone,
@@ -57,6 +63,8 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     queues::failing_records,
     queues::growing_dead_letters,
     queues::blocked_dead_letters,
+    sealers::stopped,
+    sealers::lagging,
     traffic::hot_partitions,
     traffic::drop,
     traffic::latency_rise,
@@ -78,6 +86,7 @@ pub fn diagnose(snapshot: &Snapshot) -> Vec<Finding> {
         return vec![connections::no_response(snapshot)];
     }
     let mut all: Vec<Finding> = RULES.iter().flat_map(|rule| rule(snapshot)).collect();
+    functions::adapt_group_findings(snapshot, &mut all);
     all.extend(partitions::quorum_lost(snapshot, &all));
     all.extend(partitions::unexplained(snapshot, &all));
     let is_root_cause = |finding: &&Finding| !all.iter().any(|cause| explains(cause, finding));
@@ -127,6 +136,7 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
             Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
         )
         | (Id::RetentionRisk, Id::QueueWithoutWorkers)
+        | (Id::SealerStopped | Id::SealerLagging, Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone)
         | (Id::DeadLettersBlocked, Id::DeadLettersGrowing) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
         | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)

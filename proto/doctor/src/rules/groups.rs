@@ -20,7 +20,7 @@ const STORM_PER_MINUTE: usize = 5;
 /// A slower storm has this many in the last ten minutes, and one in the last two.
 const STORM_PER_TEN_MINUTES: usize = 12;
 /// At least as long as the traffic window, so that the unread records are known to be older than that window.
-const STALLED_MS_MIN: u64 = 45_000;
+pub(super) const STALLED_MS_MIN: u64 = 45_000;
 /// A group without members is reported between these times. Before, its consumers may be restarting; after, it counts as unused.
 const GONE_MS: std::ops::Range<u64> = 30_000..86_400_000;
 /// A consumer is slow if it reads less than this share of what producers write.
@@ -28,7 +28,7 @@ const SLOW_SHARE: f64 = 0.8;
 /// Unread records are at risk when they have used this share of the topic's retention.
 const RETENTION_SHARE: f64 = 0.8;
 
-fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupReport> {
+pub(super) fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupReport> {
     snapshot.reports().flat_map(|report| &report.groups)
 }
 
@@ -36,11 +36,11 @@ fn describe_command(group: &GroupReport) -> String {
     format!("cairn group describe {}", operand(&group.name))
 }
 
-fn unread(lag: &GroupPartitionReport) -> u64 {
+pub(super) fn unread(lag: &GroupPartitionReport) -> u64 {
     u64::try_from(lag.high_watermark.saturating_sub(lag.committed.max(lag.log_start))).unwrap_or(0)
 }
 
-fn produced_recently(traffic: &RecentTraffic<'_>, lag: &GroupPartitionReport) -> u64 {
+pub(super) fn produced_recently(traffic: &RecentTraffic<'_>, lag: &GroupPartitionReport) -> u64 {
     traffic
         .get(lag.topic.as_str())
         .and_then(|topic| topic.get(&lag.partition))
@@ -72,7 +72,7 @@ pub(super) fn can_judge_progress(snapshot: &Snapshot) -> bool {
     !is_outage && snapshot.has_all_reports()
 }
 
-fn presences(snapshot: &Snapshot) -> impl Iterator<Item = &GroupPresence> {
+pub(super) fn presences(snapshot: &Snapshot) -> impl Iterator<Item = &GroupPresence> {
     snapshot.health_reports().flat_map(|(_, health)| &health.groups)
 }
 
@@ -89,7 +89,7 @@ fn queued(snapshot: &Snapshot) -> impl Fn(&GroupReport, &GroupPartitionReport) -
 }
 
 /// Adds the group, its progress in `partitions`, and the number of records that wait there.
-fn with_progress(
+pub(super) fn with_progress(
     finding: Finding,
     group: &GroupReport,
     partitions: &[&GroupPartitionReport],

@@ -1,7 +1,9 @@
 //! Tests the rules on constructed snapshots: each cause is found, its symptoms are not, and near misses give no finding.
 
+mod functions;
 mod observed;
 mod queues;
+mod sealers;
 mod tiering;
 
 use super::*;
