@@ -3,8 +3,10 @@
 
 mod bundle;
 mod collect;
+mod errors;
 mod fix;
 mod listeners;
+mod pools;
 mod render;
 
 pub(crate) use cairn_doctor::{Finding, FindingId, Severity, diagnose};
@@ -103,7 +105,7 @@ async fn examine(args: &DoctorArgs, global: &GlobalArgs, fixed: Option<Vec<Strin
     let output = Output::new(global.output);
     if let Some(path) = &args.bundle {
         let events = bundle::recent_events(global, snapshot.time_ms).await;
-        bundle::write(path, &snapshot, &findings, events)?;
+        bundle::write(path, &snapshot, events)?;
         output.print_note(&format!("wrote {}", path.display()));
     }
     findings.retain(|finding| !args.ignore.contains(&finding.id));

@@ -1,9 +1,9 @@
-//! Writes the support archive. It holds only what the brokers report about themselves: no record, and nothing from the
-//! environment or the files of this machine.
+//! Writes the support archive. It holds only what the brokers report about themselves, and the state of each function: no
+//! record, no code, and nothing from the environment or the files of this machine.
 
 use super::render;
 use crate::support::{event, failure::Failure, global_args::GlobalArgs, output::json_line, session};
-use cairn_doctor::{Finding, Snapshot};
+use cairn_doctor::{Snapshot, diagnose};
 use flate2::{Compression, write::GzEncoder};
 use std::{
     fs::OpenOptions,
@@ -40,13 +40,8 @@ pub(super) async fn recent_events(global: &GlobalArgs, now_ms: i64) -> Entry {
 }
 
 /// Writes a gzip-compressed tar archive with the findings, the snapshot, each broker's metrics and `events`.
-pub(super) fn write(
-    path: &Path,
-    snapshot: &Snapshot,
-    findings: &[Finding],
-    events: Entry,
-) -> Result<(), Failure> {
-    let written = entries(snapshot.clone(), findings).and_then(|entries| {
+pub(super) fn write(path: &Path, snapshot: &Snapshot, events: Entry) -> Result<(), Failure> {
+    let written = entries(snapshot.clone()).and_then(|entries| {
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(MODE).open(path)?;
         archive(file, entries.into_iter().chain([events]), snapshot.time_ms)
     });
@@ -56,7 +51,10 @@ pub(super) fn write(
     })
 }
 
-fn entries(mut snapshot: Snapshot, findings: &[Finding]) -> io::Result<Vec<Entry>> {
+fn entries(mut snapshot: Snapshot) -> io::Result<Vec<Entry>> {
+    // Findings quote the snapshot, so they must come from the redacted one.
+    snapshot.redact();
+    let findings = &diagnose(&snapshot);
     let mut entries = vec![
         ("version.txt".to_owned(), concat!("cairn ", env!("CARGO_PKG_VERSION"), "\n").into()),
         ("findings.txt".to_owned(), render::text(&snapshot, findings).into_bytes()),

@@ -1,7 +1,7 @@
 //! Builds a [`Snapshot`] by querying all brokers concurrently, each with a timeout. It does not use a
 //! `Client`, whose retries and failover would hide the failures that the doctor is looking for.
 
-use super::listeners;
+use super::{errors::root_cause, listeners, pools};
 use crate::support::{global_args::GlobalArgs, values::now_ms};
 use cairn_checker::stopwatch::Stopwatch;
 use cairn_client::{Channel, Security};
@@ -22,7 +22,6 @@ use cairn_proto::{
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    error::Error,
     time::Duration,
 };
 use tokio::{
@@ -87,7 +86,12 @@ pub(super) async fn collect_with(global: &GlobalArgs, include_metrics: bool) -> 
         snapshot.keep_better_probes(&earlier);
         repeats += 1;
     }
+    Box::pin(pools::collect(&mut snapshot, &global.security, request_timeout(global))).await;
     snapshot
+}
+
+fn request_timeout(global: &GlobalArgs) -> Duration {
+    global.request_timeout.map_or(REQUEST_TIMEOUT, |limit| limit.0)
 }
 
 async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
@@ -98,7 +102,7 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
         transactions: BTreeMap::new(),
         health: BTreeMap::new(),
         pending: FuturesUnordered::new(),
-        timeout: global.request_timeout.map_or(REQUEST_TIMEOUT, |limit| limit.0),
+        timeout: request_timeout(global),
         include_metrics,
         security: global.security.clone(),
         uses_tls: global.credentials.uses_tls(),
@@ -323,11 +327,4 @@ async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOff
 
 async fn limited<T>(limit: Duration, request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(limit, request).await.unwrap_or_else(|_elapsed| Err(format!("{NO_RESPONSE} {limit:?}")))
-}
-
-/// The innermost error, which is the informative one, such as "Connection refused".
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let root = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
-    root.downcast_ref::<tonic::Status>()
-        .map_or_else(|| root.to_string(), |status| format!("{}: {}", status.code(), status.message()))
 }

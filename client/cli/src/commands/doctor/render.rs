@@ -21,6 +21,7 @@ pub(super) fn json(snapshot: &Snapshot, findings: &[Finding]) -> Value {
         "brokers": snapshot.registered().len(),
         "brokers_responding": snapshot.brokers.len(),
         "brokers_without_report": without_report(snapshot),
+        "unexamined_pools": snapshot.unexamined_pools,
         "effect": snapshot.effect(),
         "findings": findings,
     })
@@ -85,6 +86,9 @@ pub(super) fn text(snapshot: &Snapshot, findings: &[Finding]) -> String {
             text,
             "only basic checks ran for {brokers}: no report, as from a broker that is older, starting or overloaded"
         );
+    }
+    for (pool, reason) in &snapshot.unexamined_pools {
+        let _ = writeln!(text, "the functions of pool {pool} were not examined: {}", printable(reason));
     }
     text
 }
