@@ -1,13 +1,15 @@
 //! Runs the doctor's rules on reports that the hosting broker collects from all brokers.
 
 use crate::{
+    api::functions::UnexaminedPool,
     caller::{Caller, GATHER_TIMEOUT, off_thread},
     methods::{GET_HEALTH, LIST_OPEN_TRANSACTIONS, LIST_TRANSACTIONS, READ_CLOCK, REPORT, STATUS},
     problem::{Problem, Result},
 };
 use cairn_doctor::{
-    ClockOffset, CoordinatedTransaction, Effect, Finding, Snapshot, diagnose, repeats_needed,
+    ClockOffset, CoordinatedTransaction, Effect, Finding, FunctionReport, Snapshot, diagnose, repeats_needed,
 };
+use cairn_pool::Pool;
 use cairn_proto::v1;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -18,6 +20,11 @@ use tokio::sync::Semaphore;
 const FRESH: Duration = Duration::from_secs(3);
 /// A page may show a diagnosis of this age while it requests a new one.
 const RECENT: Duration = Duration::from_secs(15);
+/// A pool that the caller may not read is requested this rarely, or the doctor would report the caller as `client-denied`.
+const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The reason for which each pool was denied, and when.
+type Denials = HashMap<String, (String, Duration)>;
 
 /// The findings at one time.
 #[derive(Debug)]
@@ -27,6 +34,8 @@ pub(crate) struct Diagnosis {
     pub(crate) effect: Option<Effect>,
     /// The brokers that sent no report.
     pub(crate) unexamined: Vec<u32>,
+    pub(crate) unexamined_pools: Vec<UnexaminedPool>,
+    denials: Denials,
     finished: Duration,
 }
 
@@ -62,28 +71,38 @@ impl Caller {
     /// Returns a current diagnosis. The caller must have checked the permission to describe the cluster.
     pub(crate) async fn diagnose(&self) -> Result<Arc<Diagnosis>> {
         let _permit = self.shared.diagnoses.collection.acquire().await.map_err(Problem::internal)?;
-        if let Some(fresh) =
-            self.recent_diagnosis().filter(|last| self.backend.elapsed() < last.finished + FRESH)
-        {
+        let last = self.recent_diagnosis();
+        let mut denials = last.as_ref().map(|last| last.denials.clone()).unwrap_or_default();
+        if let Some(fresh) = last.filter(|last| self.backend.elapsed() < last.finished + FRESH) {
             return Ok(fresh);
         }
         let (mut earlier, mut repeats) = (Snapshot::default(), 0);
-        let (snapshot, findings) = loop {
+        let mut snapshot = loop {
             let mut snapshot = self.collect().await?;
             snapshot.keep_better_probes(&earlier);
-            let (needed, findings, snapshot) =
-                off_thread(move || (repeats_needed(&snapshot), diagnose(&snapshot), snapshot)).await?;
+            let (needed, snapshot) = off_thread(move || (repeats_needed(&snapshot), snapshot)).await?;
             if repeats >= needed {
-                break (snapshot, findings);
+                break snapshot;
             }
             (earlier, repeats) = (snapshot, repeats + 1);
         };
+        self.collect_pools(&mut snapshot, &mut denials).await;
+        let (findings, snapshot) = off_thread(move || (diagnose(&snapshot), snapshot)).await?;
         let has_report = |id: &u32| snapshot.brokers.get(id).is_some_and(|broker| broker.report.is_some());
         let registered = snapshot.registered().iter().map(|broker| broker.broker_id);
         let unexamined = registered.filter(|id| !has_report(id)).collect();
         let (time_ms, finished) = (self.backend.now_ms(), self.backend.elapsed());
-        let diagnosis =
-            Arc::new(Diagnosis { time_ms, findings, effect: snapshot.effect(), unexamined, finished });
+        let (effect, pools) = (snapshot.effect(), snapshot.unexamined_pools.into_iter());
+        let unexamined_pools = pools.map(|(pool, reason)| UnexaminedPool { pool, reason }).collect();
+        let diagnosis = Arc::new(Diagnosis {
+            time_ms,
+            findings,
+            effect,
+            unexamined,
+            unexamined_pools,
+            denials,
+            finished,
+        });
         self.shared.diagnoses.latest.lock().insert(self.identity(), Arc::clone(&diagnosis));
         Ok(diagnosis)
     }
@@ -120,6 +139,25 @@ impl Caller {
         let open = open.into_iter().flat_map(|gathered| gathered.responses);
         snapshot.partition_transactions.extend(open.flat_map(|(_, list)| list.transactions).map(Into::into));
         Ok(snapshot)
+    }
+
+    /// Adds the functions. A failure affects only its pool.
+    async fn collect_pools(&self, snapshot: &mut Snapshot, denials: &mut Denials) {
+        let (now, now_ms) = (self.backend.elapsed(), snapshot.broker_time_ms());
+        denials.retain(|_, (_, denied)| now < *denied + DENIAL_LIFETIME);
+        let mut names = snapshot.pools_to_read();
+        names.retain(|name| !denials.contains_key(name));
+        let summarize = move |pool: &Pool| FunctionReport::all(pool, now_ms);
+        let reads: Vec<_> = names.iter().map(|name| self.read_pool(name, summarize)).collect();
+        for (result, name) in join_all(reads).await.into_iter().zip(names) {
+            match result {
+                Err(problem) if problem.rejects_caller() => drop(denials.insert(name, (problem.detail, now))),
+                result => snapshot.add_pool(name, result.map_err(|problem| problem.detail)),
+            }
+        }
+        for (name, (reason, _)) in &*denials {
+            snapshot.add_pool(name.clone(), Err(reason.clone()));
+        }
     }
 
     async fn clock_offset(&self, broker: u32) -> Option<ClockOffset> {

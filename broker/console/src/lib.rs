@@ -17,6 +17,7 @@ mod diagnosis;
 mod methods;
 mod pages;
 mod paging;
+mod pools;
 mod prefix;
 mod problem;
 mod reader;
@@ -63,6 +64,8 @@ struct Shared {
     memory: Arc<Semaphore>,
     /// One permit for each job that holds a parsed schema.
     schema_jobs: Arc<Semaphore>,
+    /// One permit for each pool of functions that is being read.
+    pool_reads: Semaphore,
     diagnoses: diagnosis::Diagnoses,
 }
 
@@ -76,6 +79,7 @@ impl Console {
             waits: Arc::new(Semaphore::new(requests_max / 2)),
             memory: Arc::new(Semaphore::new(body::MEMORY_BYTES_MAX)),
             schema_jobs: Arc::new(Semaphore::new(codec::JOBS_MAX)),
+            pool_reads: Semaphore::new(pools::READS_MAX),
             diagnoses: diagnosis::Diagnoses::default(),
         });
         Self { router: api::router().merge(pages::router()).merge(registry::router()).with_state(()), shared }

@@ -70,9 +70,8 @@ async fn every_operation_needs_a_login_and_a_permission() -> Result<()> {
             let (query, body) = arguments(name);
             let request = format!("{} {path}{query}", method.to_uppercase());
             assert_eq!(anonymous.error(&request, body).await?, "401 NOT_AUTHENTICATED", "{request}");
-            if ["list_topics", "list_groups", "list_queues", "list_mirrors", "list_transactions"]
-                .contains(&name)
-            {
+            let lists = ["topics", "groups", "queues", "functions", "mirrors", "transactions"];
+            if name.strip_prefix("list_").is_some_and(|noun| lists.contains(&noun)) {
                 assert_eq!(user.ok(&request, body).await?["total"], 0, "{request}");
             } else {
                 assert_eq!(user.error(&request, body).await?, "403 NOT_AUTHORIZED", "{request}");

@@ -1,6 +1,6 @@
 //! The cluster's status, health, voters and leaders.
 
-use super::present;
+use super::{functions::UnexaminedPool, present};
 use crate::{
     caller::Caller,
     methods::{ADD_VOTER, ELECT_LEADERS, GET_AVAILABILITY, REMOVE_VOTER, STATUS},
@@ -45,6 +45,8 @@ pub(super) struct Health {
     findings: Vec<Finding>,
     /// The brokers that sent no report, so that most rules could not examine them.
     unexamined_brokers: Vec<u32>,
+    /// The pools of functions whose topics could not be read.
+    unexamined_pools: Vec<UnexaminedPool>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -159,6 +161,7 @@ pub(super) async fn check_health(caller: Caller) -> Result<Json<Health>> {
         time_ms: diagnosis.time_ms,
         findings: diagnosis.findings.iter().cloned().map(Into::into).collect(),
         unexamined_brokers: diagnosis.unexamined.clone(),
+        unexamined_pools: diagnosis.unexamined_pools.clone(),
     }))
 }
 

@@ -81,10 +81,32 @@ impl From<v1::GroupMember> for Member {
     }
 }
 
+/// Joins the lists of several coordinators.
+fn summaries(responses: Vec<(u32, v1::ListGroupsResponse)>) -> Vec<GroupSummary> {
+    let mut groups = Vec::new();
+    for (coordinator, response) in responses {
+        for v1::GroupSummary { group, state, members, .. } in response.groups {
+            groups.push(GroupSummary { name: group, state, members, coordinator, lag: None, lag_ms: None });
+        }
+    }
+    groups
+}
+
 impl Caller {
     pub(crate) async fn describe_group(&self, group: &str) -> Result<v1::DescribeGroupResponse> {
         self.require_groups()?;
         self.call_coordinator(group, DESCRIBE_GROUP, v1::DescribeGroupRequest { group: group.into() }).await
+    }
+
+    /// Returns the lag of each of these groups that the caller may describe, if its coordinator and leaders respond.
+    pub(super) async fn group_lags(&self, names: BTreeSet<String>) -> Result<BTreeMap<String, u64>> {
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let mut groups = summaries(self.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?.responses);
+        groups.retain(|group| names.contains(&group.name));
+        self.measure_groups(&mut groups, None).await?;
+        Ok(groups.into_iter().filter_map(|group| Some((group.name, group.lag?))).collect())
     }
 
     /// Sets the lag of each group, in one topic or in all.
@@ -122,12 +144,7 @@ pub(crate) async fn list_groups(
     let (topic, order) = (query.topic.as_deref(), query.sort.as_deref());
     let mut listed = caller.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?;
     let coordinators: Vec<u32> = listed.responses.iter().map(|(id, _)| *id).collect();
-    let mut groups = Vec::new();
-    for (coordinator, response) in listed.responses {
-        for v1::GroupSummary { group, state, members, .. } in response.groups {
-            groups.push(GroupSummary { name: group, state, members, coordinator, lag: None, lag_ms: None });
-        }
-    }
+    let mut groups = summaries(listed.responses);
     if let Some(topic) = topic {
         caller.routing(topic).await?;
         let request = |id| (id, internal::TopicGroupsRequest { topic: topic.into() });

@@ -8,6 +8,7 @@ pub(crate) mod consume;
 pub(crate) mod deliveries;
 mod document;
 pub(crate) mod events;
+pub(crate) mod functions;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod mirrors;
@@ -55,6 +56,8 @@ fn definition() -> OpenApiRouter {
         .routes(routes!(history::get_broker_history))
         .routes(routes!(history::get_group_history))
         .routes(routes!(mirrors::list_mirrors))
+        .routes(routes!(functions::list_functions))
+        .routes(routes!(functions::describe_function))
         .routes(routes!(usage::list_broker_topics))
         .routes(routes!(brokers::list_brokers))
         .routes(routes!(brokers::describe_broker, brokers::remove_broker))
