@@ -124,10 +124,11 @@ export class Cluster {
   /**
    * Runs `cairn` until it exits or the cluster stops.
    * @param {string} line
+   * @param {string[]} more Further arguments, which may contain spaces.
    */
-  run(line) {
+  run(line, ...more) {
     const env = { ...this.environment, CAIRN_BROKER: this.address("grpc", 1) };
-    const child = spawn(join(programs, "cairn"), line.split(" "), { stdio: "ignore", env });
+    const child = spawn(join(programs, "cairn"), [...line.split(" "), ...more], { stdio: "ignore", env });
     this.commands.push(child);
     return child;
   }

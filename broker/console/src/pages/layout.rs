@@ -28,6 +28,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("schemas", "Schemas"),
             ("groups", "Groups"),
             ("queues", "Queues"),
+            ("functions", "Functions"),
             ("transactions", "Transactions"),
             ("mirrors", "Mirrors"),
             ("tiering", "Tiered storage"),

@@ -100,20 +100,30 @@ impl Listing {
         columns: &[Column],
         row: impl Fn(&T) -> Markup,
     ) -> Markup {
+        html! { div #list data-live { (self.fixed_card(noun, empty, page, columns, row)) } }
+    }
+
+    /// Like [`Self::card`], for a list that must not be requested repeatedly.
+    pub(super) fn fixed_card<T>(
+        &self,
+        noun: &str,
+        empty: &str,
+        page: &Page<T>,
+        columns: &[Column],
+        row: impl Fn(&T) -> Markup,
+    ) -> Markup {
         html! {
-            div #list data-live {
-                (missing(&page.missing_brokers))
-                div.card {
-                    @if page.total == 0 {
-                        p.state {
-                            @if !page.missing_brokers.is_empty() { "Unknown: the missing data may contain " (noun) "." }
-                            @else if self.query.is_search() { "No " (noun) " match the search." }
-                            @else { (empty) }
-                        }
-                    } @else {
-                        (sortable_table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }, Some(self)))
-                        (self.pager(page))
+            (missing(&page.missing_brokers))
+            div.card {
+                @if page.total == 0 {
+                    p.state {
+                        @if !page.missing_brokers.is_empty() { "Unknown: the missing data may contain " (noun) "." }
+                        @else if self.query.is_search() { "No " (noun) " match the search." }
+                        @else { (empty) }
                     }
+                } @else {
+                    (sortable_table(noun, columns, html! { @for item in &page.items { tr { (row(item)) } } }, Some(self)))
+                    (self.pager(page))
                 }
             }
         }

@@ -9,6 +9,8 @@ mod difference;
 mod events;
 mod format;
 mod forms;
+mod function;
+mod functions;
 mod group;
 mod groups;
 mod layout;
@@ -78,6 +80,8 @@ pub(crate) fn router() -> Router {
         .route("/console/group", get(group::page))
         .route("/console/queues", get(queues::list))
         .route("/console/queue", get(queue::page))
+        .route("/console/functions", get(functions::list))
+        .route("/console/functions/{pool}/{function}", get(function::page))
         .route("/console/schemas", get(subjects::page))
         .route("/console/schemas/{id}", get(subject::by_id))
         .route("/console/subject", get(subject::page))

@@ -87,6 +87,9 @@ fn health(diagnosis: &Diagnosis, current: &Effect) -> Markup {
                 (counted(diagnosis.findings.len() as u64, "finding")) " at " (time(diagnosis.time_ms, "%H:%M:%S UTC")) "."
                 @if !diagnosis.unexamined.is_empty() { " No report from broker " (list(&diagnosis.unexamined)) "." }
             }
+            @for unexamined in &diagnosis.unexamined_pools {
+                p { "The functions of pool " (unexamined.pool) " were not examined: " (unexamined.reason) }
+            }
         }
         @for (index, found) in diagnosis.findings.iter().enumerate() { (finding(found, index == 0)) }
     }

@@ -1,0 +1,138 @@
+//! One function: its state, its last error, its definition, its workers and its log.
+
+use super::{
+    View,
+    format::{date_time, escape, group_link, known, list, number, topic_link},
+    functions::{blocking_error, state_badge, topic_links},
+    layout::{Tone, figures, heading, unavailable},
+    listing::{
+        Column::{Extra, Number, Text},
+        table,
+    },
+};
+use crate::{
+    api::functions::{Function, FunctionError, FunctionSummary, describe_function},
+    caller::Caller,
+    problem::Result,
+};
+use axum::extract::Path;
+use cairn_pool::FunctionState;
+use cairn_values::text::printable_lines;
+use maud::{Markup, html};
+
+pub(super) async fn page(caller: Caller, path: Path<(String, String)>) -> Result<View> {
+    let described = describe_function(caller, path).await;
+    let function = described.map_err(|problem| unavailable(problem, "The pool's topics cannot be read"))?.0;
+    let FunctionSummary { name, pool, state, .. } = &function.summary;
+    let description = html! { a href="/console/functions" { "All functions" } " · pool " (pool) " · " (state_badge(*state)) };
+    let body = html! {
+        div #totals data-live { (heading(name, description, html! {})) (notices(&function.summary)) (totals(&function.summary)) }
+        div #definition data-live { @if function.summary.version.is_some() { h2 { "Definition" } (definition(&function)) } }
+        div #workers data-live { h2 { "Workers" } div.card { (workers(&function)) } }
+        div #log data-live { h2 { "Log " span.muted { "newest first, UTC" } } div.card { (log(&function)) } }
+    };
+    Ok(View::new(name, body))
+}
+
+fn notices(function: &FunctionSummary) -> Markup {
+    let label = match function.state {
+        FunctionState::Failing => "The function keeps its position, and retries",
+        FunctionState::Stopped => "The function has stopped",
+        FunctionState::Unreadable => "The function cannot be read",
+        _ => "Last error",
+    };
+    let tone = if blocking_error(function).is_some() { Tone::Critical } else { Tone::Neutral };
+    html! {
+        @if function.state == FunctionState::NoWorker {
+            p.notice.warning { "The pool has no worker. Start one with " code { "cairn function worker --pool " (function.pool) } "." }
+        }
+        @if let Some(error) = &function.error {
+            div.notice.(tone.class()) {
+                p { strong { (label) } (origin(function, error)) }
+                p { code.lines { (printable_lines(&error.message)) } }
+            }
+        }
+    }
+}
+
+/// When and where an error occurred, with a link to its record.
+fn origin(function: &FunctionSummary, error: &FunctionError) -> Markup {
+    html! {
+        @if let (Some(topic), Some(partition), Some(offset)) = (&function.from, error.partition, error.offset) {
+            " · " a href={ "/console/topics/" (escape(topic)) "/records?partitions=" (partition) "&from=" (offset) } {
+                "partition " (partition) ", offset " (offset)
+            }
+        }
+        @if error.timestamp_ms > 0 { " · " (date_time(error.timestamp_ms)) }
+    }
+}
+
+fn totals(function: &FunctionSummary) -> Markup {
+    let counters = &function.counters;
+    let fault =
+        |label, count: u64| (label, number(count), if count > 0 { Tone::Warning } else { Tone::Neutral });
+    figures(&[
+        ("Lag", known(function.lag, number), Tone::Neutral),
+        ("Input", number(counters.input), Tone::Neutral),
+        ("Output", number(counters.output), Tone::Neutral),
+        fault("Dead letters", counters.dead_letters),
+        fault("Skipped", counters.skipped),
+        fault("Lost", counters.lost),
+    ])
+}
+
+fn definition(function: &Function) -> Markup {
+    let Function { summary, code, .. } = function;
+    let sources = [
+        ("jq", &code.jq),
+        ("Key", &code.key),
+        ("Route", &code.route),
+        ("SHA-256 of the module", &code.module_sha256),
+    ];
+    html! {
+        div.card {
+            dl.facts {
+                div { dt { "From" } dd { (topic_links(&summary.from)) } }
+                div { dt { "To" } dd { (topic_links(&summary.to)) } }
+                div { dt { "Failed records" } dd {
+                    @if let Some(topic) = &function.dead_letter_topic { (topic_link(topic)) } @else { (function.on_error.unwrap_or_default()) }
+                } }
+                div { dt { "Group" } dd { (group_link(&summary.group)) } }
+                div { dt { "Version" } dd { (known(summary.version, number)) } }
+                @if !function.env_names.is_empty() { div { dt { "Environment" } dd { (list(&function.env_names)) } } }
+            }
+            @for (label, source) in sources {
+                @if let Some(source) = source { dl.facts { div { dt { (label) } dd { code.lines { (printable_lines(source)) } } } } }
+            }
+        }
+    }
+}
+
+fn workers(function: &Function) -> Markup {
+    if function.workers.is_empty() {
+        return html! { p.state { "No running worker has reported on this function." } };
+    }
+    let rows = html! {
+        @for worker in &function.workers { tr {
+            td.wide { (printable_lines(&worker.id)) " " (state_badge(worker.state)) }
+            td { (list(&worker.partitions)) }
+            td.number { (number(worker.counters.input)) }
+            td.number.extra { (number(worker.counters.output)) }
+        } }
+    };
+    table("Workers", &[Text("Worker"), Text("Partitions"), Number("Input"), Extra(&Number("Output"))], rows)
+}
+
+fn log(function: &Function) -> Markup {
+    if function.logs.is_empty() {
+        return html! { p.state { "The function has logged nothing." } };
+    }
+    let rows = html! {
+        @for line in function.logs.iter().rev() { tr {
+            td.whole.extra { (date_time(line.timestamp_ms)) }
+            td.whole.extra { (printable_lines(&line.worker)) }
+            td.wide { code.lines { (printable_lines(&line.text)) } span.narrow.muted { (date_time(line.timestamp_ms)) } }
+        } }
+    };
+    table("Log", &[Extra(&Text("Time")), Extra(&Text("Worker")), Text("Line")], rows)
+}

@@ -1,0 +1,109 @@
+// The function pages on one real broker with a real worker, behind a proxy with a path prefix. The tests build on each other.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, afterEach, before, test } from "node:test";
+import { Cluster, eventually, launchBrowser } from "./harness.js";
+import { createPage, inspectPage, MARKUP } from "./inspection.js";
+import { startProxy } from "./proxy.js";
+
+const SECRET = "hunter2";
+const cluster = new Cluster({ brokers: 1 });
+cluster.flags = () => ["--offsets-topic-partitions=3"];
+let browser;
+let page;
+let proxy;
+
+const open = (path) => page.goto(`${proxy.url}/console/${path}`);
+const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+const inspect = (name) => inspectPage(page, name);
+const follow = (name) => Promise.all([page.waitForEvent("load"), page.getByRole("main").getByRole("link", { name, exact: true }).click()]);
+const row = (name) => page.getByRole("row").filter({ has: page.getByRole("link", { name, exact: true }) });
+const seeState = (name, state) => row(name).locator(".badge", { hasText: state }).waitFor();
+const seeTexts = (locator, texts) =>
+  eventually(`the page shows ${texts}`, async () => assert.deepEqual(await locator.allTextContents(), texts));
+const produce = (topic, values) =>
+  cluster.api(`POST topics/${topic}/records`, { records: values.map((json) => ({ partition: 0, value: { json } })) });
+
+/** Checks that a record cannot reverse the text after it. */
+const assertPrintable = async () => assert.ok(!(await page.locator("main").textContent()).includes("\u202e"));
+
+/** Runs `cairn function` with the words of `line`, followed by arguments that may contain spaces. */
+async function run(line, ...more) {
+  const [code] = await once(cluster.run(`function ${line}`, ...more), "exit");
+  assert.equal(code, 0, line);
+}
+
+before(async () => {
+  await cluster.startAll();
+  for (const name of ["orders", "big-orders", "users", "eu", "us"]) await cluster.api("POST topics", { name, partitions: 2 });
+  proxy = await startProxy(cluster);
+  browser = await launchBrowser();
+  page = await createPage(browser);
+});
+
+afterEach(() => assert.deepEqual(proxy.strays, []));
+
+after(async () => {
+  await browser?.close();
+  proxy?.stop();
+  await cluster.stop();
+});
+
+test("the list follows a function from its deployment until a worker has caught up", async () => {
+  await open("functions");
+  await see("There is no function that you may see.");
+  await run(`deploy big --from orders --to big-orders --env TOKEN=${SECRET} --jq`, "select(.amount > 100)\n| {id, amount}");
+  await produce("orders", [{ id: 1, amount: 50 }, { id: 2, amount: 500 }, "not an order"]);
+  await seeState("big", "no worker");
+  await seeTexts(row("big").locator(".number"), ["3", "0", "0"]);
+  await open("");
+  await see('pool "default" has functions and no worker');
+  await open("functions");
+  cluster.run("function worker --name host-1");
+  await seeTexts(row("big").locator(".number"), ["0", "3", "1"]);
+  await follow("big");
+  await seeTexts(page.locator("#totals dd"), ["0", "3", "1", "1", "0", "0"]);
+  await see("TOKEN");
+  assert.ok(!(await page.content()).includes(SECRET));
+  await inspect("function");
+  await follow("big-dead-letters");
+  await page.getByRole("heading", { name: "big-dead-letters" }).waitFor();
+});
+
+test("code, errors and log lines that are markup stay text", async () => {
+  const code = `debug | if type == "string" then error(.) end # ${MARKUP}`;
+  await run("deploy split --from users --to eu,us --route .region --on-error stop --jq", code);
+  await produce("users", [{ region: "eu" }, `${MARKUP}\u001b[2J\u202e${"x".repeat(300)}`]);
+  await run("deploy audit --from users --to us --pool billing --jq .");
+  await run("pause audit --pool billing");
+  await open("functions");
+  await seeState("split", "stopped");
+  await seeState("audit", "paused");
+  assert.match(await row("split").locator("p").textContent(), /<img src=x.*…$/);
+  await inspect("functions");
+  await page.getByRole("searchbox").fill("billing/");
+  await seeTexts(page.locator("#list td:first-child > a"), ["audit"]);
+
+  await open("functions/default/split");
+  await see("The function has stopped");
+  for (const region of ["#totals", "#definition", "#log"]) await page.locator(region).getByText("<img src=x").first().waitFor();
+  await assertPrintable();
+  await inspect("function-stopped");
+  await follow("partition 0, offset 1");
+  assert.match(await page.locator(".record summary").first().textContent(), /<img src=x/);
+  await open("");
+  await see('function "split" in pool "default" has stopped at a record');
+  await assertPrintable();
+  await inspect("overview-function");
+});
+
+test("a function's page follows a new version, and an unknown function is explained", async () => {
+  await open("functions/default/split");
+  await run("deploy split --from users --to eu,us --route .region --on-error skip --jq .");
+  await seeTexts(page.locator("#totals dd"), ["0", "2", "1", "0", "1", "0"]);
+  assert.equal(await page.locator("#totals .notice.critical").count(), 0);
+  await open(`functions/default/${encodeURIComponent(MARKUP)}`);
+  await see("pool default has no function");
+  await inspect("function-unknown");
+});
