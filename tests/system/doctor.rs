@@ -2,6 +2,7 @@
 //! faults and commands that need a history or outside programs are in `tests/external/doctor.rs`.
 
 mod coverage;
+mod functions;
 
 use crate::fixture;
 use anyhow::{Context as _, Result, ensure};
