@@ -13,6 +13,8 @@ use tokio::{
 
 /// The shortest time between two writes of a status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The same, while a function waits for the write.
+const AWAITED_STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an exiting worker waits for its last write.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,6 +54,7 @@ impl Reporter<'_> {
             (Instant::now(), Instant::now(), String::new());
         while definitions.wait_for(|definitions| definitions.pool_exists).await.is_ok() {
             let now = Instant::now();
+            let waiters = self.shared.statuses.take_waiters();
             let mut records = self.statuses(now >= refresh_at);
             let pause = if records.is_empty() { Duration::ZERO } else { STATUS_INTERVAL };
             if now >= refresh_at {
@@ -61,10 +64,16 @@ impl Reporter<'_> {
                 heartbeat_at = now + HEARTBEAT_INTERVAL;
                 records.push(self.heartbeat().value(heartbeat.clone()));
             }
-            match self.write(records).await {
+            let result = self.write(records).await;
+            for waiter in waiters {
+                // The function may have ended meanwhile.
+                let _ = waiter.send(result.as_ref().copied().map_err(ToString::to_string));
+            }
+            match result {
                 Ok(()) => {
                     last_problem.clear();
-                    sleep_until(now + pause).await;
+                    sleep_until(now + pause.min(AWAITED_STATUS_INTERVAL)).await;
+                    let _ = timeout_at(now + pause, self.shared.statuses.awaited.notified()).await;
                     let _ = timeout_at(heartbeat_at, self.shared.statuses.changed.notified()).await;
                 }
                 Err(error) => {

@@ -232,7 +232,7 @@ impl<'a, 'f> Session<'a, 'f> {
         let positions: Vec<Option<i64>> = positions.collect();
         if positions != self.idle_positions && !positions.is_empty() {
             self.idle_positions = positions;
-            return self.commit(0).await.map(|(flow, _)| flow);
+            return self.commit(0, 0).await;
         }
         if now >= self.commit_at + self.function.shared.options.idle_timeout {
             self.stop_sandbox();

@@ -3,7 +3,7 @@
 use cairn_pool::Status;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -13,11 +13,17 @@ struct Entry {
     has_ended: bool,
 }
 
+/// Receives the result of a write of the statuses.
+pub(super) type Waiter = oneshot::Sender<Result<(), String>>;
+
 /// The statuses by function.
 #[derive(Debug, Default)]
 pub(super) struct Statuses {
     entries: Mutex<BTreeMap<String, Entry>>,
+    waiters: Mutex<Vec<Waiter>>,
     pub(super) changed: Notify,
+    /// A function waits for the next write.
+    pub(super) awaited: Notify,
 }
 
 impl Statuses {
@@ -28,6 +34,20 @@ impl Statuses {
         change(&mut entry.status);
         (entry.is_written, entry.has_ended) = (false, false);
         self.changed.notify_one();
+    }
+
+    /// Waits until the status topic has acknowledged all earlier changes.
+    pub(super) async fn flush(&self) -> Result<(), String> {
+        let (waiter, result) = oneshot::channel();
+        self.waiters.lock().push(waiter);
+        self.awaited.notify_one();
+        self.changed.notify_one();
+        result.await.unwrap_or_else(|_closed| Err("the worker is exiting".to_owned()))
+    }
+
+    /// Returns the waiters whose changes the next call to [`take`](Self::take) covers.
+    pub(super) fn take_waiters(&self) -> Vec<Waiter> {
+        std::mem::take(&mut self.waiters.lock())
     }
 
     /// Records that a function's task has ended.

@@ -18,7 +18,7 @@ use tokio::{task::yield_now, time::sleep};
 const RECORDS_PER_YIELD: usize = 512;
 const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why a transaction did not commit.
+/// Why a transaction is not known to have committed.
 #[derive(Debug)]
 pub(super) enum WriteError {
     /// A topic rejected one of the records because of its content.
@@ -27,6 +27,8 @@ pub(super) enum WriteError {
     Aborted(Failure),
     /// The cause lies in the environment, and may last.
     Failed(Failure),
+    /// The producer was fenced before it learned the result, so the transaction may have committed.
+    Unknown(Failure),
 }
 
 impl From<TransactionError> for WriteError {
@@ -40,6 +42,7 @@ impl From<TransactionError> for WriteError {
                 | ProduceError::Refused { code: "BATCH_TOO_LARGE", .. }),
             ) => rejected(cause, true),
             TransactionError::Produce(cause) => Self::Failed(Failure::cannot("write a record", cause)),
+            _ if error.may_have_committed() => Self::Unknown(Failure::cannot("confirm a commit", &error)),
             TransactionError::Aborted { .. } | TransactionError::Fenced { .. } => {
                 Self::Aborted(Failure::cannot("commit", &error))
             }

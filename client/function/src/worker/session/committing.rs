@@ -22,7 +22,7 @@ impl Session<'_, '_> {
     pub(super) async fn commit_next(&mut self) -> Result<Flow, Failure> {
         match self.policy.admit(self.outcomes.list()) {
             0 => Err(self.halt()),
-            count => self.commit(count).await.map(|(flow, _)| flow),
+            count => self.commit(count, 0).await,
         }
     }
 
@@ -37,10 +37,28 @@ impl Session<'_, '_> {
         Ok(Flow::Continue)
     }
 
-    /// Runs one transaction for the first `count` outcomes, while the sandbox continues. Also returns whether it committed.
-    pub(super) async fn commit(&mut self, count: usize) -> Result<(Flow, bool), Failure> {
+    /// Runs one transaction for the first `count` outcomes, while the sandbox continues. It also passes `lost` deleted offsets.
+    ///
+    /// Skipped and lost input leaves no record, so the status topic must have its count before the commit (F1).
+    pub(super) async fn commit(&mut self, count: usize, lost: u64) -> Result<Flow, Failure> {
         let (started, mut later, mut sandbox_failure) = (Instant::now(), self.outcomes.continuation(), None);
-        let outcomes = self.outcomes.list().get(..count).unwrap_or_default();
+        let (function, outcomes) = (self.function, self.outcomes.list().get(..count).unwrap_or_default());
+        let skipped = match function.definition.spec.dead_letters() {
+            Some(_) => 0,
+            None => outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64,
+        };
+        let is_counted = skipped > 0 || lost > 0;
+        let write = async {
+            if is_counted {
+                function.update_status(|status| {
+                    status.counters += Counters { skipped, lost, ..Counters::default() }
+                });
+                let failed =
+                    |error| Failure::cannot("count skipped or lost input in the status topic", &error);
+                function.shared.statuses.flush().await.map_err(|error| WriteError::Failed(failed(error)))?;
+            }
+            self.writer.commit(&self.consumer, &self.inputs, outcomes, self.health).await
+        };
         let keep_receiving = async {
             while sandbox_failure.is_none() {
                 sandbox_failure = receive(&mut self.sandbox, &mut later).await.err();
@@ -50,29 +68,30 @@ impl Session<'_, '_> {
         let result = tokio::select! {
             biased;
             never = keep_receiving => match never {},
-            result = Box::pin(self.writer.commit(&self.consumer, &self.inputs, outcomes, self.health)) => result,
+            result = Box::pin(write) => result,
         };
         self.outcomes.append(later);
         if count > 0 {
             self.commit_at = started;
         }
-        let is_committed = result.is_ok();
-        if is_committed {
-            self.on_commit(count, started.elapsed());
+        match &result {
+            Ok(()) => self.on_commit(count, started.elapsed()),
+            Err(WriteError::Unknown(_)) => {}
+            Err(_) if is_counted => function.update_status(|status| {
+                status.counters.skipped -= skipped;
+                status.counters.lost -= lost;
+            }),
+            Err(_) => {}
         }
-        if let Some(failure) = sandbox_failure {
-            return Err(failure);
-        }
-        let flow = match result {
-            Ok(()) => Flow::Continue,
+        sandbox_failure.map_or(Ok(()), Err)?;
+        match result {
+            Ok(()) => Ok(Flow::Continue),
             Err(WriteError::Rejected { reason, is_too_large }) => {
-                self.on_rejection(count, &reason, is_too_large).await?;
-                Flow::Continue
+                self.on_rejection(count, &reason, is_too_large).await.map(|()| Flow::Continue)
             }
-            Err(WriteError::Aborted(failure)) => self.on_abort(count, started.elapsed(), failure).await?,
-            Err(WriteError::Failed(failure)) => return Err(failure),
-        };
-        Ok((flow, is_committed))
+            Err(WriteError::Aborted(failure)) => self.on_abort(count, started.elapsed(), failure).await,
+            Err(WriteError::Failed(failure) | WriteError::Unknown(failure)) => Err(failure),
+        }
     }
 
     fn on_commit(&mut self, count: usize, time: Duration) {
@@ -93,8 +112,7 @@ impl Session<'_, '_> {
             counters.input += 1;
             match outcome {
                 Ok(outputs) => counters.output += outputs.len() as u64,
-                Err(_) if has_dead_letters => counters.dead_letters += 1,
-                Err(_) => counters.skipped += 1,
+                Err(_) => counters.dead_letters += u64::from(has_dead_letters),
             }
             if let Err(failed) = outcome
                 && faults.len() < LOGGED_FAILURES_MAX
@@ -147,7 +165,9 @@ impl Session<'_, '_> {
 
     async fn on_abort(&mut self, count: usize, time: Duration, failure: Failure) -> Result<Flow, Failure> {
         if time > self.function.shared.options.transaction_timeout / 2 {
+            // The link is slow, or a partition accepts no writes, for example because of a full disk.
             self.policy.shrink(count, 8);
+            self.health.fail(failure.clone());
         }
         self.aborts += 1;
         if self.aborts >= ABORTS_MAX { Err(failure) } else { self.rewind().await }

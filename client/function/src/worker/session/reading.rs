@@ -106,19 +106,13 @@ impl Session<'_, '_> {
     async fn skip_deleted(&mut self, loss: Loss) -> Result<Flow, Failure> {
         let Loss { partition, from, to, .. } = loss;
         self.seek(partition, to).await?;
-        let (flow, is_committed) = self.commit(0).await?;
-        if is_committed {
-            self.function.update_status(|status| {
-                status.counters.lost += to.abs_diff(from);
-                status.last_loss = Some(loss);
-            });
-            let message = format!(
-                "partition {partition}: offsets {from} to {} were deleted before the function read them",
-                to - 1
-            );
-            self.function.report(EventKind::Loss, message);
-        }
-        Ok(flow)
+        let message = format!(
+            "partition {partition}: offsets {from} to {} were deleted before the function read them",
+            to - 1
+        );
+        self.function.update_status(|status| status.last_loss = Some(loss));
+        self.function.report(EventKind::Loss, message);
+        self.commit(0, to.abs_diff(from)).await
     }
 
     async fn seek(&mut self, partition: u32, offset: i64) -> Result<(), Failure> {
