@@ -11,6 +11,7 @@ mod plan;
 mod schemas;
 mod state;
 mod unique_keys;
+mod value;
 
 use crate::support::{
     credentials, exit::Exit, failure::Failure, output::print_text, prompt, session::Session, table::counted,

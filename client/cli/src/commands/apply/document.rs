@@ -1,6 +1,6 @@
 //! The layout of a declaration file, in TOML and JSON. Unknown keys are errors, so that a typo cannot cause a deletion.
 
-use super::function_entry::FunctionEntry;
+use super::{function_entry::FunctionEntry, value::is_default};
 use cairn_schema::{Format, Level};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value};
@@ -128,8 +128,4 @@ fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::E
         Some(count @ 1..) => Ok(Some(count)),
         _ => Err(D::Error::custom(format!("expected a count of 1 or more, found {value}"))),
     }
-}
-
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

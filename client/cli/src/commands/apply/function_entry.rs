@@ -1,6 +1,6 @@
 //! A function in a declaration file. Its keys are the options of `cairn function deploy`. Does no I/O.
 
-use super::{document::is_default, parse::text};
+use super::value::{is_default, text};
 use crate::{
     commands::function::{
         code::CodeArgs,
@@ -166,6 +166,11 @@ impl FunctionEntry {
             memory: parsed("memory", self.memory.as_ref(), cairn_values::size)?,
         })
     }
+}
+
+/// Names a function in differences and problems.
+pub(super) fn label(pool: &str, name: &str) -> String {
+    if pool == DEFAULT_POOL { name.to_owned() } else { format!("{pool}:{name}") }
 }
 
 /// Like [`text`], but keeps the spaces around a string.

@@ -4,7 +4,7 @@
 
 use super::{
     difference::{Action, Difference},
-    function_entry::FunctionEntry,
+    function_entry::{FunctionEntry, label},
 };
 use crate::{
     commands::function::{code::read_module, manage, target::PoolArg},
@@ -53,11 +53,6 @@ pub(super) struct FunctionPlan {
     pub(super) problems: Vec<String>,
     /// The spec of each declared function, by its label.
     declared: BTreeMap<String, Spec>,
-}
-
-/// Names a function in differences and problems.
-pub(super) fn label(pool: &str, name: &str) -> String {
-    if pool == DEFAULT_POOL { name.to_owned() } else { format!("{pool}:{name}") }
 }
 
 /// Plans the entries. Their files are relative to `directory`.

@@ -4,10 +4,10 @@ use super::{
     document::{
         AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, SchemaEntry, TopicEntry, UserEntry,
     },
-    function_entry::FunctionEntry,
-    functions::label,
+    function_entry::{FunctionEntry, label},
     state::{PasswordSource, State, Topic, User},
     unique_keys::UniqueKeys,
+    value::text,
 };
 use crate::{
     commands::{acl, quota, topic::config::plain_value},
@@ -126,21 +126,6 @@ fn flatten(
         }
     }
     Ok(())
-}
-
-pub(super) fn text(name: &str, value: &Value) -> Result<String, String> {
-    match value {
-        Value::String(text) => Ok(text.trim().to_owned()),
-        // Template engines write whole numbers as `2.0` or `6.048e8`.
-        Value::Number(number) if number.is_f64() => Ok(number.as_f64().unwrap_or_default().to_string()),
-        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        Value::Array(items) => {
-            Ok(items.iter().map(|item| text(name, item)).collect::<Result<Vec<_>, _>>()?.join(","))
-        }
-        Value::Null | Value::Object(_) => {
-            Err(format!("{name} needs a string, a number, a boolean or a list"))
-        }
-    }
 }
 
 fn user(entry: UserEntry) -> Result<(String, User), String> {
