@@ -89,8 +89,12 @@ impl Deployment {
         for output in &self.spec.outputs {
             admin.describe_topic(output).await?;
         }
-        // The attempt checks again. This check keeps a rejected deployment from creating topics.
-        read_definitions(client, &self.pool).await?.check_deployment(&self.name, &self.spec)?;
+        // The attempt checks again. These checks keep a rejected deployment from creating topics.
+        let state = read_definitions(client, &self.pool).await?;
+        state.check_deployment(&self.name, &self.spec)?;
+        if !state.definitions.contains_key(&self.name) {
+            start::resolve(&admin, &input.summary, self.start, now_ms).await?;
+        }
         let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
         let (effect, definition) = retrying(|| self.attempt(client, &input.summary, now_ms)).await?;
         Ok(Deployed { effect, version: definition.version, paused: definition.paused, created_topics })

@@ -65,7 +65,7 @@ impl StatusReader {
         Ok(Some(Self(consumer)))
     }
 
-    /// Waits for further status records, and applies them to `state`.
+    /// Waits for further status records, and applies them to `state`. Cancel-safe.
     ///
     /// # Errors
     /// Fails if the topic cannot be read.
