@@ -2,31 +2,43 @@
 
 use super::target::Named;
 use crate::support::{failure::Failure, session::Session, table::printable, values};
-use cairn_function::{PoolError, StatusReader};
+use cairn_function::{PoolError, StatusReader, read_definitions};
 use cairn_pool::FunctionView;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, timeout_at};
+
+/// How often `--follow` checks whether the function has been deleted, or deleted and deployed again.
+const DEFINITION_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(
     Named { name, pool }: &Named,
     follow: bool,
     session: &Session,
 ) -> Result<(), Failure> {
-    let mut state = cairn_function::read_definitions(&session.client, &pool.pool).await?;
+    let mut state = read_definitions(&session.client, &pool.pool).await?;
     let mut reader = StatusReader::open(&session.client, &pool.pool, &mut state).await?;
-    let mut next_sequences = BTreeMap::new();
+    let (mut next_sequences, mut incarnation) = (BTreeMap::new(), None);
+    let mut deadline = Instant::now() + DEFINITION_INTERVAL;
     loop {
-        let view = state.function(name, values::now_ms());
-        print_new_lines(
-            &view.ok_or_else(|| PoolError::UnknownFunction(name.clone()))?,
-            &mut next_sequences,
-            session,
-        )?;
-        match reader.as_mut().filter(|_| follow) {
-            Some(reader) => reader.update(&mut state).await?,
-            None if next_sequences.is_empty() => break session.output.print_note("no log lines yet"),
-            None => break,
+        let view =
+            state.function(name, values::now_ms()).ok_or_else(|| PoolError::UnknownFunction(name.clone()))?;
+        let current = view.definition.as_ref().map(|definition| definition.incarnation);
+        if std::mem::replace(&mut incarnation, current) != current {
+            next_sequences.clear();
         }
+        print_new_lines(&view, &mut next_sequences, session)?;
+        let Some(reader) = reader.as_mut().filter(|_| follow) else { break };
+        if let Ok(updated) = timeout_at(deadline, reader.update(&mut state)).await {
+            updated?;
+        }
+        if Instant::now() >= deadline {
+            state.definitions = read_definitions(&session.client, &pool.pool).await?.definitions;
+            deadline = Instant::now() + DEFINITION_INTERVAL;
+        }
+    }
+    if next_sequences.is_empty() {
+        session.output.print_note("no log lines yet");
     }
     Ok(())
 }
