@@ -50,6 +50,7 @@ pub(crate) fn serve(input: File, output: File) -> ! {
         let _ = writeln!(io::stderr(), "{}", protocol::text(message.as_bytes()));
         process::abort();
     }));
+    set_name();
     let outbox = Arc::new(Outbox::new(output));
     let mut inbox = Inbox::new(input, outbox.clone());
     let Ok(start) = Start::parse(inbox.frame().1) else { exit("the first frame is malformed") };
@@ -66,6 +67,13 @@ pub(crate) fn serve(input: File, output: File) -> ! {
         Ok(_) => outbox.watch(time),
         Err(error) => exit(&format!("cannot start a thread: {error}")),
     }
+}
+
+/// Names the process for `top` and the kernel's log. Linux would call it `exe`, after the path that started it.
+#[expect(clippy::disallowed_methods, reason = "a kernel setting; no broker data")]
+fn set_name() {
+    // Other systems have no such file, and need none.
+    let _ = std::fs::write("/proc/self/comm", "cairn-sandbox");
 }
 
 /// Returns only if the code cannot start.
@@ -110,7 +118,7 @@ fn lower(resource: Resource, limit: u64) -> io::Result<()> {
     Ok(setrlimit(resource, Rlimit { current: limit, maximum: limit })?)
 }
 
-/// Returns the writable memory that the process has mapped so far: mainly the stacks and the allocator's first arena.
+/// Returns the writable memory that the process has mapped so far: mainly the stacks and the allocator's first arenas.
 #[expect(clippy::disallowed_methods, reason = "the kernel's statistics; no broker data")]
 fn data_bytes() -> u64 {
     let statistics = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
