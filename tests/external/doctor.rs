@@ -3,6 +3,7 @@
 
 mod hosts;
 mod queues;
+mod sealers;
 
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, GroupConsumerBuilder, NewTopic, OffsetReset, Record};

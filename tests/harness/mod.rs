@@ -21,6 +21,7 @@ pub mod process_usage;
 pub mod reading;
 pub mod sandbox;
 pub mod schedule;
+pub mod sealer;
 pub mod system_calls;
 pub mod tree;
 pub mod waiting;
