@@ -6,6 +6,7 @@ mod queues;
 mod reads;
 mod restore;
 mod retention;
+mod sealed;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
