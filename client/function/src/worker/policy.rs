@@ -1,11 +1,13 @@
 //! Decides how many finished records the next transaction takes. Does no I/O.
 
-use super::window::Outcome;
+use super::window::{Outcome, payload_bytes};
 use cairn_pool::{OnError, Spec};
 use std::time::Duration;
 
 /// The number of input records in the first transaction.
 const RECORDS_FIRST: usize = 1024;
+/// If a transaction with fewer bytes of outputs is slow, the cause is latency, and a smaller one would only lower the throughput.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// The limits on the size of a transaction and on consecutive failed records.
 #[derive(Debug)]
@@ -52,14 +54,15 @@ impl Policy {
         outcomes.len().min(self.records_max)
     }
 
-    /// Accounts for a transaction that took `time` of its `timeout`. The size limit grows while commits are fast.
+    /// Accounts for a transaction that took `time` of its `timeout`. The size limit grows while commits are fast or small.
     pub(super) fn on_commit(&mut self, outcomes: &[Outcome], time: Duration, timeout: Duration) {
         let trailing = outcomes.iter().rev().take_while(|outcome| outcome.is_err()).count();
         self.failures =
             if trailing == outcomes.len() { self.failures.saturating_add(trailing) } else { trailing };
-        if time > timeout / 3 {
+        let is_small = || outcomes.iter().flatten().flatten().map(payload_bytes).sum::<usize>() < SMALL_BYTES;
+        if time > timeout / 3 && !is_small() {
             self.shrink(outcomes.len(), 2);
-        } else if time < timeout / 8 && outcomes.len() >= self.records_max {
+        } else if outcomes.len() >= self.records_max && (time < timeout / 8 || is_small()) {
             self.records_max = self.records_max.saturating_mul(2);
         }
     }
@@ -86,6 +89,7 @@ impl Policy {
 mod tests {
     use super::*;
     use crate::worker::dead_letter::Failed;
+    use cairn_sandbox::Output;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -94,6 +98,11 @@ mod tests {
         text.chars()
             .map(|mark| if mark == 'x' { Err(Failed::new(String::new())) } else { Ok(Vec::new()) })
             .collect()
+    }
+
+    fn outputs(count: usize, bytes: usize) -> Vec<Outcome> {
+        let output = Output { topic: 0, key: None, value: Some(vec![0; bytes].into()), headers: Vec::new() };
+        (0..count).map(|_| Ok(vec![output.clone()])).collect()
     }
 
     fn policy(failures_max: usize, records_max: usize) -> Policy {
@@ -134,9 +143,20 @@ mod tests {
             for _ in 0..20 {
                 let count = policy.records_max();
                 let time = time_per_record * u32::try_from(count).unwrap();
-                policy.on_commit(&outcomes(&".".repeat(count)), time, TIMEOUT);
+                policy.on_commit(&outputs(count, 4096), time, TIMEOUT);
             }
             assert_eq!(policy.records_max(), expected);
+        }
+    }
+
+    #[test]
+    fn latency_does_not_keep_transactions_tiny() {
+        for latency in [Duration::from_secs(2), Duration::from_secs(4)] {
+            let mut policy = policy(3, 1);
+            for _ in 0..20 {
+                policy.on_commit(&outputs(policy.records_max(), 100), latency, TIMEOUT);
+            }
+            assert!(policy.records_max() >= 512, "{policy:?}");
         }
     }
 }
