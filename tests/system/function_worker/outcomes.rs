@@ -76,20 +76,20 @@ async fn failed_and_rejected_records_become_dead_letters_and_the_others_pass() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_outputs_take_bounded_memory_beside_a_function_that_hangs() -> Result<()> {
-    const INPUTS: u64 = 400;
-    const OUTPUT_BYTES: u64 = 512 << 10;
+    const INPUTS: usize = 24;
     let site = Site::start().await?;
-    site.create(&["in", "hung", "large"]).await?;
-    site.write("in", 0..INPUTS).await?;
+    let topics: Vec<String> = (0..16).map(|index| format!("out-{index}")).collect();
+    site.create(&topics.iter().map(String::as_str).chain(["in", "hung"]).collect::<Vec<_>>()).await?;
+    // An output keeps its input's header, so the 8 MiB of input that a worker reads ahead become 128 MiB.
+    site.send(vec![Record::to("in").value("1").header("pad", vec![b'x'; 512 << 10]); INPUTS]).await?;
     let deploy = "cairn function deploy --from in --start beginning";
-    site.run(&format!(
-        "{deploy} hang --to hung --record-timeout 60s --jq 'if . < 1 then . else until(false; .) end'"
-    ))?;
-    site.run(&format!("{deploy} inflate --to large --jq '\"x\" * {OUTPUT_BYTES}'"))?;
+    site.run(&format!("{deploy} hang --to hung --record-timeout 60s --jq 'until(false; .)'"))?;
+    site.run(&format!("{deploy} inflate --to {} --jq .", topics.join(",")))?;
     let worker = site.worker("")?;
-    site.wait_for("inflate", "/counters/output", INPUTS).await?;
+    site.wait_for("inflate", "/counters/output", INPUTS * topics.len()).await?;
     let peak = peak_bytes(worker.child.id())?;
-    assert!(peak < INPUTS * OUTPUT_BYTES * 9 / 10, "the worker took {peak} bytes");
+    println!("the worker took {} MiB", peak >> 20);
+    assert!(peak < 192 << 20);
     site.wait_for("hang", "/state", "running").await?;
     worker.terminate()
 }

@@ -95,7 +95,8 @@ async fn connect(global: &GlobalArgs, output: Output) -> Result<Client, Failure>
             Err(failure) => failure,
         };
         if failure.message != last_reason {
-            let advice = failure.advice.map(|advice| format!(" ({advice})")).unwrap_or_default();
+            let advice = failure.advice.as_deref().and_then(|advice| advice.lines().next());
+            let advice = advice.map(|advice| format!(" ({advice})")).unwrap_or_default();
             let message = format!("waiting for the cluster: {}{advice}", failure.message);
             print(output, json!({ "event": "retrying" }), true, &message);
             last_reason = failure.message;
