@@ -4,6 +4,7 @@ use super::{Site, value_of};
 use anyhow::Result;
 use cairn_client::{NewTopic, Record};
 use cairn_tests::waiting::eventually;
+use rustix::process::{Pid, Signal, kill_process};
 use std::ops::Range;
 
 const PARTITIONS: u32 = 4;
@@ -63,7 +64,7 @@ async fn workers_wait_for_the_cluster_and_hand_over_partitions_exactly_once() ->
     site.expect_numbers(2 * BATCH).await?;
     site.wait_for("f", "/counters/input", 2 * BATCH).await?;
 
-    let third = site.worker("")?;
+    let third = site.worker("--session-timeout 3s")?;
     site.wait_until_shared().await?;
     site.write_numbers(2 * BATCH..3 * BATCH).await?;
     drop(second);
@@ -71,7 +72,13 @@ async fn workers_wait_for_the_cluster_and_hand_over_partitions_exactly_once() ->
     site.cluster.start_one(1)?;
     site.expect_numbers(3 * BATCH).await?;
 
-    site.run("cairn function delete f --yes")?;
-    third.wait_for("ended").await?;
+    // The worker is stalled while another function takes the name. Its old code must not get the new function's input.
+    kill_process(Pid::from_child(&third.child), Signal::STOP)?;
+    site.create(&["negated"]).await?;
+    site.run("cairn function delete f --yes && cairn function deploy f --from in --to negated --jq '0 - .'")?;
+    site.write("in", [1]).await?;
+    kill_process(Pid::from_child(&third.child), Signal::CONT)?;
+    site.expect("negated", [-1]).await?;
+    site.expect_numbers(3 * BATCH).await?;
     third.terminate()
 }

@@ -15,6 +15,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Definitions {
     pub(super) pool_exists: bool,
+    /// The offset up to which the worker has read the definitions.
+    pub(super) position: Option<i64>,
     pub(super) functions: BTreeMap<String, Definition>,
 }
 
@@ -47,7 +49,8 @@ async fn read(
     let end = consumer.end_offset(topic, DEFINITIONS_PARTITION);
     let (mut pool, mut unreadable) = (Pool::default(), BTreeMap::new());
     loop {
-        if consumer.position(topic, DEFINITIONS_PARTITION) >= end {
+        let position = consumer.position(topic, DEFINITIONS_PARTITION);
+        if position >= end {
             last_problem.clear();
             let mut functions = BTreeMap::new();
             for (name, stored) in &pool.definitions {
@@ -69,7 +72,7 @@ async fn read(
                     Err(_) => {}
                 }
             }
-            publish.send_replace(Definitions { pool_exists: true, functions });
+            publish.send_replace(Definitions { pool_exists: true, position, functions });
         }
         for record in consumer.next_batch().await.ok_or(ConsumeError::Closed)?? {
             let record = record?;

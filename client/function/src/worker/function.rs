@@ -7,12 +7,14 @@ use super::{
     statuses::Statuses,
 };
 use cairn_client::Client;
-use cairn_pool::{Definition, Status};
+use cairn_pool::{DEFINITIONS_PARTITION, Definition, Status, definitions_topic};
 use std::{
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
+
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What all functions of a worker share.
 pub(super) struct Shared {
@@ -44,11 +46,29 @@ pub(super) struct Function {
 impl Function {
     /// Completes when this revision must end, because the definition has changed or the worker is exiting.
     pub(super) async fn ended(&self) {
-        let identity = |definition: &Definition| (definition.incarnation, definition.revision);
-        let own = Some(identity(&self.definition));
         let mut definitions = self.definitions.clone();
         // An error means that the worker is gone, which ends the revision too.
-        let _ = definitions.wait_for(|current| current.functions.get(&self.name).map(identity) != own).await;
+        let _ = definitions.wait_for(|definitions| !self.is_in(definitions)).await;
+    }
+
+    /// Waits until the worker has read all committed definitions. Succeeds only if this revision is still among them.
+    pub(super) async fn confirm_current(&self) -> Result<(), Failure> {
+        const ACTION: &str = "confirm that the function's definition is current";
+        let (admin, topic) = (self.shared.client.admin(), definitions_topic(&self.shared.options.pool));
+        let ends = admin.last_stable_offsets(&topic, &[DEFINITIONS_PARTITION]).await;
+        let end = ends.map_err(|error| Failure::cannot(ACTION, &error))?.first().and_then(|end| end.offset);
+        let mut definitions = self.definitions.clone();
+        let confirmed =
+            definitions.wait_for(|definitions| definitions.position >= end && self.is_in(definitions));
+        match timeout(CONFIRM_TIMEOUT, confirmed).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Failure::cannot(ACTION, &format!("timed out reading {topic}"))),
+        }
+    }
+
+    fn is_in(&self, definitions: &Definitions) -> bool {
+        let identity = |definition: &Definition| (definition.incarnation, definition.revision);
+        definitions.functions.get(&self.name).map(identity) == Some(identity(&self.definition))
     }
 
     pub(super) fn update_status(&self, change: impl FnOnce(&mut Status)) {

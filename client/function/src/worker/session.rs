@@ -166,7 +166,11 @@ impl<'a, 'f> Session<'a, 'f> {
             };
             match event {
                 None | Some(Ok(GroupEvent::Record(_))) => {}
-                Some(Ok(GroupEvent::Assigned(_))) => self.report_partitions(&[]),
+                Some(Ok(GroupEvent::Assigned(_))) => {
+                    // A stalled worker may have missed a pause, or a deletion and a new function of the same name.
+                    self.function.confirm_current().await?;
+                    self.report_partitions(&[]);
+                }
                 Some(Ok(GroupEvent::Revoked(partitions))) => {
                     self.report_partitions(&partitions);
                     return Ok(Step::Release);
