@@ -51,8 +51,8 @@ pub struct VerifyOptions {
 pub struct Policy {
     /// Records may be missing where the log is compacted.
     pub compacted: bool,
-    /// The sealer may have replaced trees.
-    pub accept_loss: bool,
+    /// The sealer may have replaced trees up to this time, in Unix milliseconds.
+    pub accept_loss_until_ms: Option<u64>,
     /// No offset may have been removed, even by retention.
     pub forbid_removal: bool,
     /// The most ranges that a report lists for each partition and kind. It counts the others.

@@ -56,7 +56,8 @@ impl Proof {
         let text = text.ok_or_else(|| expected(&format!("the first line {HEADER}")))?;
         let (head, checkpoint) =
             text.split_once("\n\n").ok_or_else(|| expected("a checkpoint after an empty line"))?;
-        let checkpoint = SignedCheckpoint::parse(checkpoint.as_bytes())?;
+        // Pasting a proof, or storing it in a shell variable, changes its last line ends.
+        let checkpoint = SignedCheckpoint::parse(format!("{}\n", checkpoint.trim_ascii_end()).as_bytes())?;
         let mut lines = head.split('\n');
         let entry = lines.next().and_then(|line| STANDARD.decode(line.strip_prefix("extra ")?).ok());
         let entry = entry.ok_or_else(|| expected("an extra line with the record in base64"))?.into();

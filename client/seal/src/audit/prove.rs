@@ -57,6 +57,7 @@ pub(super) fn find_leaf(
     partition: u32,
     offset: i64,
 ) -> Result<Option<(Hash, Proof)>, SealError> {
+    dir.canonicalize().map_err(SealError::io("open", dir))?;
     let mut trees = list_trees(dir, topic)?.into_iter();
     let Some(tree) = trees.rfind(|dir| dir.partition == partition && dir.tree.first_offset <= offset) else {
         return Ok(None);

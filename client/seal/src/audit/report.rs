@@ -44,7 +44,8 @@ impl Kind {
     #[must_use]
     pub fn fails(self, policy: Policy) -> bool {
         match self {
-            Self::NewTree | Self::Lost => !policy.accept_loss,
+            Self::NewTree => policy.accept_loss_until_ms.is_none(),
+            Self::Lost => policy.accept_loss_until_ms.is_none() || policy.forbid_removal,
             Self::Removed | Self::Compacted | Self::NeverSealed => policy.forbid_removal,
             _ => true,
         }

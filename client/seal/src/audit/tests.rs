@@ -47,7 +47,12 @@ impl Fixture {
             quorum: Quorum::default(),
             since: None,
             save: None,
-            policy: Policy { compacted: false, accept_loss: false, forbid_removal: false, ranges_max: 100 },
+            policy: Policy {
+                compacted: false,
+                accept_loss_until_ms: None,
+                forbid_removal: false,
+                ranges_max: 100,
+            },
         };
         fs::create_dir(&options.dir).unwrap();
         Self { root, key, options }
@@ -195,7 +200,14 @@ fn accepted_loss_covers_only_replaced_offsets_and_needs_every_tree() {
     assert_eq!((report.passed, findings(&report)), (false, vec![(NewTree, 2..3), (Lost, 2..4)]));
     fixture.seal("t/0/1-0-0", "ab");
     assert!(!fixture.passes(), "an old checkpoint hides the loss");
-    fixture.options.policy.accept_loss = true;
+    fixture.options.policy.accept_loss_until_ms = Some(1);
+    fixture.expect_problem("k/t/0/2-1-2 after the accepted time");
+    fixture.options.policy.accept_loss_until_ms = Some(2);
+    fixture.options.policy.forbid_removal = true;
+    assert!(fixture.passes(), "the new tree replaces no offset");
+    fixture.seal("t/0/1-0-0", "abcd");
+    assert!(!fixture.passes());
+    fixture.options.policy.forbid_removal = false;
     assert!(fixture.compare(0..5, records(0, "abxyz"), None).passed);
     assert!(!fixture.compare(0..5, records(0, "aqxyz"), None).passed);
     fs::remove_dir_all(fixture.path("t/0/1-0-0")).unwrap();
@@ -258,6 +270,10 @@ fn proof_holds_only_for_its_record_and_position() {
             let proof = fixture.prove(offset, 'a');
             let crlf = format!("\u{feff}{}", proof.to_string().replace('\n', "\r\n"));
             assert_eq!(check(&Proof::parse(crlf.as_bytes()).unwrap()).unwrap().record.offset, offset);
+            for end in ["", "\n\n", " \r\n"] {
+                let pasted = proof.to_string().trim_end().to_owned() + end;
+                assert_eq!(Proof::parse(pasted.as_bytes()).unwrap(), proof);
+            }
             assert!(check(&fixture.prove(offset, 'b')).is_err());
             assert!(check(&Proof { index: proof.index + 1, ..proof.clone() }).is_err());
             let longer = Proof { path: [&proof.path[..], &[[0; 32]; 64]].concat(), ..proof };
@@ -275,7 +291,7 @@ fn changed_proof_is_rejected() {
     proptest!(|(at in 0..proof.len(), removed in 0..4_usize, added in prop::collection::vec(10..127_u8, 0..4))| {
         let changed = [&proof[..at], &added, &proof[(at + removed).min(proof.len())..]].concat();
         let checked = Proof::parse(&changed).and_then(|read| read.check(&fixture.options.key, &Quorum::default()));
-        let is_same = changed.iter().filter(|byte| **byte != b'\r').eq(&proof);
+        let is_same = changed.trim_ascii_end().iter().filter(|byte| **byte != b'\r').eq(proof.trim_ascii_end());
         prop_assert!(checked.is_err() || is_same);
     });
 }

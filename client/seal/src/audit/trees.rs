@@ -69,6 +69,12 @@ impl Evidence {
             // The older tree's checkpoint may be an old copy, so a new tree counts even if it overlaps nothing.
             if generation > 0 {
                 self.tally.add(Kind::NewTree, first..first.saturating_add(1));
+                let created_ms = tree.checkpoint().origin.tree.created_ms;
+                if self.tally.policy.accept_loss_until_ms.is_some_and(|until| created_ms > until) {
+                    let origin = &tree.report.origin;
+                    self.tally
+                        .problem(format!("the sealer started the tree {origin} after the accepted time"));
+                }
             }
             expected = generation.saturating_add(1);
         }

@@ -1,9 +1,11 @@
 //! `cairn seal verify`: compares a topic with its evidence, and prints the differences.
 
 use super::trust::{TrustArgs, cosigners};
-use crate::support::{exit::Exit, failure::Failure, progress::Progress, session::Session, table::counted};
+use crate::support::{
+    exit::Exit, failure::Failure, progress::Progress, session::Session, table::counted, values,
+};
 use cairn_seal::audit::{self, Kind, PartitionReport, Policy, Report, VerifyOptions};
-use cairn_values::text::printable;
+use cairn_values::{ValueError, text::printable};
 use std::path::PathBuf;
 
 /// The arguments of `cairn seal verify`.
@@ -28,6 +30,9 @@ pub(crate) struct Args {
     /// Accept that the sealer started new trees, and that the sealed records which they replace are lost
     #[arg(long)]
     accept_loss: bool,
+    /// Like --accept-loss, but only for trees that the sealer started up to this time, such as 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", conflicts_with = "accept_loss", value_parser = time_ms)]
+    accept_loss_until: Option<u64>,
     /// Fail if any offset was removed, even by retention
     #[arg(long, conflicts_with = "compacted")]
     forbid_removal: bool,
@@ -36,12 +41,17 @@ pub(crate) struct Args {
     max_ranges: usize,
 }
 
+fn time_ms(text: &str) -> Result<u64, ValueError> {
+    Ok(u64::try_from(cairn_values::strict_timestamp_ms(text, values::now_ms())?).unwrap_or(0))
+}
+
 /// Verifies the topic. Fails with [`Exit::Mismatch`] after printing a report that does not pass.
 pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let (key, quorum) = args.trust.keys()?;
     let Args { topic, dir, since, save, compacted, accept_loss, forbid_removal, max_ranges, .. } =
         args.clone();
-    let policy = Policy { compacted, accept_loss, forbid_removal, ranges_max: max_ranges };
+    let accept_loss_until_ms = accept_loss.then_some(u64::MAX).or(args.accept_loss_until);
+    let policy = Policy { compacted, accept_loss_until_ms, forbid_removal, ranges_max: max_ranges };
     let options = VerifyOptions { topic, dir, key, quorum, since, save, policy };
     let progress = Progress::records(0);
     let report = audit::verify(&session.client, &options, |done, total| progress.set(done, total)).await?;
