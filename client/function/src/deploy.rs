@@ -87,7 +87,9 @@ impl Deployment {
         let admin = client.admin();
         let input = admin.describe_topic(&self.spec.input).await?;
         for output in &self.spec.outputs {
-            admin.describe_topic(output).await?;
+            if admin.describe_topic(output).await?.summary.internal {
+                return Err(PoolError::InternalTopic(output.clone()));
+            }
         }
         // The attempt checks again. These checks keep a rejected deployment from creating topics.
         let state = read_definitions(client, &self.pool).await?;

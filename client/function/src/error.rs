@@ -35,6 +35,9 @@ pub enum PoolError {
     /// A topic has the name of the pool's definitions topic, but would lose definitions.
     #[error("topic {0} cannot store functions: it needs 2 partitions and cleanup.policy=compact")]
     UnusableTopic(String),
+    /// An output topic is one that only brokers write to.
+    #[error("a function cannot write to the internal topic {0}")]
+    InternalTopic(String),
     /// A topic's leader sent nothing for too long.
     #[error("timed out reading topic {0}")]
     Timeout(String),

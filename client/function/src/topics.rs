@@ -6,7 +6,8 @@ use cairn_pool::{MODULES_PARTITION, STATUS_RETENTION, Spec, definitions_topic, s
 
 /// Small segments let compaction keep the topics short, because every command reads all of them. The other settings override
 /// cluster-wide defaults that could lose or reject records.
-const POOL_SETTINGS: [(&str, &str); 6] = [
+const POOL_SETTINGS: [(&str, &str); 7] = [
+    ("deletion.protection", "true"),
     ("max.message.bytes", "1048588"),
     ("message.timestamp.type", "LogAppendTime"),
     ("min.compaction.lag.ms", "0"),
@@ -14,12 +15,8 @@ const POOL_SETTINGS: [(&str, &str); 6] = [
     ("segment.ms", "600000"),
     ("unclean.leader.election.enable", "false"),
 ];
-const DEFINITIONS_SETTINGS: [(&str, &str); 4] = [
-    ("cleanup.policy", "compact"),
-    ("delete.retention.ms", "86400000"),
-    ("deletion.protection", "true"),
-    ("durability", "fsync"),
-];
+const DEFINITIONS_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("delete.retention.ms", "86400000"), ("durability", "fsync")];
 /// Room for the headers that a dead letter adds to its input record.
 const DEAD_LETTER_HEADER_BYTES: i32 = 64 << 10;
 

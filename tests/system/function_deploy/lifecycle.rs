@@ -69,6 +69,7 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
         ("g --from f-dead-letters --to a --jq .", 1, "cycle"),
         ("g --from b --to c --jq . --dead-letter-topic a", 1, "cycle"),
         ("g --from a --to cairn-functions-other --jq .", 2, "belongs to a pool"),
+        ("g --from a --to __consumer_offsets --jq .", 2, "internal topic"),
         ("g --from a --to c --wasm /dev/null", 2, "not a WebAssembly module"),
         ("g --from a --to c --wasm /dev/zero", 2, "larger than 32 MiB"),
         ("g --from a --to c --jq . --memory 1KiB", 2, "memory limit"),

@@ -60,7 +60,7 @@ impl Display for Difference {
                 Action::Update => format!("{from} -> {to}"),
                 Action::Delete => from,
             };
-            writeln!(formatter, "    {}", printable(&format!("{name}: {values}")))?;
+            writeln!(formatter, "    {}", printable(&format!("{name}: {}", values.replace('\n', "\\n"))))?;
         }
         Ok(())
     }

@@ -37,9 +37,9 @@ impl FunctionStep {
         match &self.change {
             FunctionChange::Delete { pool, name } => manage::delete_with_group(pool, name, session).await,
             FunctionChange::Deploy(deployment) => {
-                Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
+                let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
                 let pool = PoolArg { pool: deployment.pool.clone() };
-                Ok(pool.no_worker_note(pool.count_workers(session).await))
+                Ok(pool.no_worker_note(pool.count_workers_after(&deployed, session).await))
             }
         }
     }
@@ -246,6 +246,13 @@ mod tests {
         assert!(planned(back, forward, false).1[0].contains("cycle"));
         assert_eq!(planned(back, forward, true).0[0], "- function f\n");
         assert_eq!(planned(forward, forward, true), (Vec::new(), Vec::new()));
+    }
+
+    #[test]
+    fn line_ends_of_an_expression_are_escaped_and_make_no_difference() {
+        let function = |jq| format!(r#"{{name = 'f', from = 'a', to = 'b', jq = "{jq}"}}"#);
+        assert_eq!(planned(&function(r".a\r\n.b"), &function(r".a\n.b"), false).0, [""; 0]);
+        assert!(planned(&function(r".a\n.b"), "", false).0[0].contains(r"jq: .a\n.b"));
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub(crate) struct CodeArgs {
     /// WebAssembly module that uses Redpanda's transform interface
     #[arg(long, value_name = "FILE")]
     pub(crate) wasm: Option<PathBuf>,
-    /// jq expression that computes each output's key [default: the input's key]
+    /// jq expression that computes each output's key; a tombstone keeps its key [default: the input's key]
     #[arg(long, value_name = "EXPRESSION", allow_hyphen_values = true, conflicts_with = "wasm")]
     pub(crate) key: Option<String>,
     /// jq expression that yields the names of each output's topics [default: every output topic]
@@ -93,8 +93,8 @@ impl CodeArgs {
 
     fn jq_code(&self, expression: String) -> Code {
         let [key, route, schema, message] =
-            [&self.key, &self.route, &self.schema, &self.message].map(Clone::clone);
-        Code::Jq(Jq { expression, key, route, schema, message })
+            [&self.key, &self.route, &self.schema, &self.message].map(|text| text.as_deref().map(unix_lines));
+        Code::Jq(Jq { expression: unix_lines(&expression), key, route, schema, message })
     }
 }
 
@@ -109,10 +109,14 @@ pub(crate) fn read_module(path: &Path) -> Result<Bytes, Failure> {
 }
 
 /// Normalizes line ends, so that a checkout on Windows deploys no new version.
+fn unix_lines(text: &str) -> String {
+    text.replace("\r\n", "\n")
+}
+
 fn read_expression(path: &Path) -> Result<String, Failure> {
     let text = String::from_utf8(read(path)?).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| Failure::usage(format!("{}: save it as UTF-8 text", path.display())))?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").trim_end().to_owned())
+    Ok(text.trim_start_matches('\u{feff}').trim_end().to_owned())
 }
 
 #[expect(clippy::disallowed_methods, reason = "the user's file is not broker data")]

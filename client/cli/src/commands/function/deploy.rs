@@ -74,10 +74,10 @@ impl DeployArgs {
 
 pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Failure> {
     let deployment = args.deployment(args.code.load()?)?;
-    let Deployed { effect, version, paused, created_topics } =
-        Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
+    let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
     let (name, pool) = (&args.name, &args.pool);
-    let workers = pool.count_workers(session).await;
+    let workers = pool.count_workers_after(&deployed, session).await;
+    let Deployed { effect, version, paused, created_topics } = deployed;
     let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
     if paused {
         notes.insert(format!("the function is paused; resume it with: {}", pool.command("resume", name)));

@@ -14,7 +14,9 @@ impl From<PoolError> for Failure {
     fn from(error: PoolError) -> Self {
         let message = error.to_string();
         let failure = match error {
-            PoolError::Invalid(_) | PoolError::Code(cairn_sandbox::Error::Invalid(_)) => invalid(&message),
+            PoolError::Invalid(_)
+            | PoolError::InternalTopic(_)
+            | PoolError::Code(cairn_sandbox::Error::Invalid(_)) => invalid(&message),
             PoolError::ProbableTime(probable) => position::time_as_offset("--start", &probable),
             PoolError::UnknownFunction(name) => Self::new(Exit::NotFound, message)
                 .advise("list a pool's functions with: cairn function list [--pool POOL]")

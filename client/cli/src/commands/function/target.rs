@@ -1,9 +1,13 @@
 //! The options that name a pool or one of its functions, and the suggestions that repeat them.
 
 use crate::support::{session::Session, values};
-use cairn_function::StatusReader;
-use cairn_pool::{DEFAULT_POOL, Invalid, Pool};
+use cairn_function::{Deployed, StatusReader};
+use cairn_pool::{DEFAULT_POOL, Invalid, Pool, status_topic};
 use clap::Args;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const FIRST_HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 
 /// The option that selects a pool.
 #[derive(Debug, Args)]
@@ -46,6 +50,18 @@ impl PoolArg {
         let mut state = Pool::default();
         Box::pin(StatusReader::open(&session.client, &self.pool, &mut state)).await.ok()?;
         Some(state.live_workers(values::now_ms()).len())
+    }
+
+    /// Like [`Self::count_workers`]. If the deployment has created the status topic, gives running workers time to find it.
+    pub(crate) async fn count_workers_after(&self, deployed: &Deployed, session: &Session) -> Option<usize> {
+        let is_new = deployed.created_topics.contains(&status_topic(&self.pool));
+        let deadline = Instant::now() + FIRST_HEARTBEAT_WAIT;
+        loop {
+            match self.count_workers(session).await {
+                Some(0) if is_new && Instant::now() < deadline => sleep(FIRST_HEARTBEAT_WAIT / 10).await,
+                workers => return workers,
+            }
+        }
     }
 
     /// Returns a warning if the pool is known to have no worker.
