@@ -168,6 +168,9 @@ async fn sealer_follows_new_partitions_write_errors_outages_and_a_recreated_topi
     fs::create_dir(&obstacle)?;
     site.write(0, 1).await?;
     sealer.wait_for("cannot write").await?;
+    site.shell("mv e away", 0)?;
+    sealer.wait_for("no longer the directory").await?;
+    site.shell("mv -T away e", 0).context("the sealer has recreated its directory")?;
     fs::remove_dir(obstacle)?;
     site.wait_until_sealed(&sealer, 0, 301).await?;
 

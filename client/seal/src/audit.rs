@@ -82,7 +82,7 @@ pub enum AuditError {
         /// Its next offset.
         offset: i64,
     },
-    /// The evidence has no record at the offset to prove.
+    /// The evidence has no record at the offset to prove, or the log starts after it.
     #[error("{0}")]
     NotSealed(String),
     /// The record to prove is not the sealed one.

@@ -8,6 +8,7 @@ use std::{
     fmt::Debug,
     fs::{self, File},
     io::{self, ErrorKind, Read as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     str::FromStr,
 };
@@ -15,6 +16,8 @@ use std::{
 /// Above this many files and directories, one sync of the whole file system is cheaper than one for each.
 #[cfg(target_os = "linux")]
 const SEPARATE_SYNCS_MAX: usize = 32;
+
+const LOCK_FILE: &str = "lock";
 
 /// Changes files. A file's content is durable once the file is synced, and its name once its directory is.
 pub(crate) trait Disk: Debug + Send + Sync {
@@ -148,13 +151,24 @@ pub(crate) fn lock(dir: &Path) -> Result<File, SealError> {
     let parents = missing.filter_map(Path::parent).map(Path::to_owned).collect();
     fs::create_dir_all(dir).map_err(SealError::io("create", dir))?;
     FileSystem.sync(&parents)?;
-    let path = dir.join("lock");
+    let path = dir.join(LOCK_FILE);
     let file = File::options().create(true).append(true).open(&path).map_err(SealError::io("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(fs::TryLockError::WouldBlock) => Err(SealError::Locked { path: dir.clone() }),
         Err(fs::TryLockError::Error(error)) => Err(SealError::io("lock", &path)(error)),
     }
+}
+
+/// Fails unless `dir` still holds the file that [`lock`] returned. It does not if it was moved or unmounted.
+pub(crate) fn require_locked(dir: &Path, lock: &File) -> Result<(), SealError> {
+    let identity = |found: fs::Metadata| (found.dev(), found.ino());
+    let held = lock.metadata().map(identity).map_err(SealError::io("use", dir))?;
+    if fs::metadata(dir.join(LOCK_FILE)).is_ok_and(|found| identity(found) == held) {
+        return Ok(());
+    }
+    let reason = "it is no longer the directory that the sealer locked; put that back, or restart the sealer";
+    Err(SealError::io("use", dir)(io::Error::other(reason)))
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {

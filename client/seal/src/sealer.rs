@@ -28,7 +28,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     task::{JoinSet, block_in_place},
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 /// The pause after a failure that affects all partitions.
@@ -132,13 +132,21 @@ impl Sealer {
             }
         }
         let records = self.appender.records();
-        let limit = if *stop.borrow() { STOP_TIMEOUT } else { END_TIMEOUT };
         self.appender.close();
-        if timeout(limit, tasks.join_next()).await.is_err() {
+        if finish(tasks.join_next(), &stop).await.is_none() {
             let reason = "the witnesses did not cosign the last checkpoints in time".to_owned();
             self.reporter.report(Event::Warning { reason });
         }
         Ok(records)
+    }
+}
+
+/// Waits for the sealer's last work. Returns `None` after [`END_TIMEOUT`], or [`STOP_TIMEOUT`] after a request to stop.
+async fn finish<T>(work: impl Future<Output = T>, stop: &watch::Receiver<bool>) -> Option<T> {
+    tokio::select! {
+        done = work => Some(done),
+        () = sleep(END_TIMEOUT) => None,
+        () = async { stopped(stop).await; sleep(STOP_TIMEOUT).await } => None,
     }
 }
 

@@ -10,6 +10,9 @@
 //! failure can undo the rename, so [`Store::load`] publishes a valid `checkpoint.next` again. The sealer thus never forgets a
 //! published checkpoint, and cannot sign other leaves in its place (E1). It overwrites any tiles after the checkpoint.
 //!
+//! Writes create missing directories, so they would succeed on the empty mount point of a missing disk. The store therefore checks
+//! between the steps that its path still leads to the locked directory.
+//!
 //! After an error the trees in memory may be ahead of the disk, and the caller must load them again.
 
 mod tree;
@@ -53,7 +56,7 @@ pub(crate) struct Store {
     topic: String,
     identity: Identity,
     pub(crate) trees: BTreeMap<u32, Tree>,
-    _lock: File,
+    lock: File,
 }
 
 impl Store {
@@ -80,7 +83,7 @@ impl Store {
             return Err(SealError::WrongKey { path: topic_dir, expected: identity.public_key, given });
         }
         let (dir, topic) = (dir.to_owned(), topic.to_owned());
-        Ok(Self { disk, key, dir, topic, identity, trees: BTreeMap::new(), _lock: lock })
+        Ok(Self { disk, key, dir, topic, identity, trees: BTreeMap::new(), lock })
     }
 
     /// Returns the name of the sealer's consumer group. The doctor recognizes its form.
@@ -109,6 +112,7 @@ impl Store {
     /// Reads each partition's latest tree, checks its last tiles, and completes an interrupted publication.
     pub(crate) fn load(&mut self) -> Result<(), SealError> {
         self.trees.clear();
+        disk::require_locked(&self.dir.join(&self.topic), &self.lock)?;
         let latest: BTreeMap<u32, TreeDir> =
             list_trees(&self.dir, &self.topic)?.into_iter().map(|tree| (tree.partition, tree)).collect();
         let (mut batch, mut interrupted) = (Batch::new(&*self.disk), Vec::new());
@@ -144,6 +148,7 @@ impl Store {
     /// appears atomically.
     pub(crate) fn start_trees(&mut self, starts: &[Start], now_ms: u64) -> Result<(), SealError> {
         let (topic_dir, staging) = (self.dir.join(&self.topic), next_name("tree"));
+        disk::require_locked(&topic_dir, &self.lock)?;
         let (mut batch, mut trees) = (Batch::new(&*self.disk), Vec::new());
         for start in starts {
             let (partition, previous) = (start.partition, self.trees.get(&start.partition));
@@ -169,12 +174,15 @@ impl Store {
             batch.rename(parent, &staging, &tree.origin().tree.to_string())?;
         }
         batch.sync()?;
+        disk::require_locked(&topic_dir, &self.lock)?;
         self.trees.extend(trees.into_iter().map(|(_, tree)| (tree.origin().partition, tree)));
         Ok(())
     }
 
     /// Publishes a checkpoint of each tree that has new leaves.
     pub(crate) fn publish(&mut self) -> Result<(), SealError> {
+        let topic_dir = self.dir.join(&self.topic);
+        disk::require_locked(&topic_dir, &self.lock)?;
         let mut grown: Vec<&mut Tree> = self.trees.values_mut().filter(|tree| tree.has_pending()).collect();
         let (mut batch, next) = (Batch::new(&*self.disk), next_name(CHECKPOINT_FILE));
         let mut superseded = Vec::new();
@@ -187,6 +195,7 @@ impl Store {
             }
         }
         batch.sync()?;
+        disk::require_locked(&topic_dir, &self.lock)?;
         for tree in &mut grown {
             tree.sign(&self.key);
             batch.write(&tree.published.dir, &next, tree.published.signed.to_string().as_bytes())?;
@@ -195,7 +204,8 @@ impl Store {
         for tree in &grown {
             batch.rename(&tree.published.dir, &next, CHECKPOINT_FILE)?;
         }
-        superseded.iter().try_for_each(|path| self.disk.remove_dir(path))
+        superseded.iter().try_for_each(|path| self.disk.remove_dir(path))?;
+        disk::require_locked(&topic_dir, &self.lock)
     }
 }
 

@@ -21,7 +21,7 @@ async fn removed_records_are_listed_and_pass_only_with_their_flag() -> Result<()
     admin.delete_records("t", 0, Some(20)).await?;
     assert_eq!(findings(&auditor.verify("", 0)?, 0), json!([["removed", 0, 20]]));
     auditor.verify("--forbid-removal", MISMATCH)?;
-    auditor.run("prove t/0@3 --dir evidence", 1)?;
+    auditor.run("prove t/0@3 --dir evidence", 4)?;
 
     let compact = TopicAlteration::of("t").config("cleanup.policy", "compact");
     admin.alter_topic(compact.config("min.cleanable.dirty.ratio", "0.01")).await?;

@@ -69,9 +69,14 @@ async fn segments_edited_with_correct_checksums_fail_at_the_edited_offsets() -> 
         write(&client, [record(3, value)]).await?;
     }
     auditor.seal()?;
+    let mut producer = client.producer().transactional("open").build().await?;
+    let mut transaction = producer.begin();
+    transaction.send(record(2, "delays sealing")).await?;
+    transaction.flush().await?;
     write(&client, [record(2, "not sealed yet")]).await?;
     let report = auditor.verify("", 0)?;
-    assert_eq!((&report["records"], &report["partitions"][2]["not_sealed"]), (&json!(607), &json!(1)));
+    transaction.abort().await?;
+    assert_eq!((&report["records"], &report["partitions"][2]["not_sealed"]), (&json!(607), &json!(2)));
     assert_eq!(findings(&report, 0), json!([]));
 
     auditor.prove("t/1@1")?;

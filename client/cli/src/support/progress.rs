@@ -13,7 +13,7 @@ impl Progress {
     pub(crate) fn records(total: u64) -> Self {
         Self::visible(
             || ProgressBar::new(total),
-            "{bar:30} {percent:>3} %  {human_pos} of {human_len} records  {per_sec}  {eta} left",
+            "{bar:30} {percent:>3} %  {human_pos} of {human_len} records  {per_sec:0}  {eta} left",
         )
     }
 

@@ -6,7 +6,7 @@ use crate::{
     leaf_hash, list_trees,
 };
 use bytes::Bytes;
-use cairn_client::{Client, ConsumedRecord};
+use cairn_client::{Client, ConsumeError, ConsumedRecord};
 use std::path::Path;
 
 /// Proves the record at `offset`. The proof has the cosigned checkpoint if that covers the record, and otherwise the latest one.
@@ -91,6 +91,12 @@ async fn read_record(
     let mut consumer =
         client.consumer().buffer_bytes(1).assign_at(topic, partition, offset, None).build().await?;
     let stalled = || AuditError::Stalled { topic: topic.to_owned(), partition, offset };
-    let mut run = next_run(&mut consumer).await.ok_or_else(stalled)??;
+    let mut run = match next_run(&mut consumer).await.ok_or_else(stalled)? {
+        Err(ConsumeError::OffsetOutOfRange { log_start, .. }) if offset < log_start => {
+            let reason = format!("{topic}/{partition}@{offset} was removed: the log starts at {log_start}");
+            return Err(AuditError::NotSealed(reason));
+        }
+        run => run?,
+    };
     Ok(run.next().transpose()?.filter(|record| record.offset == offset))
 }

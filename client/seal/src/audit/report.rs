@@ -98,7 +98,7 @@ pub struct PartitionReport {
     pub log_end: i64,
     /// The offset after the newest tree's last leaf.
     pub sealed_end: i64,
-    /// The number of readable offsets after `sealed_end`. They were not checked.
+    /// The number of offsets from `sealed_end` to the high watermark, including those after an open transaction. They were not checked.
     pub not_sealed: u64,
     /// The trees, oldest first.
     pub trees: Vec<TreeReport>,
@@ -176,6 +176,7 @@ impl Tally {
         self,
         partition: u32,
         log: &Range<i64>,
+        high_watermark: i64,
         trees: Vec<TreeReport>,
     ) -> PartitionReport {
         let mut findings = Vec::new();
@@ -197,7 +198,7 @@ impl Tally {
             log_start: log.start,
             log_end: log.end,
             sealed_end,
-            not_sealed: log.end.abs_diff(sealed_end.max(log.start).min(log.end)),
+            not_sealed: high_watermark.abs_diff(sealed_end.max(log.start).min(high_watermark)),
             trees,
             findings,
             totals: self.kinds.into_iter().map(|(kind, (total, _))| (kind, total)).collect(),

@@ -117,8 +117,8 @@ pub async fn verify(
     // The evidence comes first, so that an honest log has every sealed offset.
     let owned = options.clone();
     let mut evidence = in_background(move || trees::load(&owned)).await?;
-    let logs = match log_ranges(client, &options.topic).await {
-        Err(AdminError::UnknownTopic { .. }) if !evidence.is_empty() => BTreeMap::new(),
+    let (logs, high_watermarks) = match log_ranges(client, &options.topic).await {
+        Err(AdminError::UnknownTopic { .. }) if !evidence.is_empty() => Default::default(),
         logs => logs?,
     };
     // A topic loses partitions only when it is recreated, and the sealer then replaces the tree of partition 0.
@@ -135,7 +135,9 @@ pub async fn verify(
 
     let (mut reports, mut all_trees) = (Vec::new(), Vec::new());
     for (number, Partition { trees, tally, log, .. }) in partitions {
-        reports.push(tally.into_report(number, &log, trees.iter().map(|tree| tree.report.clone()).collect()));
+        let high_watermark = high_watermarks.get(&number).map_or(log.end, |end| log.end.max(*end));
+        let tree_reports = trees.iter().map(|tree| tree.report.clone()).collect();
+        reports.push(tally.into_report(number, &log, high_watermark, tree_reports));
         all_trees.extend_from_slice(&trees);
     }
     let passed = !reports.is_empty() && reports.iter().all(|report| report.passed);
@@ -146,15 +148,22 @@ pub async fn verify(
     Ok(Report { topic: options.topic.clone(), passed, records, partitions: reports })
 }
 
-/// Returns each partition's offsets from its log start to its last stable offset.
-async fn log_ranges(client: &Client, topic: &str) -> Result<BTreeMap<u32, Range<i64>>, AdminError> {
+/// Returns each partition's offsets from its log start to its last stable offset, and its high watermark.
+async fn log_ranges(
+    client: &Client,
+    topic: &str,
+) -> Result<(BTreeMap<u32, Range<i64>>, BTreeMap<u32, i64>), AdminError> {
     let admin = client.admin();
     let numbers = Vec::from_iter(0..admin.describe_topic(topic).await?.summary.partitions);
     let starts = admin.list_offsets(topic, &numbers, OffsetAt::Earliest).await?;
     let ends = admin.last_stable_offsets(topic, &numbers).await?;
+    let latest = admin.list_offsets(topic, &numbers, OffsetAt::Latest).await?;
     let offset = |found: &PartitionOffset| found.offset.unwrap_or(0).max(0);
     let ranges = starts.iter().zip(&ends).map(|(start, end)| offset(start).min(offset(end))..offset(end));
-    Ok(numbers.into_iter().zip(ranges).collect())
+    Ok((
+        numbers.into_iter().zip(ranges).collect(),
+        latest.iter().map(|end| (end.partition, offset(end))).collect(),
+    ))
 }
 
 /// Fetches and compares the unread offsets of all partitions.

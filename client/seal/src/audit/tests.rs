@@ -93,7 +93,7 @@ impl Fixture {
         Comparer::new(trees.into())
             .compare(log.clone(), records.into_iter().map(Ok), compacted_from, &mut tally)
             .unwrap();
-        tally.into_report(0, &log, reports)
+        tally.into_report(0, &log, log.end, reports)
     }
 
     #[track_caller]

@@ -1,7 +1,7 @@
 //! One session: joins the group, then reads, commits and watches the topic until one of them fails.
 
 use super::{
-    END_TIMEOUT, Interruption, RETRY_INTERVAL, SEALING, STOP_TIMEOUT, Sealer,
+    Interruption, RETRY_INTERVAL, SEALING, Sealer, finish,
     group::{Group, Offsets},
     plan,
     reader::{Context, Reader},
@@ -10,11 +10,7 @@ use super::{
 use crate::{Event, SealError, event::Reporter};
 use cairn_client::{AdminError, Client, TopicDescription};
 use std::{sync::Arc, time::Duration};
-use tokio::{
-    sync::watch,
-    task::block_in_place,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, task::block_in_place, time::sleep};
 
 /// How often the sealer checks for added partitions, and retries those that have failed.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -43,8 +39,7 @@ impl Sealer {
             interruption = Box::pin(watch_topic(client, &topic, described, &reporter)) => return Err(interruption),
             done = Box::pin(self.read(client, context, stop)) => done?,
         }
-        let limit = if *stop.borrow() { STOP_TIMEOUT } else { END_TIMEOUT };
-        timeout(limit, committing).await.unwrap_or_else(|_| {
+        finish(committing, stop).await.unwrap_or_else(|| {
             let reason = "the last offsets are sealed, but were not committed in time".to_owned();
             reporter.report(Event::Warning { reason });
             Ok(())

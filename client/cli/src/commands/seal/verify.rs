@@ -6,7 +6,7 @@ use crate::support::{
 };
 use cairn_seal::audit::{self, Kind, PartitionReport, Policy, Report, VerifyOptions};
 use cairn_values::{ValueError, text::printable};
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::OnceLock};
 
 /// The arguments of `cairn seal verify`.
 #[derive(Clone, Debug, clap::Args)]
@@ -53,8 +53,9 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let accept_loss_until_ms = accept_loss.then_some(u64::MAX).or(args.accept_loss_until);
     let policy = Policy { compacted, accept_loss_until_ms, forbid_removal, ranges_max: max_ranges };
     let options = VerifyOptions { topic, dir, key, quorum, since, save, policy };
-    let progress = Progress::records(0);
-    let report = audit::verify(&session.client, &options, |done, total| progress.set(done, total)).await?;
+    let progress = OnceLock::new();
+    let show = |done, total| progress.get_or_init(|| Progress::records(total)).set(done, total);
+    let report = audit::verify(&session.client, &options, show).await?;
     drop(progress);
     let printed = session.output.print(&report, || render(&report, policy));
     if report.passed {
@@ -114,8 +115,12 @@ fn describe(report: &PartitionReport, policy: Policy) -> Vec<String> {
         }
     }
     if report.not_sealed > 0 {
-        let from = report.log_end.saturating_sub_unsigned(report.not_sealed);
-        lines.push(format!("note {}: not sealed yet, so not checked", offsets(from, report.log_end)));
+        let from = report.sealed_end.max(report.log_start);
+        let to = from.saturating_add_unsigned(report.not_sealed);
+        lines.push(format!("note {}: not sealed yet, so not checked", offsets(from, to)));
+        if to > report.log_end {
+            lines.push(format!("note offset {}: an open transaction delays sealing", report.log_end));
+        }
     }
     lines
 }
