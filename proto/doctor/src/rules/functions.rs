@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// Each rule reports this many functions, and counts the rest.
 const FUNCTIONS_MAX: usize = 20;
-const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", cairn_proto::schemas::TOPIC];
 /// Replaces the generic advice, which includes deleting the group.
 const UNEXAMINED_ADVICE: &str = "The group belongs to a function, which may be paused. Its pool could not be read: check it with `cairn function list`.";
 
@@ -66,8 +66,7 @@ impl Function<'_> {
     fn waits_for_outage(&self, snapshot: &Snapshot) -> bool {
         let FunctionReport { input, written, .. } = self.report;
         let is_needed = |topic: &String| {
-            COORDINATOR_TOPICS.contains(&topic.as_str())
-                || input.iter().chain(written).any(|own| own == topic)
+            INTERNAL_TOPICS.contains(&topic.as_str()) || input.iter().chain(written).any(|own| own == topic)
         };
         self.failed_record().is_none() && snapshot.outages().any(|outage| is_needed(&outage.topic))
     }
