@@ -16,8 +16,8 @@ use commands::{
     cluster::{self, ClusterCommand},
     consume, doctor,
     function::{self, FunctionCommand},
-    group, mirror, produce, profile, queue, quota, schema, seal, security, tier, topic,
-    transaction, user, verify,
+    group, mirror, produce, profile, queue, quota, schema, seal, security, tier, topic, transaction, user,
+    verify,
 };
 use std::process::ExitCode;
 use support::{

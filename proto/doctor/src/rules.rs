@@ -136,7 +136,10 @@ fn explains(cause: &Finding, symptom: &Finding) -> bool {
             Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
         )
         | (Id::RetentionRisk, Id::QueueWithoutWorkers)
-        | (Id::SealerStopped | Id::SealerLagging, Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone)
+        | (
+            Id::SealerStopped | Id::SealerLagging,
+            Id::ConsumerStalled | Id::ConsumerSlow | Id::ConsumerGone,
+        )
         | (Id::DeadLettersBlocked, Id::DeadLettersGrowing) => cause.group == symptom.group,
         (Id::CrashLoop | Id::LinkDown, Id::RebalanceStorm)
         | (Id::QuorumLost | Id::PartitionsOffline, Id::LongTransaction)

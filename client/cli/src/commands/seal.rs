@@ -49,7 +49,11 @@ pub(crate) enum SealCommand {
 }
 
 /// Runs a subcommand. Those that read a topic connect on their own.
-pub(crate) async fn run(command: &SealCommand, options: &mut CommonOptions, output: Output) -> Result<(), Failure> {
+pub(crate) async fn run(
+    command: &SealCommand,
+    options: &mut CommonOptions,
+    output: Output,
+) -> Result<(), Failure> {
     match command {
         SealCommand::Keygen(args) => keygen::run(args, output),
         SealCommand::Run(args) => Box::pin(run::run(args, connection(options)?, output)).await,

@@ -1,6 +1,6 @@
 """Runs the expressions of cases.txt in Cairn and in jq, and compares their results.
 
-Usage: compare.py CAIRN JQ...
+Usage: compare_jq.py CAIRN JQ...
 
 Releases of jq differ from each other, so Cairn must match at least one of the given programs on each input. Results are equal if
 they have the same values in the same order, including the order of keys. Numbers are compared as 64-bit floats, and all errors are equal.
