@@ -175,7 +175,7 @@ impl FunctionPlan {
     }
 }
 
-/// Stands in for a deployment's result. The plan reads only its spec.
+/// Returns a placeholder for a deployment's result. The plan reads only its spec.
 fn planned_definition(deployment: &Deployment) -> Definition {
     Definition {
         incarnation: 0,
