@@ -169,12 +169,14 @@ impl Liveness {
             return;
         }
         let connected = known.filter(Session::is_connected);
-        let newest = known.and_then(|session| session.stream_id).is_none_or(|newest| stream_id >= newest);
+        // A connection that the broker abandoned during a partition can arrive after its live one, and then end. The live one must
+        // take over again despite its lower number.
+        let current = connected.and_then(|session| session.stream_id);
         let session = Session {
             epoch,
-            stream_id: if newest { Some(stream_id) } else { known.and_then(|session| session.stream_id) },
+            stream_id: current.max(Some(stream_id)),
             last_contact: now,
-            disconnected_at: if newest { None } else { known.and_then(|session| session.disconnected_at) },
+            disconnected_at: None,
             connected_since: connected.map_or(now, |session| session.connected_since),
             last: Some(heartbeat),
             is_port_closed: false,

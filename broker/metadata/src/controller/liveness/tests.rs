@@ -89,6 +89,18 @@ fn lost_connection_expires_after_reconnect_grace() {
 }
 
 #[test]
+fn abandoned_connection_that_arrives_last_does_not_hide_the_live_one() {
+    let mut fixture = Fixture::new();
+    fixture.heartbeat(1, ONE, 100);
+    fixture.heartbeat(2, ONE, 110);
+    fixture.liveness.record_disconnect(2, ONE, at(120));
+    fixture.heartbeat(1, ONE, 600);
+    assert_eq!(fixture.status(ONE, 1_000), SessionStatus::Alive);
+    fixture.liveness.record_disconnect(1, ONE, at(1_000));
+    assert_eq!(fixture.status(ONE, 1_250), SessionStatus::Expired);
+}
+
+#[test]
 fn closed_port_expires_only_that_incarnation() {
     let mut fixture = Fixture::new();
     fixture.heartbeat(1, ONE, 100);
