@@ -32,6 +32,14 @@ async fn record_group(side: &mut Side, case: &str, member: &Consumer) -> Result<
     Ok(())
 }
 
+/// Creates a topic that a member's first heartbeat can be assigned. Apache Kafka serves a new topic before it tells the group
+/// coordinator, but applies metadata changes one at a time. Once it serves a later topic, the coordinator has been told.
+async fn create_assignable_topic(side: &mut Side, name: &str, partitions: i32) -> Result<()> {
+    side.create_topic(name, partitions, &[]).await?;
+    side.create_topic(&format!("after-{name}"), 1, &[]).await?;
+    Ok(())
+}
+
 /// Creates a stable group whose only member, `a`, owns all of a topic's partitions.
 async fn stable_member(
     side: &mut Side,
@@ -47,7 +55,7 @@ async fn stable_member(
 }
 
 pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
-    side.create_topic("validated", 2, &[]).await?;
+    create_assignable_topic(side, "validated", 2).await?;
     for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
         let new = Consumer::new(version, "", "a");
         let join = || new.join(&["validated"]);
@@ -99,7 +107,7 @@ pub(crate) async fn consumer_group_validation(side: &mut Side) -> Result<()> {
 
 pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()> {
     side.create_topic("reconciled", 4, &[]).await?;
-    side.create_topic("reconciled-too", 2, &[]).await?;
+    create_assignable_topic(side, "reconciled-too", 2).await?;
     for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
         let group = &format!("reconciling-{version}");
         let (mut a, mut b) = (Consumer::new(version, group, "a"), Consumer::new(version, group, "b"));
@@ -136,7 +144,7 @@ pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()>
 }
 
 pub(crate) async fn consumer_group_static_members(side: &mut Side) -> Result<()> {
-    side.create_topic("held", 2, &[]).await?;
+    create_assignable_topic(side, "held", 2).await?;
     for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
         let group = &format!("holding-{version}");
         let (mut a, mut b) = (Consumer::new(version, group, "a"), Consumer::new(version, group, "b"));
