@@ -15,6 +15,8 @@ const PARTITIONS: usize = 6;
 const MEMBERS: usize = 3;
 /// The interval at which each partition gets a record.
 const PRODUCE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval while the members lag. Some adapters commit each record, so on a slow disk they could never catch up.
+const SLOW_PRODUCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Much longer than anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Longer than a session (6 s).
@@ -118,9 +120,11 @@ impl<'a> Group<'a> {
     fn is_balanced(&self) -> bool {
         let owners: BTreeSet<_> = self.latest.iter().flatten().map(|(member, _)| *member).collect();
         let running = (0..self.members.len()).filter(|member| self.members[*member].is_some());
-        let keeps_up =
-            |last: &Option<(usize, i64)>| last.is_some_and(|(_, offset)| self.produced - offset <= 10);
-        owners.into_iter().eq(running) && self.latest.iter().all(keeps_up)
+        owners.into_iter().eq(running) && self.latest.iter().all(Option::is_some) && !self.is_lagging()
+    }
+
+    fn is_lagging(&self) -> bool {
+        self.latest.iter().any(|last| self.produced - last.map_or(0, |(_, offset)| offset) > 10)
     }
 
     fn produce(&mut self) -> Result<()> {
@@ -164,9 +168,13 @@ impl<'a> Group<'a> {
 
     fn produce_until(&mut self, label: &str, reached: impl Fn(&Self) -> bool) -> Result<()> {
         let started = Instant::now();
+        let mut produced_at = started;
         while !reached(self) {
             ensure!(started.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {label}; {}", self.state());
-            self.produce()?;
+            if !self.is_lagging() || produced_at.elapsed() >= SLOW_PRODUCE_INTERVAL {
+                self.produce()?;
+                produced_at = Instant::now();
+            }
             std::thread::sleep(PRODUCE_INTERVAL);
             self.poll_members()?;
         }
