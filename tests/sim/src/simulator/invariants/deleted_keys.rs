@@ -23,7 +23,8 @@ pub(in crate::simulator) fn check_now(view: &View<'_>) -> Result<()> {
         return Ok(());
     }
     let mut logs = Vec::new();
-    for replica in &view.replicas {
+    // The high watermark of a diverged replica belongs to a lost history. It is checked again once it has joined the ISR.
+    for replica in view.replicas.iter().filter(|replica| !oracle.tier.diverged.contains(&replica.broker)) {
         logs.extend(committed_batches(view, replica)?.map(|batches| (replica, batches)));
     }
     for (key, tombstone) in deleted {
