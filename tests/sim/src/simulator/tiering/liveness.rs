@@ -66,13 +66,15 @@ impl World {
             .map(|topic| format!("R4: the cleanup of {topic} does not end")))
     }
 
-    /// Whether the leader has batches after the pointer's end. `None` if the partition does not upload.
+    /// Whether the leader has batches after the pointer's end, or still holds a backup that reaches beyond its log. `None` if the
+    /// partition does not upload.
     fn has_backlog(&self, id: TopicPartition, latest: &ClusterState) -> Option<bool> {
         latest.tier_policy(latest.topic(id.topic)?).filter(|policy| policy.uploads)?;
         let end = latest.tier_pointer(id).map_or(Offset::ZERO, |pointer| pointer.end);
         let leader =
             latest.partition(id)?.leader.and_then(|leader| self.machines.get(&leader)?.process.as_ref());
         let log = leader.and_then(|leader| leader.replicas.log(id));
+        let log = log.filter(|log| log.end() >= end);
         let waiting = log.and_then(|log| headers_of(&log, end.max(log.start()), log.end()).ok()?);
         Some(waiting.is_none_or(|waiting| !waiting.is_empty()))
     }
