@@ -230,8 +230,14 @@ async fn follower_names_the_leader_and_a_failover_keeps_acknowledgements() -> Re
         Ok(produced.error_code.is_none().then_some(()))
     })
     .await?;
-    let mut a = Worker::connect(address(leader)?, "a", topic_id).await?;
-    while a.try_fetch().await?.error_code == ErrorCode::OFFSET_NOT_AVAILABLE {}
+    let delivery = eventually("the leader delivers", async || {
+        let mut a = Worker::connect(address(leader)?, "a", topic_id).await?;
+        let result = a.try_fetch().await?;
+        ensure!(!result.acquired_records.is_empty(), "{result:?}");
+        Ok(Some((a, result.acquired_records)))
+    });
+    let (mut a, first) = delivery.await?;
+    ensure!(first.len() == 1 && (first[0].first_offset, first[0].last_offset) == (0, 5), "{first:?}");
     a.acknowledge(&[(0, 4, &[ACCEPT, RELEASE, ACCEPT, REJECT, ACCEPT])], ErrorCode::NONE).await?;
     tokio::task::block_in_place(|| cluster.kill(u8::try_from(leader)?))?;
 
@@ -243,7 +249,7 @@ async fn follower_names_the_leader_and_a_failover_keeps_acknowledgements() -> Re
                 .try_fetch()
                 .await?;
         }
-        Ok(result.error_code.is_none().then_some(result.acquired_records))
+        Ok((!result.acquired_records.is_empty()).then_some(result.acquired_records))
     });
     let ranges: Vec<_> = ranges
         .await?
