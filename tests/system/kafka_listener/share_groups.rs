@@ -212,9 +212,13 @@ async fn follower_names_the_leader_and_a_failover_keeps_acknowledgements() -> Re
     let mut cluster = tokio::task::block_in_place(|| Cluster::start(&fixture, &options))?;
     let addresses = cluster.kafka_addresses();
     let address = |id: i32| anyhow::Ok(addresses.get(usize::try_from(id - 1)?).context("a broker")?.as_str());
-    let mut admin = KafkaConnection::open(address(1)?).await?;
-    // Brokers apply changes in order, so one that has the topic has the settings.
-    configure_group(&mut admin, GROUP, &SETTINGS).await?;
+    // The settings need feature level 3. Brokers apply changes in order, so one that has the topic has the settings.
+    let configured = eventually("the group takes its settings", async || {
+        let mut admin = KafkaConnection::open(address(1)?).await?;
+        configure_group(&mut admin, GROUP, &SETTINGS).await?;
+        Ok(Some(admin))
+    });
+    let mut admin = configured.await?;
     let topic_id = admin.create_topic(TOPIC, 1).await?;
     let leader = admin.call(12, &metadata_request(TOPIC, false)).await?.topics[0].partitions[0].leader_id;
     let follower = address(leader % 3 + 1)?;
