@@ -94,10 +94,10 @@ pub enum SessionStatus {
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
-    /// The newest connection; `None` before the first one to this controller.
+    /// The connection whose end counts as a disconnect; `None` before the first one to this controller.
     stream_id: Option<u64>,
     last_contact: Monotonic,
-    /// When the newest connection was lost.
+    /// When that connection ended, unless a heartbeat has arrived since.
     disconnected_at: Option<Monotonic>,
     /// The start of the current uninterrupted connection.
     connected_since: Monotonic,
