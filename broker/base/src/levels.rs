@@ -62,6 +62,16 @@ pub enum Feature {
     Schemas,
     /// Share groups: their records in the offsets topic, their settings, and the internal `SharePeer` service.
     ShareGroups,
+    /// Metadata commands and snapshots of format 5.
+    MetadataFormat5,
+    /// The metadata records the objects that the store has lost, and a manifest may use only the start of an object.
+    LostObjects,
+    /// The metadata and the store record which copy of a cluster owns the objects.
+    StoreOwnership,
+    /// The state of Cairn's own features is backed up by default, and a setting backs up every topic.
+    BackupPolicies,
+    /// Turning tiering off records where each log starts.
+    TieringOffKeepsStart,
 }
 
 impl Feature {
@@ -90,6 +100,11 @@ impl Feature {
             | Self::Schemas
             | Self::ShareGroups
             | Self::StreamKeepalives => 3,
+            Self::MetadataFormat5
+            | Self::LostObjects
+            | Self::StoreOwnership
+            | Self::BackupPolicies
+            | Self::TieringOffKeepsStart => 4,
         })
     }
 }
@@ -98,7 +113,7 @@ impl FeatureLevel {
     /// The level of the first release, and of every cluster until it is raised.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports.
-    pub const LATEST: Self = Self(3);
+    pub const LATEST: Self = Self(4);
 
     /// The number itself.
     pub const fn get(self) -> u32 {

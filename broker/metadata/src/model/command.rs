@@ -20,7 +20,9 @@ const COMMAND_FORMAT: u32 = format_at(FeatureLevel::LATEST);
 
 /// The format of commands and snapshots at a level. Each level has its own, so that builds of lower levels stop at it.
 pub(crate) const fn format_at(level: FeatureLevel) -> u32 {
-    if level.allows(Feature::MetadataFormat4) {
+    if level.allows(Feature::MetadataFormat5) {
+        5
+    } else if level.allows(Feature::MetadataFormat4) {
         4
     } else if level.allows(Feature::MetadataFormat3) {
         3
@@ -35,7 +37,7 @@ pub(crate) const fn format_at(level: FeatureLevel) -> u32 {
 pub enum Rules {
     /// Format 1. A reassignment checks only the ISR, and sets the replication factor for partitions added later.
     First,
-    /// Formats 2 and 3.
+    /// Format 2 and later.
     #[default]
     Second,
 }
