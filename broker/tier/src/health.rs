@@ -167,6 +167,11 @@ impl Store for ObservedStore {
         self.record(Operation::Put, bytes, self.store.put(name, parts), |()| 0)
     }
 
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.record(Operation::Put, bytes, self.store.create(name, parts), |()| 0)
+    }
+
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
         self.record(Operation::Get, 0, self.store.get(name), Bytes::len)
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_tls::Authorities;
 use futures_util::TryStreamExt as _;
-use object_store::{ObjectMeta, ObjectStoreExt as _, path::Path};
+use object_store::{ObjectMeta, ObjectStoreExt as _, PutMode, path::Path};
 use parking_lot::Mutex;
 
 use crate::location::Bucket;
@@ -128,6 +128,13 @@ impl Cloud {
         })
     }
 
+    fn write<'a>(&'a self, name: &'a str, parts: &[Bytes], mode: PutMode) -> StoreFuture<'a, ()> {
+        let small =
+            parts.iter().flat_map(|part| part.chunks(PART_BYTES_MAX).map(|chunk| part.slice_ref(chunk)));
+        let payload = small.collect();
+        self.request("write", name, |client, path| async move { client.put(&path, payload, mode).await })
+    }
+
     fn object(&self, listed: &ObjectMeta) -> Option<Object> {
         let name = listed.location.as_ref().strip_prefix(&self.bucket.prefix)?;
         Some(Object { name: name.to_owned(), size: listed.size })
@@ -136,10 +143,11 @@ impl Cloud {
 
 impl Store for Cloud {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
-        let small =
-            parts.iter().flat_map(|part| part.chunks(PART_BYTES_MAX).map(|chunk| part.slice_ref(chunk)));
-        let payload = small.collect();
-        self.request("write", name, |client, path| async move { client.put(&path, payload).await })
+        self.write(name, &parts, PutMode::Overwrite)
+    }
+
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        self.write(name, &parts, PutMode::Create)
     }
 
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {

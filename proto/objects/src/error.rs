@@ -6,7 +6,7 @@ use std::ops::Range;
 /// The class of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ErrorKind {
-    /// The store exists, and the object does not. A missing bucket or folder is [`Self::Unavailable`].
+    /// The store exists, and the object does not. A missing bucket or folder is [`Self::Rejected`].
     NotFound,
     /// The credentials are missing or wrong, or lack a permission.
     Denied,
@@ -16,14 +16,31 @@ pub enum ErrorKind {
     Timeout,
     /// The object is shorter than the requested range.
     Corrupt,
-    /// Any other failure: the store is unreachable, overloaded or missing.
+    /// The store is unreachable or overloaded.
     Unavailable,
+    /// The bucket or folder does not exist, or the store rejected the request for a reason that has no other kind.
+    Rejected,
+    /// [`Store::create`](crate::Store::create) found an object of that name.
+    Exists,
 }
 
 impl ErrorKind {
     /// Every kind.
-    pub const ALL: [Self; 6] =
-        [Self::NotFound, Self::Denied, Self::Full, Self::Timeout, Self::Corrupt, Self::Unavailable];
+    pub const ALL: [Self; 8] = [
+        Self::NotFound,
+        Self::Denied,
+        Self::Full,
+        Self::Timeout,
+        Self::Corrupt,
+        Self::Unavailable,
+        Self::Rejected,
+        Self::Exists,
+    ];
+
+    /// Whether the store gave no answer, so that the failure is no evidence about its objects.
+    pub fn is_outage(self) -> bool {
+        matches!(self, Self::Timeout | Self::Unavailable)
+    }
 
     /// The name in metrics and JSON.
     pub fn as_str(self) -> &'static str {
@@ -34,6 +51,8 @@ impl ErrorKind {
             Self::Timeout => "timeout",
             Self::Corrupt => "corrupt",
             Self::Unavailable => "unavailable",
+            Self::Rejected => "rejected",
+            Self::Exists => "exists",
         }
     }
 }
@@ -69,6 +88,10 @@ impl Error {
 
     pub(crate) fn not_found() -> Self {
         Self::new(ErrorKind::NotFound, "the object does not exist")
+    }
+
+    pub(crate) fn exists() -> Self {
+        Self::new(ErrorKind::Exists, "the object exists already")
     }
 
     pub(crate) fn too_short(range: &Range<u64>) -> Self {

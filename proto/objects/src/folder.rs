@@ -67,7 +67,13 @@ impl Folder {
 impl Store for Folder {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
         self.request(&self.writes, "write", name, move |root, name| {
-            write(root, name, &parts).map_err(classify)
+            write(root, name, &parts, |from, to| fs::rename(from, to)).map_err(classify)
+        })
+    }
+
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        self.request(&self.writes, "write", name, move |root, name| {
+            write(root, name, &parts, link_new).map_err(classify)
         })
     }
 
@@ -106,6 +112,7 @@ fn classify(error: io::Error) -> Error {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
         io::ErrorKind::TimedOut => ErrorKind::Timeout,
+        io::ErrorKind::AlreadyExists => return Error::exists(),
         _ => ErrorKind::Unavailable,
     };
     Error::new(kind, error.to_string())
@@ -123,10 +130,10 @@ fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 fn check_root(root: &Path) -> Result<(), Error> {
     match if_exists(fs::metadata(root)).map_err(classify)? {
         Some(metadata) if metadata.is_dir() => Ok(()),
-        _ => Err(Error::unavailable(format!(
-            "the folder {} does not exist: create or mount it",
-            root.display()
-        ))),
+        _ => Err(Error::new(
+            ErrorKind::Rejected,
+            format!("the folder {} does not exist: create or mount it", root.display()),
+        )),
     }
 }
 
@@ -150,14 +157,28 @@ fn read(path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Error> {
     if bytes.len() as u64 == length { Ok(bytes.into()) } else { Err(Error::too_short(&range)) }
 }
 
-fn write(root: &Path, name: &str, parts: &[Bytes]) -> io::Result<()> {
+/// Gives the file at `from` the name `to`, unless that name is taken. NFS supports no exclusive rename.
+fn link_new(from: &Path, to: &Path) -> io::Result<()> {
+    fs::hard_link(from, to)?;
+    // A listing removes the hidden name later if this fails.
+    let _ = fs::remove_file(from);
+    Ok(())
+}
+
+/// Writes a hidden file, which `publish` then gives the object's name.
+fn write(
+    root: &Path,
+    name: &str,
+    parts: &[Bytes],
+    publish: fn(&Path, &Path) -> io::Result<()>,
+) -> io::Result<()> {
     let path = root.join(name);
     let directory = directories(root, &path).next().unwrap_or(root);
     let partial = directory.join(format!("{PARTIAL_PREFIX}{:016x}", RandomState::new().hash_one(name)));
     let mut file = BufWriter::with_capacity(64 << 10, create(root, &partial)?);
     let written = parts.iter().try_for_each(|part| file.write_all(part)).and_then(|()| {
         file.into_inner()?.sync_all()?;
-        fs::rename(&partial, &path)
+        publish(&partial, &path)
     });
     written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
     // Another writer may have created any of the directories without having synced it yet.

@@ -65,6 +65,16 @@ impl Store for MemoryStore {
         })
     }
 
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        self.request("write", name, move |objects| {
+            if objects.contains_key(name) {
+                return Err(Error::exists());
+            }
+            objects.insert(name.to_owned(), parts.concat().into());
+            Ok(())
+        })
+    }
+
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
         self.request("read", name, move |objects| objects.get(name).cloned().ok_or_else(Error::not_found))
     }

@@ -30,6 +30,10 @@ pub trait Store: Debug + Send + Sync + 'static {
     /// Stores the concatenation of `parts` atomically and durably, replacing any object of that name.
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()>;
 
+    /// Like [`Store::put`], but fails with [`crate::ErrorKind::Exists`] if the name is taken, which may be by an earlier
+    /// attempt of the same write. A server that ignores conditional writes replaces the object.
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()>;
+
     /// Reads a whole object.
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes>;
 

@@ -71,10 +71,10 @@ impl Fault {
     fn of(error: &Error) -> Option<Self> {
         match error.kind() {
             // Only the caller knows whether the object should exist.
-            ErrorKind::NotFound | ErrorKind::Corrupt => None,
+            ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Exists => None,
             ErrorKind::Denied => Some(Self::Denied),
             ErrorKind::Full => Some(Self::Full),
-            ErrorKind::Timeout | ErrorKind::Unavailable => Some(Self::Down),
+            ErrorKind::Timeout | ErrorKind::Unavailable | ErrorKind::Rejected => Some(Self::Down),
         }
     }
 }

@@ -91,6 +91,11 @@ impl Store for LossyStore {
         bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
         self.memory.put(name, vec![bytes.into()])
     }
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        let mut bytes = parts.concat();
+        bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
+        self.memory.create(name, vec![bytes.into()])
+    }
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
         self.memory.get(name)
     }

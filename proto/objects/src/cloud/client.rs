@@ -12,7 +12,7 @@ use hyper::{Request, http::request};
 use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::{AzureAuthorizer, AzureCredentialProvider, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutOptions, PutPayload, path::Path};
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, PutOptions, PutPayload, path::Path};
 use url::Url;
 
 use super::{access::Access, failure::of_library, transport::Transport};
@@ -52,8 +52,8 @@ impl Client {
         Ok(Self { library, dialect, reads_back, secrets: secrets.map(|(_, value)| value.clone()).collect() })
     }
 
-    pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
-        let mut options = PutOptions::default();
+    pub(super) async fn put(&self, path: &Path, payload: PutPayload, mode: PutMode) -> Result<(), Error> {
+        let mut options = PutOptions::from(mode);
         match &self.dialect {
             Dialect::S3 => {}
             Dialect::Gcs => {
@@ -65,10 +65,13 @@ impl Client {
             }
             Dialect::Azure(container) => {
                 let checksum = BASE64_STANDARD.encode(crc(CrcAlgorithm::Crc64Nvme, &payload).to_le_bytes());
-                let request = Request::put(container.url_of(path)?)
+                let mut request = Request::put(container.url_of(path)?)
                     .header(CONTENT_LENGTH, payload.content_length())
                     .header("x-ms-blob-type", "BlockBlob")
                     .header("x-ms-content-crc64", checksum);
+                if options.mode == PutMode::Create {
+                    request = request.header("if-none-match", "*");
+                }
                 return container.send(request, payload).await;
             }
         }

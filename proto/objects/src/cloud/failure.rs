@@ -14,18 +14,19 @@ pub(super) fn of_response(server: &str, head: &Parts, body: &[u8]) -> Error {
     let status = head.status.as_u16();
     let (kind, advice) = match (status, code.unwrap_or_default()) {
         (404, "NoSuchKey" | "BlobNotFound") => return Error::not_found(),
+        (412, _) | (409, "BlobAlreadyExists") => return Error::exists(),
         (404, "NoSuchBucket" | "ContainerNotFound") => {
-            (ErrorKind::Unavailable, "; create the bucket, or correct the URL")
+            (ErrorKind::Rejected, "; create the bucket, or correct the URL")
         }
         (300..=399 | 404, _) | (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
-            (ErrorKind::Unavailable, "; check the URL's region and endpoint")
+            (ErrorKind::Rejected, "; check the URL's region and endpoint")
         }
         (_, code) if status == 507 || code.contains("Quota") => {
             (ErrorKind::Full, "; add space or raise the quota")
         }
         (_, "RequestTimeTooSkewed") => (ErrorKind::Denied, "; correct this machine's clock"),
         (_, "InvalidObjectState" | "BlobArchived") => {
-            (ErrorKind::Unavailable, "; restore the object from its archive storage class")
+            (ErrorKind::Rejected, "; restore the object from its archive storage class")
         }
         (401 | 403, _)
         | (_, "ExpiredToken" | "InvalidToken" | "InvalidIdentityToken" | "InvalidAuthenticationInfo") => {
@@ -34,9 +35,10 @@ pub(super) fn of_response(server: &str, head: &Parts, body: &[u8]) -> Error {
         (408 | 504, _) | (_, "RequestTimeout" | "OperationTimedOut") => (ErrorKind::Timeout, ""),
         (416, _) => (ErrorKind::Corrupt, "; the object is too short"),
         (_, "InvalidRequest" | "InvalidArgument" | "NotImplemented") => {
-            (ErrorKind::Unavailable, "; an S3 server without CRC-64 needs checksum=sha256 in the URL")
+            (ErrorKind::Rejected, "; an S3 server without CRC-64 needs checksum=sha256 in the URL")
         }
-        _ => (ErrorKind::Unavailable, ""),
+        (429 | 500.., _) => (ErrorKind::Unavailable, ""),
+        _ => (ErrorKind::Rejected, ""),
     };
     let reason = code.or(head.status.canonical_reason()).unwrap_or("Error");
     Error::new(kind, format!("{server} returned {status} {reason}{advice}"))

@@ -42,7 +42,7 @@ async fn missing_root_is_unavailable_and_is_not_created() {
         store.list_prefixes("a").await.unwrap_err(),
         store.delete("a/b").await.unwrap_err(),
     ];
-    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::Unavailable; 5]);
+    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::Rejected; 5]);
     assert!(!store.root.exists());
 }
 

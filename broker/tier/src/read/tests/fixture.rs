@@ -75,6 +75,9 @@ impl Store for World {
     fn put<'a>(&'a self, _name: &'a str, _parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
         unreachable!("a reader does not write")
     }
+    fn create<'a>(&'a self, _name: &'a str, _parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        unreachable!("a reader does not write")
+    }
     fn delete<'a>(&'a self, _name: &'a str) -> StoreFuture<'a, ()> {
         unreachable!("a reader does not delete")
     }

@@ -109,6 +109,10 @@ impl Store for SimulatedHost {
         self.request(Operation::Put(name.into(), parts.concat().into()), drop)
     }
 
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        self.request(Operation::Create(name.into(), parts.concat().into()), drop)
+    }
+
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
         self.request(Operation::Get(name.into(), None), |reply| reply.bytes)
     }

@@ -28,6 +28,8 @@ const LATE_MS_MAX: u64 = 4_000;
 #[derive(Debug)]
 pub(super) enum Operation {
     Put(String, Bytes),
+    /// A PUT that fails if the name is taken.
+    Create(String, Bytes),
     Get(String, Option<Range<u64>>),
     List(String),
     Delete(String),
@@ -125,10 +127,10 @@ pub(super) fn send(
     env: &mut Env,
 ) {
     let ((broker, incarnation), bucket) = (caller, &mut env.tiering.bucket);
-    if let Operation::Put(name, bytes) = &operation {
+    if let Operation::Put(name, bytes) | Operation::Create(name, bytes) = &operation {
         bucket.unchecked.extend(ObjectName::parse(name).map(|name| (name, bytes.clone())));
     }
-    let is_put = matches!(operation, Operation::Put(..));
+    let is_put = matches!(operation, Operation::Put(..) | Operation::Create(..));
     let condition = bucket.condition.filter(|condition| {
         condition.broker.is_none_or(|only| only == broker) && env.random.random_bool(condition.fraction)
     });
@@ -161,8 +163,10 @@ impl World {
         request: StoreRequest,
     ) -> Result<Option<BrokerId>> {
         let StoreRequest { caller: (broker, incarnation), operation, fault, responder } = request;
-        let (is_put, is_delete) =
-            (matches!(operation, Operation::Put(..)), matches!(operation, Operation::Delete(_)));
+        let (is_put, is_delete) = (
+            matches!(operation, Operation::Put(..) | Operation::Create(..)),
+            matches!(operation, Operation::Delete(_)),
+        );
         if is_put || is_delete {
             self.interrupt_writer(broker);
         }
@@ -191,7 +195,10 @@ fn execute(
 ) -> Result<Result<Reply, Error>> {
     let mut reply = Reply::default();
     match operation {
-        Operation::Put(name, bytes) => {
+        Operation::Create(name, _) if env.tiering.bucket.objects.contains_key(&name) => {
+            return Ok(Err(Error::new(ErrorKind::Exists, format!("{name} exists"))));
+        }
+        Operation::Put(name, bytes) | Operation::Create(name, bytes) => {
             env.log(format_args!("b{broker} puts {}", without_cluster(&name)));
             let is_late = fault == Some(StoreFault::Stalled);
             let stored = Stored { bytes, stored_at: env.now(), is_late, name: ObjectName::parse(&name) };
