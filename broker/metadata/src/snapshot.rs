@@ -8,8 +8,8 @@
 //!       24..    the JSON, to the end of the file
 //! ```
 //! Numbers are big-endian. Format 1 belongs to a log whose indexes equal the command indexes. Format 2 adds the
-//! position in the quorum's log and the membership at that position. Feature level 2 writes format 3, and
-//! level 3 format 4.
+//! position in the quorum's log and the membership at that position. Feature level 2 writes format 3,
+//! level 3 format 4, and level 4 format 5.
 
 use crate::{
     BalancerState, BrokerRecord, ClusterState, DeletedTopic, PartitionRecord, SchemaIds, SecurityState,
