@@ -28,8 +28,8 @@ pub use definition::{Code, Definition, Jq, Limits, Module, OnError, Spec};
 pub use format::Unreadable;
 pub use names::{
     DEFAULT_POOL, DEFINITIONS_PARTITION, MODULES_PARTITION, check_function_name, check_pool_name, chunk_key,
-    dead_letter_topic, definitions_topic, deployer_id, group, heartbeat_key, is_function_group,
-    is_pool_topic, pool_of_topic, status_key, status_topic,
+    dead_letter_topic, definitions_topic, deployer_id, function_of_dead_letter_topic, group, heartbeat_key,
+    is_function_group, is_pool_topic, pool_of_status_topic, pool_of_topic, status_key, status_topic,
 };
 pub use pool::Pool;
 pub use status::{

@@ -12,6 +12,7 @@ pub const MODULES_PARTITION: u32 = 1;
 const DEFINITIONS_PREFIX: &str = "cairn-functions-";
 const STATUS_PREFIX: &str = "cairn-function-status-";
 const GROUP_PREFIX: &str = "cairn-function-";
+const DEAD_LETTERS_SUFFIX: &str = "-dead-letters";
 const NAME_BYTES_MAX: usize = 64;
 
 /// Returns the topic that stores a pool's definitions and modules.
@@ -32,11 +33,16 @@ pub fn pool_of_topic(topic: &str) -> Option<&str> {
     topic.strip_prefix(DEFINITIONS_PREFIX).filter(|pool| check_pool_name(pool).is_ok())
 }
 
+/// Returns the pool whose status `topic` stores.
+#[must_use]
+pub fn pool_of_status_topic(topic: &str) -> Option<&str> {
+    topic.strip_prefix(STATUS_PREFIX).filter(|pool| check_pool_name(pool).is_ok())
+}
+
 /// Whether `topic` is the definitions topic or the status topic of any pool.
 #[must_use]
 pub fn is_pool_topic(topic: &str) -> bool {
-    let pool = topic.strip_prefix(DEFINITIONS_PREFIX).or_else(|| topic.strip_prefix(STATUS_PREFIX));
-    pool.is_some_and(|pool| check_pool_name(pool).is_ok())
+    pool_of_topic(topic).or_else(|| pool_of_status_topic(topic)).is_some()
 }
 
 /// Returns a function's consumer group. No name contains a colon, so two pools never share a group.
@@ -63,7 +69,13 @@ pub fn deployer_id(pool: &str) -> String {
 /// Returns a function's default dead-letter topic.
 #[must_use]
 pub fn dead_letter_topic(function: &str) -> String {
-    format!("{function}-dead-letters")
+    format!("{function}{DEAD_LETTERS_SUFFIX}")
+}
+
+/// Returns the function whose default dead-letter topic has this name. The function need not exist.
+#[must_use]
+pub fn function_of_dead_letter_topic(topic: &str) -> Option<&str> {
+    topic.strip_suffix(DEAD_LETTERS_SUFFIX).filter(|function| check_function_name(function).is_ok())
 }
 
 /// Returns the key of one chunk of a function's module.
