@@ -394,6 +394,7 @@ tests:
       - {series: 'cairn_tier_upload_lag_seconds{cairn_cluster="b", instance="b1"}', values: 0x70}
       - {series: 'cairn_tier_backup_lag_seconds{cairn_cluster="b", instance="b1"}', values: 0+60x70}
       - {series: 'cairn_tier_adoption_pending{cairn_cluster="c", instance="b1"}', values: 1x70}
+      - {series: 'cairn_tier_backup_stale{cairn_cluster="d", instance="b1"}', values: 0x20 1x50}
     promql_expr_test:
       - expr: *firing
         eval_time: 15m
@@ -404,3 +405,4 @@ tests:
           - {labels: '{alertname="CairnTierStalled", cairn_cluster="a"}', value: 1}
           - {labels: '{alertname="CairnTierStalled", cairn_cluster="b"}', value: 1}
           - {labels: '{alertname="CairnTierNotAdopted", cairn_cluster="c"}', value: 1}
+          - {labels: '{alertname="CairnTierBackupStale", cairn_cluster="d"}', value: 1}

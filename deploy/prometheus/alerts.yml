@@ -259,6 +259,15 @@ groups:
           summary: "Objects in the remote store of cluster {{ $labels.cairn_cluster }} are corrupt or missing"
           runbook: docs/operate/runbook.md#tier-corrupt
 
+      - alert: CairnTierBackupStale
+        expr: max by (cairn_cluster) (cairn_tier_backup_stale) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup of cluster {{ $labels.cairn_cluster }} is missing or too old"
+          runbook: docs/operate/runbook.md#tier-backup-stale
+
       - alert: CairnTierSlow
         expr: count by (cairn_cluster) (count_over_time(cairn_tier_store_condition{condition="slow"}[3m]))
         for: 15m

@@ -26,7 +26,8 @@ macro_rules! names {
 names! {
     StoreCondition {
         Unchecked "unchecked", NoStore "no-store", Ok "ok", Slow "slow", Down "down", Full "full", Denied "denied",
-        Corrupt "corrupt", WrongStore "wrong-store"
+        Corrupt "corrupt", WrongStore "wrong-store",
+        StaleBackup "stale-backup"
     }
     PendingAdoption { None "none", Restored "restored", Recovered "recovered", Restoring "restoring" }
     TierMode { Local "local", Tiered "tiered", Backup "backup", Paused "paused" }
@@ -70,6 +71,8 @@ pub struct TierBroker {
     pub error: String,
     /// How long the oldest unfinished upload has been due.
     pub upload_lag_ms: u64,
+    /// Why this broker's part of the backup is missing, stale or older than `remote-backup-age-max-ms`.
+    pub backup_problem: Option<String>,
 }
 
 /// What the store holds of one topic.
@@ -80,6 +83,8 @@ pub struct TierTopic {
     pub name: String,
     /// How the topic uses the store.
     pub mode: TierMode,
+    /// The state of a feature that the topic holds, such as "the functions of pool default". `None` for ordinary records.
+    pub contents: Option<String>,
     /// All partitions, ascending.
     pub partitions: Vec<TierPartition>,
 }
@@ -132,6 +137,23 @@ impl TierTopic {
         losses.map(|loss| loss.end.abs_diff(loss.start)).fold(0, u64::saturating_add)
     }
 
+    /// Says what a restore would lose of [`Self::contents`]. `None` for ordinary records, and if nothing is at risk.
+    pub fn lost_contents(&self) -> Option<String> {
+        let contents = self.contents.as_ref()?;
+        let name = &self.name;
+        let has_saved_offsets =
+            |partition: &TierPartition| partition.loss.as_ref().map(|loss| loss.start) != partition.start;
+        Some(match self.lost_offsets() {
+            _ if !self.is_complete() => format!("an unknown part of {contents} (topic {name})"),
+            0 => return None,
+            _ if self.mode == TierMode::Local => format!("{contents} (topic {name} is not backed up)"),
+            _ if self.partitions.iter().any(has_saved_offsets) => {
+                format!("the latest changes to {contents} (topic {name})")
+            }
+            _ => format!("{contents} (topic {name} is not in the backup yet)"),
+        })
+    }
+
     /// Whether the loss of every partition is known.
     pub fn is_complete(&self) -> bool {
         self.partitions.iter().all(|partition| partition.loss.is_some())
@@ -159,7 +181,8 @@ impl TierTopic {
             TierPartition::new(number, report, backed_up.map(|count| number < count))
         };
         let partitions = (0..newest.partition_count).map(partition).collect();
-        Self { name: newest.name.clone(), mode: newest.mode(), partitions }
+        let contents = Some(newest.contents.clone()).filter(|contents| !contents.is_empty());
+        Self { name: newest.name.clone(), mode: newest.mode(), contents, partitions }
     }
 }
 
@@ -190,6 +213,7 @@ impl TierStatus {
             report.topics.iter().for_each(|topic| topics.entry(&topic.name).or_default().push(topic));
         }
         status.brokers.sort_by_key(|broker| broker.broker_id);
+        status.apply_backup(reports.iter().rev().find_map(|(_, report)| report.store.as_ref()?.backup));
         status.unknown_prefixes.sort();
         status.unknown_prefixes.dedup();
         if let Some((_, newest)) = reports.last() {
@@ -199,6 +223,18 @@ impl TierStatus {
             (status.cluster_id, status.hidden_topics) = (newest.cluster_id.clone(), newest.hidden_topics);
         }
         status
+    }
+
+    /// Only the controller knows the backup of the metadata, but without it no broker's store is `ok`.
+    fn apply_backup(&mut self, backup: Option<v1::MetadataBackupReport>) {
+        let condition = match backup {
+            Some(v1::MetadataBackupReport { is_stale: true, .. }) => StoreCondition::StaleBackup,
+            Some(v1::MetadataBackupReport { age_ms: Some(_), .. }) => return,
+            _ => StoreCondition::Unchecked,
+        };
+        for broker in self.brokers.iter_mut().filter(|broker| broker.condition == StoreCondition::Ok) {
+            broker.condition = condition;
+        }
     }
 
     fn add_broker(&mut self, broker_id: u32, report: v1::StoreReport) {
@@ -212,6 +248,7 @@ impl TierStatus {
             store: report.url,
             error: if report.detail.is_empty() { report.upload_error } else { report.detail },
             upload_lag_ms: report.upload_lag_ms,
+            backup_problem: Some(report.backup_problem).filter(|problem| !problem.is_empty()),
         });
         self.unknown_prefixes.extend(report.unknown_prefixes);
     }
@@ -236,6 +273,43 @@ mod tests {
         ] {
             let report = v1::TierPartitionReport { remote_end, log: LOG, ..Default::default() };
             assert_eq!(TierPartition::new(0, report, is_in_backup).loss, expected);
+        }
+    }
+
+    #[test]
+    fn no_store_is_ok_without_a_backup_of_the_metadata() {
+        let report = |backup| {
+            let store =
+                v1::StoreReport { condition: StoreCondition::Ok.into(), backup, ..Default::default() };
+            v1::TierReport { store: Some(store), ..Default::default() }
+        };
+        let backup =
+            |age_ms, is_stale| Some(v1::MetadataBackupReport { age_ms, is_current: false, is_stale });
+        for (controller, expected) in [
+            (backup(Some(5), false), StoreCondition::Ok),
+            (backup(Some(5), true), StoreCondition::StaleBackup),
+            (backup(None, false), StoreCondition::Unchecked),
+            (None, StoreCondition::Unchecked),
+        ] {
+            let status = TierStatus::merge(vec![(1, report(None)), (2, report(controller))], BTreeMap::new());
+            assert!(status.brokers.iter().all(|broker| broker.condition == expected), "{status:?}");
+        }
+    }
+
+    #[test]
+    fn lost_state_of_a_feature_is_named() {
+        for (mode, remote_end, log, expected) in [
+            (TierMode::Local, None, LOG, Some("the schemas (topic t is not backed up)")),
+            (TierMode::Backup, None, LOG, Some("the schemas (topic t is not in the backup yet)")),
+            (TierMode::Backup, Some(12), LOG, Some("the latest changes to the schemas (topic t)")),
+            (TierMode::Backup, Some(12), None, Some("an unknown part of the schemas (topic t)")),
+            (TierMode::Backup, Some(20), LOG, None),
+        ] {
+            let report = v1::TierPartitionReport { remote_end, log, ..Default::default() };
+            let partitions = vec![TierPartition::new(0, report, Some(true))];
+            let topic =
+                TierTopic { name: "t".into(), mode, contents: Some("the schemas".into()), partitions };
+            assert_eq!(topic.lost_contents().as_deref(), expected);
         }
     }
 

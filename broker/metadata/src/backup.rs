@@ -7,18 +7,24 @@
 //!       16..    the JSON of a `Backup`
 //! ```
 //! Numbers are big-endian. A backup holds password verifiers, and nothing about brokers or replicas.
+//!
+//! Feature level 3 writes format 1. Later levels write format 2, which adds the level: it decides which topics were backed up.
 
 use crate::{
     ClusterState, Command, RestoreSource, RestoreStep, RestoredPartition, RestoredTopic, SchemaIds,
     SecurityChange, SecurityState, TierCleanup, Topic,
-    topic_config::{SETTINGS, TopicDefaults, Values},
+    topic_config::{REMOTE_BACKUP_ENABLE, SETTINGS, TopicDefaults, Values},
 };
-use cairn_base::ids::{ClusterId, ProducerId, TopicId, TopicPartition};
+use cairn_base::{
+    ids::{ClusterId, ProducerId, TopicId, TopicPartition},
+    levels::{Feature, FeatureLevel},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAGIC: &[u8; 8] = b"CAIRNBAK";
-const FORMAT: u32 = 1;
+/// The newest format that this build reads.
+const FORMAT: u32 = 2;
 /// The most partitions in one command, which keeps it below the quorum's size limit.
 const PARTITIONS_PER_COMMAND: u16 = 4000;
 /// The most ACLs in one command.
@@ -30,6 +36,9 @@ const ACLS_PER_COMMAND: usize = 100;
 pub struct Backup {
     /// The cluster that wrote it.
     pub cluster: ClusterId,
+    /// The cluster's feature level. A restore needs at least this level.
+    #[serde(default = "first_level", skip_serializing_if = "is_first_level")]
+    pub feature_level: FeatureLevel,
     /// Other clusters whose objects it may use.
     pub ancestors: BTreeSet<ClusterId>,
     /// The topics by name, and then the internal ones that are backed up.
@@ -47,6 +56,15 @@ pub struct Backup {
     /// The allocator of schema ids.
     #[serde(default, skip_serializing_if = "SchemaIds::is_unused")]
     pub schema_ids: SchemaIds,
+}
+
+/// The first level with backups, which did not record their level.
+fn first_level() -> FeatureLevel {
+    Feature::Tiering.level()
+}
+
+fn is_first_level(level: &FeatureLevel) -> bool {
+    *level <= first_level()
 }
 
 /// Why a backup cannot be read.
@@ -75,6 +93,7 @@ impl Backup {
         topics.sort_by(|left, right| (left.internal, &left.name).cmp(&(right.internal, &right.name)));
         Some(Self {
             cluster: state.cluster?,
+            feature_level: state.feature_level,
             ancestors: &tiering.borrowed | &tiering.adopted,
             topics,
             cleanups: tiering.cleanups.clone().into_iter().collect(),
@@ -88,7 +107,8 @@ impl Backup {
 
     /// Encodes the backup as an object.
     pub fn encode(&self) -> Vec<u8> {
-        let mut body = FORMAT.to_be_bytes().to_vec();
+        let format = if is_first_level(&self.feature_level) { 1 } else { FORMAT };
+        let mut body = format.to_be_bytes().to_vec();
         if let Err(error) = serde_json::to_writer(&mut body, self) {
             panic!("a backup always has a JSON form: {error}");
         }
@@ -109,7 +129,9 @@ impl Backup {
         let (format, json) = body.split_first_chunk::<4>().ok_or(NO_HEADER)?;
         match u32::from_be_bytes(*format) {
             // The parser's message could quote a password verifier.
-            FORMAT => serde_json::from_slice(json).or(Err(BackupDecodeError::Corrupt("its JSON is invalid"))),
+            1..=FORMAT => {
+                serde_json::from_slice(json).or(Err(BackupDecodeError::Corrupt("its JSON is invalid")))
+            }
             format => Err(BackupDecodeError::NewerFormat(format)),
         }
     }
@@ -149,6 +171,8 @@ impl Backup {
                 set.insert(setting.name.to_owned(), value.to_owned());
             }
         }
+        // A restore does not turn off the backups that the new cluster is configured to make.
+        set.retain(|name, value| name != REMOTE_BACKUP_ENABLE || value == "true");
         (!set.is_empty()).then_some(Command::AlterTopicDefaults { set, reset: Vec::new() })
     }
 

@@ -126,6 +126,7 @@ settings! {
     remote_store_ca: PathBuf = "remote-store-ca", Kind::Path, "", "PEM certificates of the authorities to trust for remote-store, instead of the system's";
     remote_cache_bytes: usize = "remote-cache-bytes", Kind::Number(MIB, 64 * GIB), "134217728", "Memory for reads from remote-store. The default is at most an eighth of the memory";
     remote_upload_interval_ms: u64 = "remote-upload-interval-ms", Kind::Number(10, 604_800_000), "3600000", "The longest that a record of a tiered topic waits for its upload, and so about the most that a restore loses";
+    remote_backup_age_max_ms: u64 = "remote-backup-age-max-ms", Kind::Number(0, 2_592_000_000), "0", "The most recent history that a restore may lose. Uploads start after a quarter of it at the latest, and the broker reports a stale backup once it is exceeded; 0: no limit";
     remote_upload_bytes_per_second: u64 = "remote-upload-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Rate limit on this broker's uploads; 0: no limit";
 
     offsets_topic_partitions: u32 = "offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic for consumer groups; fixed once the topic exists";

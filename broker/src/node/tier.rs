@@ -51,7 +51,10 @@ impl TierThreads {
             .map_err(|error| {
                 StartError::Process(format!("cannot start the threads of tiered storage: {error}"))
             })?;
-        let mut options = TierOptions::with_interval(Duration::from_millis(config.remote_upload_interval_ms));
+        let interval = Duration::from_millis(config.remote_upload_interval_ms);
+        let backup_age_max =
+            Some(Duration::from_millis(config.remote_backup_age_max_ms)).filter(|age| !age.is_zero());
+        let mut options = TierOptions::with_backup_age(interval, backup_age_max);
         options.upload_bytes_per_second =
             Some(config.remote_upload_bytes_per_second).filter(|rate| *rate > 0);
         options.read.cache_bytes = config.remote_cache_bytes;

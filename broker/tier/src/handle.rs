@@ -10,8 +10,8 @@ use crate::{
     read::Reader,
     reset,
     restore::{
-        self, AdoptOptions, Adopted, BackupStatus, BackupSummary, Backups, OnProgress, RestoreError,
-        RestoreOptions, Restored, Verified, VerifyOptions,
+        self, AdoptOptions, Adopted, BackupCheck, BackupStatus, BackupSummary, Backups, OnProgress,
+        RestoreError, RestoreOptions, Restored, Verified, VerifyOptions,
     },
     status::TierStatus,
     upload,
@@ -148,6 +148,11 @@ impl Tier {
     /// Returns the state of the metadata's backup, which only the controller knows.
     pub fn backup_status(&self) -> BackupStatus {
         self.backups.status(&self.context)
+    }
+
+    /// Returns how recently this broker, as the controller, has confirmed that backup.
+    pub fn backup_check(&self) -> BackupCheck {
+        self.backups.check(self.context.clock.now())
     }
 
     /// See [`PendingUpload::is_diverged`](crate::PendingUpload::is_diverged).

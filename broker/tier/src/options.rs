@@ -47,6 +47,8 @@ pub struct TierOptions {
     pub probe_interval: Duration,
     /// The shortest time between two backups of the metadata.
     pub backup_interval: Duration,
+    /// How long a record or a change of the metadata may be missing from the store before the broker reports it.
+    pub backup_age_max: Option<Duration>,
     /// How long an object outlives the last manifest that used it, for readers and for the metadata's backup.
     pub deletion_delay: Duration,
     /// How often a leader lists a partition's objects to find unused ones.
@@ -80,6 +82,7 @@ impl TierOptions {
             retry_max: upload_interval.min(MINUTE / 2),
             probe_interval: upload_interval.min(MINUTE / 2),
             backup_interval: upload_interval.min(MINUTE),
+            backup_age_max: None,
             deletion_delay: 10 * MINUTE,
             sweep_interval: 24 * HOUR,
             empty_prefix_gap: HOUR,
@@ -88,6 +91,13 @@ impl TierOptions {
             #[cfg(feature = "planted-bugs")]
             plant: None,
         }
+    }
+
+    /// Like [`Self::with_interval`], but starts uploads in time for `backup_age_max`. Most of that time remains for the upload,
+    /// its retries and its commit.
+    pub fn with_backup_age(upload_interval: Duration, backup_age_max: Option<Duration>) -> Self {
+        let in_time = backup_age_max.map_or(upload_interval, |age| (age / 4).max(Duration::from_millis(10)));
+        Self { backup_age_max, ..Self::with_interval(upload_interval.min(in_time)) }
     }
 
     /// Returns the delay after this many consecutive failures.

@@ -2,7 +2,10 @@
 
 use crate::PoolError;
 use cairn_client::{Admin, AdminError, NewTopic, TopicDescription};
-use cairn_pool::{MODULES_PARTITION, STATUS_RETENTION, Spec, definitions_topic, status_topic};
+use cairn_pool::{
+    MODULES_PARTITION, STATUS_RETENTION, Spec, definitions_topic, function_of_dead_letter_topic,
+    is_pool_topic, status_topic,
+};
 
 /// Small segments let compaction keep the topics short, because every command reads all of them. The other settings override
 /// cluster-wide defaults that could lose or reject records.
@@ -44,12 +47,14 @@ pub(crate) async fn create_missing(
         match admin.describe_topic(name).await {
             Ok(found) if name == definitions => check_definitions_topic(&found)?,
             Ok(_) => {}
-            Err(AdminError::UnknownTopic { .. }) => match create(admin, topic, input).await {
-                Ok(()) => created.push(name.to_owned()),
-                // A concurrent deployment has created it.
-                Err(AdminError::TopicExists { .. }) => {}
-                Err(error) => return Err(error.into()),
-            },
+            Err(AdminError::UnknownTopic { .. }) => {
+                match create(admin, marked(admin, name, topic).await?, input).await {
+                    Ok(()) => created.push(name.to_owned()),
+                    // A concurrent deployment has created it.
+                    Err(AdminError::TopicExists { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -63,6 +68,20 @@ fn dead_letter_topic(name: &str, input: &TopicDescription) -> NewTopic {
             topic.config("max.message.bytes", bytes.saturating_add(DEAD_LETTER_HEADER_BYTES).to_string())
         }
         None => topic,
+    }
+}
+
+/// Brokers back up a dead-letter topic if they recognize it, by its default name or else by a setting. Feature level 2 has
+/// neither that setting nor backups.
+async fn marked(admin: &Admin, name: &str, topic: NewTopic) -> Result<NewTopic, AdminError> {
+    if is_pool_topic(name) || function_of_dead_letter_topic(name).is_some() {
+        return Ok(topic);
+    }
+    let marked = topic.clone().config("errors.deadletterqueue.group.enable", "true");
+    match admin.create_topic(marked.clone().validate_only()).await {
+        Err(AdminError::Refused { retryable: false, .. }) => Ok(topic),
+        Ok(_) | Err(AdminError::TopicExists { .. }) => Ok(marked),
+        Err(error) => Err(error),
     }
 }
 

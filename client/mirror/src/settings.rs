@@ -11,7 +11,7 @@ pub(crate) const MESSAGE_BYTES_MAX: &str = "max.message.bytes";
 
 /// These depend on a cluster's brokers or remote store, or could make the target lose records that the mirror has committed.
 /// Schema validation would reject records that are older than the setting, or whose schema is deleted or not copied yet.
-const LOCAL: [&str; 15] = [
+const LOCAL: [&str; 16] = [
     "confluent.key.schema.validation",
     "confluent.value.schema.validation",
     "durability",
@@ -21,6 +21,7 @@ const LOCAL: [&str; 15] = [
     "local.retention.ms",
     "message.timestamp.difference.max.ms",
     "min.insync.replicas",
+    "remote.backup.enable",
     "remote.copy.lag.bytes",
     "remote.copy.lag.ms",
     "remote.log.copy.disable",

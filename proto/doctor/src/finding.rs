@@ -81,6 +81,7 @@ finding_ids! {
     TierWrongStore "tier-wrong-store" Critical,
     TierCorrupt "tier-corrupt" Critical,
     TierStalled "tier-stalled" Warning,
+    TierBackupStale "tier-backup-stale" Warning,
     TierSlow "tier-slow" Warning,
     TierNotAdopted "tier-not-adopted" Warning,
     DiskFilling "disk-filling" Warning,

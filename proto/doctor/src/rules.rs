@@ -2,6 +2,7 @@
 //! quorum and the partitions then report only what no cause explains, and [`explains`] removes the remaining symptoms.
 
 mod addresses;
+mod backups;
 mod brokers;
 mod clients;
 mod configuration;
@@ -48,6 +49,7 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     tiering::conditions,
     tiering::corrupt_objects,
     tiering::adoption,
+    backups::stale,
     schemas::unavailable,
     transactions::long_running,
     functions::without_workers,

@@ -38,7 +38,7 @@ async fn start_with_server() -> Result<(Tiered, ObjectServer)> {
 }
 
 /// Waits until the JSON of `cairn tier status` has these values, each at its JSON pointer.
-async fn expect_status(tiered: &Tiered, expected: Value) -> Result<Value> {
+pub(super) async fn expect_status(tiered: &Tiered, expected: Value) -> Result<Value> {
     eventually("the expected status", async || {
         let status = block_in_place(|| tiered.cairn().run(["tier", "status", "--output", "json"]))?;
         let status = status.expect_code(0)?.json()?;
@@ -50,7 +50,7 @@ async fn expect_status(tiered: &Tiered, expected: Value) -> Result<Value> {
     .await
 }
 
-async fn expect_page(tiered: &Tiered, path: &str, text: &str) -> Result<()> {
+pub(super) async fn expect_page(tiered: &Tiered, path: &str, text: &str) -> Result<()> {
     let http = Http::new(tiered.cluster.broker(1)?.http_address(), None);
     eventually(text, async || {
         let page = http.raw(&format!("GET {path}"), "\r\n").await?.bytes().await?;

@@ -1,6 +1,7 @@
 //! `cairn cluster restore` after the loss of every disk.
 
 mod adoption;
+mod backups;
 mod damage;
 mod expiry;
 

@@ -49,6 +49,14 @@ fn summary(status: &TierStatus) -> Markup {
                 "This cluster was " (status.pending_adoption.name()) ". Unless it is a test copy, run " code { "cairn tier adopt" } "."
             }
         }
+        @for broker in &status.brokers {
+            @if let Some(problem) = &broker.backup_problem {
+                p.notice.warning { "The backup is stale on broker " (broker.broker_id) ": " (problem) "." }
+            }
+        }
+        @if status.backup_age_ms.is_some() && !status.backup_is_current {
+            p.muted { "The metadata has changed since its last backup." }
+        }
         @if !status.unknown_prefixes.is_empty() {
             p.notice.warning { "These prefixes belong to no known topic, and are never deleted: " (list(&status.unknown_prefixes)) }
         }
@@ -69,7 +77,7 @@ fn broker_row(broker: &TierBroker) -> Markup {
     let tone = match broker.condition {
         StoreCondition::Ok => Tone::Good,
         StoreCondition::Unchecked => Tone::Neutral,
-        StoreCondition::Slow | StoreCondition::Full => Tone::Warning,
+        StoreCondition::Slow | StoreCondition::Full | StoreCondition::StaleBackup => Tone::Warning,
         _ => Tone::Critical,
     };
     html! {
@@ -82,7 +90,7 @@ fn broker_row(broker: &TierBroker) -> Markup {
 
 fn topic_row(topic: &TierTopic) -> Markup {
     html! {
-        td.wide { (topic_link(&topic.name)) }
+        td.wide { (topic_link(&topic.name)) @if let Some(lost) = topic.lost_contents() { p.muted { "A restore would lose " (lost) "." } } }
         td { (badge(Tone::Neutral, topic.mode.name())) }
         td.number { (bytes(topic.remote_bytes())) }
         td.number { (loss(topic.lost_offsets(), topic.is_complete())) }

@@ -187,7 +187,7 @@ impl Labels<'_> {
 
     fn restored(
         &self,
-        Restored { applied, backup, topics, partitions, damaged, expired, notes }: Restored,
+        Restored { applied, backup, topics, partitions, damaged, expired, contents, notes }: Restored,
     ) -> v1::RestoreResult {
         let label = |topic| {
             self.broker.topic_label(self.context, topic, topics.get(&topic).map(|(name, _)| name.as_str()))
@@ -212,7 +212,7 @@ impl Labels<'_> {
             partitions,
             damaged: damaged_objects(damaged, label),
             expired: expired.into_iter().map(topic).collect(),
-            notes,
+            notes: [notes, self.broker.restore_notes(self.context, contents)].concat(),
         }
     }
 }

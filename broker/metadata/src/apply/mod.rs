@@ -16,6 +16,7 @@ mod schemas;
 mod security;
 pub(crate) mod state;
 mod throttles;
+mod tier_policy;
 pub(crate) mod tiering;
 pub(crate) mod topic;
 pub(crate) mod topic_defaults;

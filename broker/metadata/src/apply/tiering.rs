@@ -5,8 +5,8 @@
 
 use crate::{
     AdoptedPointer, BrokerSet, ClusterState, ConfigError, LossCause, LossEvent, Outcome, PartitionRecord,
-    Rejection, SCHEMAS_TOPIC, TierCleanup, TierCommit, TierKind, TierPointer, TierPolicy, TierStart,
-    TieringChange, TieringState, Topic, model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
+    Rejection, TierCleanup, TierCommit, TierKind, TierPointer, TierStart, TieringChange, TieringState, Topic,
+    model::plant::is_planted, topic_config::REMOTE_DELETE_ON_DISABLE,
 };
 use cairn_base::ids::{BrokerId, ClusterId, LeaderEpoch, StoreId, TopicId, TopicPartition};
 use std::sync::Arc;
@@ -18,24 +18,6 @@ impl ClusterState {
     /// A partition's committed state in the store.
     pub fn tier_pointer(&self, partition: TopicPartition) -> Option<&TierPointer> {
         self.tiering.pointers.get(&partition)
-    }
-
-    /// What the topic uses the store for, if anything. A cluster with a store always backs up group offsets and schemas.
-    pub fn tier_kind(&self, topic: &Topic) -> Option<TierKind> {
-        let settings = topic.tier_settings();
-        if settings.is_enabled() && !topic.internal {
-            return Some(settings.kind());
-        }
-        let is_backed_up = self.tiering.store.is_some()
-            && matches!(topic.name.as_str(), OFFSETS_TOPIC | SCHEMAS_TOPIC)
-            && settings.kind() == TierKind::Backup;
-        is_backed_up.then_some(TierKind::Backup)
-    }
-
-    /// How the topic uses the store; `None` if it does not.
-    pub fn tier_policy(&self, topic: &Topic) -> Option<TierPolicy> {
-        self.tier_kind(topic)?;
-        Some(topic.tier_settings().policy(self.tiering.accepts_commits()))
     }
 
     /// Whether this cluster may delete unused objects that `cluster` wrote.

@@ -92,6 +92,30 @@ fn any_corrupt_byte_or_truncation_is_detected() {
 }
 
 #[test]
+fn level_three_keeps_its_format() {
+    for (level, format) in [(3, 1), (4, 2)] {
+        let backup = Backup { feature_level: FeatureLevel(level), ..Backup::of(&source().state).unwrap() };
+        let object = backup.encode();
+        assert_eq!(object[12..16], [0, 0, 0, format]);
+        assert_eq!(String::from_utf8_lossy(&object).contains("feature_level"), level > 3);
+        assert_eq!(Backup::decode(&object), Ok(backup));
+    }
+}
+
+#[test]
+fn either_cluster_turns_on_the_backup_of_every_topic() {
+    for is_set_on_source in [true, false] {
+        let mut source = source();
+        let mut target = target(8);
+        let all =
+            Command::AlterTopicDefaults { set: map(&[(REMOTE_BACKUP_ENABLE, "true")]), reset: Vec::new() };
+        (if is_set_on_source { &mut source } else { &mut target }).apply(all).unwrap();
+        assert!(restore(&mut target, &Backup::of(&source.state).unwrap(), usize::MAX));
+        assert_eq!(target.state.topic_defaults.cluster[REMOTE_BACKUP_ENABLE], "true");
+    }
+}
+
+#[test]
 fn restore_can_be_resumed_after_every_command() {
     let (source, mut target) = (source().state, target(8));
     let short = Command::AlterTopicDefaults { set: map(&[("retention.bytes", "1")]), reset: Vec::new() };

@@ -13,7 +13,7 @@ pub use table::{
 
 use crate::{ConfigError, is_topic_name, topic_config::Values};
 use cairn_base::levels::{Feature, FeatureLevel};
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 /// A setting's type and allowed values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +120,19 @@ pub fn setting(name: &str) -> Result<&'static GroupSetting, ConfigError> {
             nearest: with_prefix.or_else(|| cairn_values::nearest(name, names())),
         }
     })
+}
+
+/// Returns the names of the queues that use each dead-letter topic, given the settings of all groups.
+pub fn queues_by_dead_letter_topic<'a>(
+    groups: impl Iterator<Item = (&'a String, &'a Values)>,
+) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut queues = BTreeMap::<_, Vec<_>>::new();
+    for (group, values) in groups {
+        if let Some(topic) = values.get(DEAD_LETTER_TOPIC.name) {
+            queues.entry(topic.as_str()).or_default().push(group.as_str());
+        }
+    }
+    queues
 }
 
 /// Rejects a setting that `level` does not allow. An unknown name passes, because [`normalize`] rejects it at every level.

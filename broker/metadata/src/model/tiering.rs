@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 pub enum TierKind {
     /// The objects are the log's prefix, which replicas may delete locally.
     Tier,
-    /// The objects are a copy of a compacted log, which stays complete on the replicas.
+    /// The objects are a copy of a log that stays complete on the replicas.
     Backup,
 }
 

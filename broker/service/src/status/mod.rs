@@ -2,6 +2,7 @@
 //! states what is wrong and what to do.
 
 pub(super) mod availability;
+mod backup_age;
 mod catch_up;
 mod cluster_metrics;
 pub(super) mod directories;

@@ -1,10 +1,16 @@
 //! Reports this broker's use of the remote store, for `cairn tier status`, the doctor and the metrics. Never contacts the store.
 
-use super::milliseconds;
+use super::{
+    backup_age::{self, BackupAge},
+    milliseconds,
+};
 use crate::{Access, AdmissionError, Broker, Context};
 use cairn_access::Operation;
 use cairn_base::ids::TopicPartition;
-use cairn_metadata::{ClusterState, PartitionRecord, TierKind, Topic};
+use cairn_durable::TopicRole;
+use cairn_metadata::{
+    ClusterState, PartitionRecord, TierKind, Topic, group_config::queues_by_dead_letter_topic,
+};
 use cairn_objects::ErrorKind;
 use cairn_proto::v1::{self, PendingAdoption, StoreCondition, TierMode};
 use cairn_replication::OffsetQuery;
@@ -26,11 +32,25 @@ impl Broker {
         // The other internal topics hold nothing that a restored cluster needs.
         let counts = |topic: &Topic| !topic.internal || image.tier_kind(topic).is_some();
         let visible = view.visible_topics(Bound::Unbounded).filter(|topic| counts(topic));
-        let topics: Vec<_> = visible.map(|topic| self.topic_report(image, topic, backup.as_ref())).collect();
+        let permissions = self.security().permissions(&context.principal);
+        let groups = image.group_configs.iter();
+        let queues = queues_by_dead_letter_topic(
+            groups.filter(|(group, _)| permissions.allows(Access::group(Operation::Describe, group))),
+        );
+        let report = |topic: &Topic| {
+            let queues = queues.get(topic.name.as_str()).map_or(&[][..], Vec::as_slice);
+            let contents = TopicRole::of(&topic.name, topic.accepts_dead_letters()).contents(queues);
+            v1::TierTopicReport {
+                contents: contents.unwrap_or_default(),
+                ..self.topic_report(image, topic, backup.as_ref())
+            }
+        };
+        let topics: Vec<_> = visible.map(|topic| report(topic)).collect();
         let age = |written_ms| u64::try_from(self.clock().wall_ms().saturating_sub(written_ms)).unwrap_or(0);
         let backup = backup.map(|backup| v1::MetadataBackupReport {
             age_ms: backup.written_ms.map(age),
             is_current: backup.written_ms.is_some() && backup.behind_since.is_none(),
+            is_stale: self.backup_age().is_metadata_stale,
         });
         Ok(v1::TierReport {
             cluster_id: view.cluster_id(),
@@ -54,7 +74,34 @@ impl Broker {
         report
     }
 
+    /// A store that works is `ok` only if it also has a current backup.
     fn full_store_report(&self, image: &ClusterState) -> v1::StoreReport {
+        let mut report = self.report_of_requests(image);
+        let age = self.backup_age();
+        if report.condition() == StoreCondition::Ok {
+            if let Some(problem) = &age.problem {
+                report.set_condition(StoreCondition::StaleBackup);
+                report.detail.clone_from(problem);
+            } else if age.lacks_metadata {
+                report.set_condition(StoreCondition::Unchecked);
+            }
+        }
+        v1::StoreReport {
+            backup_problem: age.problem.unwrap_or_default(),
+            exceeds_backup_age: age.exceeds_limit,
+            ..report
+        }
+    }
+
+    fn backup_age(&self) -> BackupAge {
+        let Some(tier) = self.tier() else { return BackupAge::default() };
+        let context = tier.context();
+        let metadata = context.host.is_controller().then(|| tier.backup_check());
+        let upload_lag = tier.status().pending.iter().map(|upload| upload.due_for).max();
+        backup_age::assess(&context.options, metadata.as_ref(), upload_lag)
+    }
+
+    fn report_of_requests(&self, image: &ClusterState) -> v1::StoreReport {
         let is_restoring = image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_finished());
         let adoption = match image.tiering.needs_adoption() {
             true if is_restoring => PendingAdoption::Restoring,
@@ -120,6 +167,7 @@ impl Broker {
                 .filter(|backup| backup.written_ms.is_some())
                 .map(|backup| backup.partitions.get(&topic.id).copied().map_or(0, count)),
             partitions: partitions.collect(),
+            contents: String::new(),
         }
     }
 
@@ -154,6 +202,7 @@ impl Broker {
         let mut values = TierValues {
             condition: (report.is_needed || self.tier().is_some()).then(|| report.condition().name()),
             needs_adoption: image.tiering.needs_adoption(),
+            is_backup_stale: !report.backup_problem.is_empty(),
             upload_lag: Duration::from_millis(report.upload_lag_ms),
             ..TierValues::default()
         };

@@ -3,6 +3,7 @@
 mod host;
 #[doc(hidden)]
 pub mod restore;
+mod restore_notes;
 
 use crate::Broker;
 use cairn_objects::Store;

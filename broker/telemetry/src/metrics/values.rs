@@ -76,6 +76,7 @@ pub struct TierValues {
     pub needs_adoption: bool,
     pub upload_lag: Duration,
     pub backup_lag: Option<Duration>,
+    pub is_backup_stale: bool,
     pub stored_bytes: u64,
     pub pending_records: u64,
     pub durations: Vec<(&'static str, Distribution)>,

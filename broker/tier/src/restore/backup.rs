@@ -11,9 +11,9 @@ use cairn_base::{
     clock::Monotonic,
     ids::{ClusterId, TopicId},
 };
-use cairn_metadata::{Backup, SCHEMAS_TOPIC};
+use cairn_metadata::{Backup, ClusterState, SCHEMAS_TOPIC};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A restore falls back on an earlier backup if the later ones are corrupt.
 const BACKUPS_KEPT: usize = 10;
@@ -29,12 +29,44 @@ pub struct BackupStatus {
     pub partitions: BTreeMap<TopicId, usize>,
 }
 
+/// How recently the controller has confirmed that the store has its metadata. Unlike a [`BackupStatus`], it is cheap to read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupCheck {
+    /// Whether this controller has written a backup, and has not found it damaged.
+    pub has_backup: bool,
+    /// The time since the store last had all of the metadata, or else since this broker became the controller.
+    pub unconfirmed_for: Duration,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+/// The changes of the metadata that do not wait for the interval.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Urgent {
+    /// Schemas are uploaded at once, but a restore finds them only through a backup that has their topic.
+    registry: Option<TopicId>,
+    /// A restore has no backup until it has created all topics.
+    is_restoring: bool,
+}
+
+impl Urgent {
+    fn of(image: &ClusterState) -> Self {
+        Self {
+            registry: image.topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.id),
+            is_restoring: image.tiering.restore.as_ref().is_some_and(|restore| !restore.is_created),
+        }
+    }
+}
+
 #[derive(Clone, Default)]
 struct State {
     last: Option<Arc<Stored>>,
     failing_since: Option<Monotonic>,
-    /// The registry's topic at the last attempt.
-    registry: Option<TopicId>,
+    /// See [`BackupCheck::unconfirmed_for`].
+    confirmed_at: Option<Monotonic>,
+    error: Option<String>,
+    /// As of the last attempt.
+    urgent: Urgent,
 }
 
 #[derive(Default)]
@@ -57,23 +89,36 @@ impl Backups {
         }
     }
 
+    pub(crate) fn check(&self, now: Monotonic) -> BackupCheck {
+        let state = self.0.lock();
+        BackupCheck {
+            has_backup: state.last.is_some(),
+            unconfirmed_for: now.since(state.confirmed_at.unwrap_or(now)),
+            error: state.error.clone(),
+        }
+    }
+
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
         let (options, mut failures) = (&context.options, 0_u32);
         loop {
+            let started = context.clock.now();
+            self.0.lock().confirmed_at.get_or_insert(started);
             // A recovered cluster may be a test copy, whose backups would outrank those of the real one.
             let writer = Some(context.host.image()).filter(|image| image.tiering.accepts_commits());
             let Some(cluster) =
                 writer.and_then(|image| image.cluster).filter(|_| context.host.is_controller())
             else {
-                *self.0.lock() = State::default();
+                // A controller that may not write still lacks a backup.
+                let confirmed_at = self.0.lock().confirmed_at.filter(|_| context.host.is_controller());
+                *self.0.lock() = State { confirmed_at, ..State::default() };
                 context.host.sleep(options.poll_interval).await;
                 continue;
             };
-            let started = context.clock.now();
             if let Err(error) = self.write(&context, cluster).await {
                 // `Health` logs the store's condition.
                 tracing::debug!("cannot back up the metadata: {error}");
                 self.0.lock().failing_since.get_or_insert(started);
+                self.0.lock().error = Some(error.to_string());
                 failures = failures.saturating_add(1);
                 context.host.sleep(options.backoff(failures)).await;
             } else {
@@ -83,12 +128,11 @@ impl Backups {
         }
     }
 
-    /// Waits for the interval, or until the registry's topic is created. Schemas are uploaded at once, but a restore finds
-    /// them only through a backup that has their topic.
+    /// Waits for the interval, or for an urgent change.
     async fn wait_until_due(&self, context: &Context) {
-        let registry = || context.host.image().topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.id);
-        let (known, mut left) = (self.0.lock().registry, context.options.backup_interval);
-        while !left.is_zero() && registry() == known {
+        let known = self.0.lock().urgent;
+        let mut left = context.options.backup_interval;
+        while !left.is_zero() && Urgent::of(&context.host.image()) == known {
             let step = left.min(context.options.poll_interval);
             context.host.sleep(step).await;
             left = left.saturating_sub(step);
@@ -112,6 +156,13 @@ impl Backups {
         Ok(None)
     }
 
+    fn record_success(&self, confirmed_at: Option<Monotonic>) {
+        let mut state = self.0.lock();
+        state.failing_since = None;
+        state.error = None;
+        state.confirmed_at = confirmed_at.or(state.confirmed_at);
+    }
+
     async fn write(&self, context: &Context, cluster: ClusterId) -> Result<(), TierError> {
         context.check_marker().await?;
         // A store that forbids overwriting must still get the backup.
@@ -121,7 +172,9 @@ impl Backups {
         let versions = catalog::versions(context, cluster).await?;
         let last = self.last_if_intact(context, cluster).await?;
         let image = context.host.image();
-        self.0.lock().registry = image.topic_by_name(SCHEMAS_TOPIC).map(|topic| topic.id);
+        let read_at = context.clock.now();
+        let urgent = Urgent::of(&image);
+        self.0.lock().urgent = urgent;
         let version = Version { index: image.index, written_ms: context.clock.wall_ms() };
         let changed = context.blocking(move || {
             let backup =
@@ -132,7 +185,7 @@ impl Backups {
             context.put_verified(&version.name(cluster), vec![bytes.into()]).await?;
             self.0.lock().last = Some(Arc::new(Stored { version, backup }));
         }
-        self.0.lock().failing_since = None;
+        self.record_success((!urgent.is_restoring).then_some(read_at));
         for old in versions.into_iter().skip(BACKUPS_KEPT) {
             if let Err(error) = context.store.delete(&old.name(cluster)).await {
                 tracing::debug!("cannot delete an old backup of the metadata: {error}");

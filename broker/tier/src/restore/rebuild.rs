@@ -7,6 +7,7 @@ use super::{
         check_store, commit, retry,
     },
     catalog::{self, BackupSummary, Stored},
+    contents::{self, TopicContents},
     expiry::{self, ExpiredTopic},
     search::Search,
     verify::inspect_committed,
@@ -52,6 +53,8 @@ pub struct Restored {
     pub damaged: Vec<Damage>,
     /// The topics with records that are older than their `retention.ms`.
     pub expired: Vec<ExpiredTopic>,
+    /// What the store has of each topic.
+    pub contents: Vec<TopicContents>,
     /// Other differences from the source. They name no topic.
     pub notes: Vec<String>,
 }
@@ -68,6 +71,7 @@ pub(crate) async fn restore(
     let cluster = check_store(context).await?;
     let (mut stored, mut damaged) = choose_backup(context, source).await?;
     let (backup, copy) = (&stored.backup, stored.version.name_of_copy(cluster));
+    check_level(&context.host.image(), backup)?;
     let begin = backup.begin_command(&copy, options.accept_data_loss);
     context.host.image().check(&begin).map_err(ProposeError::from)?;
     let pointers = plan(context, backup, &mut damaged, on_progress).await?;
@@ -111,8 +115,21 @@ pub(crate) async fn restore(
         partitions: backup.topics.iter().flat_map(partitions_of).map(range).collect(),
         damaged,
         expired,
+        contents: contents::of_topics(&image, backup, &pointers),
         notes: notes(&image, backup, &options, &successors, unlisted),
     })
+}
+
+/// A cluster at a lower level would ignore the uploads of some topics, and start them empty.
+fn check_level(image: &ClusterState, backup: &Backup) -> Result<(), RestoreError> {
+    let needed = backup.feature_level;
+    let level = image.feature_level;
+    if level >= needed {
+        return Ok(());
+    }
+    Err(RestoreError::Rejected(format!(
+        "the backup needs feature level {needed}, but this cluster is at level {level}: see cairn cluster feature-level"
+    )))
 }
 
 /// Returns the backup that the restore has begun with, or else the source's newest intact one.
@@ -144,16 +161,19 @@ pub(super) fn kind_of(image: &ClusterState, backup: &Backup, topic: &RestoredTop
 }
 
 pub(super) fn policy_of(image: &ClusterState, backup: &Backup, topic: &RestoredTopic) -> Option<TierPolicy> {
-    image.tier_policy(&Topic {
-        id: topic.id,
-        name: topic.name.clone(),
-        internal: topic.internal,
-        replication_factor: topic.replication_factor,
-        configs: topic.configs.clone(),
-        defaults: if topic.internal { Arc::default() } else { Arc::new(backup.topic_defaults.clone()) },
-        earlier_producers_below: ProducerId(0),
-        partitions: Vec::<Arc<_>>::new().into(),
-    })
+    image.tier_policy_at(
+        backup.feature_level,
+        &Topic {
+            id: topic.id,
+            name: topic.name.clone(),
+            internal: topic.internal,
+            replication_factor: topic.replication_factor,
+            configs: topic.configs.clone(),
+            defaults: if topic.internal { Arc::default() } else { Arc::new(backup.topic_defaults.clone()) },
+            earlier_producers_below: ProducerId(0),
+            partitions: Vec::<Arc<_>>::new().into(),
+        },
+    )
 }
 
 async fn plan(
@@ -328,14 +348,14 @@ fn notes(
             format!("the store has objects of topics that the backup lacks ({unlisted} here): topics that were created after the backup are not restored")
         }),
         has_schemas.then(|| "the backup includes the schema registry".into()),
-        (untiered > 0).then(|| format!("topics without remote.storage.enable start empty ({untiered} here)")),
+        (untiered > 0).then(|| format!("topics that the source neither tiered nor backed up start empty ({untiered} here)")),
         (reduced > 0).then(|| {
             format!("this cluster has too few brokers for the replicas of some topics ({reduced} here): add brokers, then run cairn topic reassign")
         }),
         (mode > image.security.acl_mode && !options.restores_acl_mode).then(|| {
             format!("the ACL mode is not restored, because you are not a super user: set it with cairn acl mode {mode}")
         }),
-        Some("group offsets are capped at the restored ends; group members and transactional ids are not restored".into()),
+        Some("group offsets are capped at the restored ends".into()),
     ];
     let successors = successors.iter().map(|cluster| {
         format!("cluster {cluster} was restored from this source and has a later backup: unless it was a rehearsal, restore it instead")

@@ -123,9 +123,7 @@ impl Uploader {
 
     /// Completes the commits that the image shows, and drops the state and the jobs of past leader epochs.
     fn apply_image(&mut self, image: Arc<ClusterState>) {
-        if !image.topics.ptr_eq(&self.image.topics)
-            || image.tiering.changes_policies_since(&self.image.tiering)
-        {
+        if !image.topics.ptr_eq(&self.image.topics) || image.changes_tier_policies_since(&self.image) {
             self.settings.clear();
         }
         self.partitions.retain(|id, partition| {

@@ -1,6 +1,7 @@
 //! `cairn tier`: inspects and manages the cluster's objects in the remote store.
 
 mod adopt;
+mod function_names;
 mod status;
 mod verify;
 

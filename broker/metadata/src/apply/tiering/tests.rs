@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Command, CopyLag, ObjectId, recovery, snapshot,
+    Command, CopyLag, ObjectId, SCHEMAS_TOPIC, TierPolicy, recovery, snapshot,
     testing::{Cluster, map, partition, set, topic_id, uuid},
 };
 use cairn_base::{
@@ -15,14 +15,14 @@ pub(crate) const ON: (&str, &str) = ("remote.storage.enable", "true");
 pub(crate) const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
 pub(crate) const OFF: &[(&str, &str)] = &[(ON.0, "false"), (REMOTE_DELETE_ON_DISABLE, "true")];
 
-fn at_level(brokers: u32, level: FeatureLevel) -> Cluster {
+pub(crate) fn at_level(brokers: u32, level: FeatureLevel) -> Cluster {
     let mut cluster = Cluster::with_brokers(brokers);
     let brokers = cluster.state.registrations().collect();
     cluster.apply(Command::RaiseLevel { level, brokers }).unwrap();
     cluster
 }
 
-fn set_store(id: u128) -> Command {
+pub(crate) fn set_store(id: u128) -> Command {
     Command::AlterTiering(TieringChange::SetStore(StoreId(uuid(id))))
 }
 

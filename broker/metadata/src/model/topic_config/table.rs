@@ -6,7 +6,7 @@ use super::setting::{
     Setting,
 };
 use crate::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
-use cairn_base::levels::Feature::{self, Kafka44Settings, Schemas, TopicSettings};
+use cairn_base::levels::Feature::{self, BackupPolicies, Kafka44Settings, Schemas, TopicSettings};
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -37,6 +37,7 @@ pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 /// Makes the metadata state machine reject the topic's deletion.
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
 pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+pub(crate) const REMOTE_BACKUP_ENABLE: &str = "remote.backup.enable";
 pub(super) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
 pub(super) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub(super) const REMOTE_COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -193,6 +194,9 @@ pub const SETTINGS: &[Setting] = &[
         .broker("log.message.timestamp.difference.max.ms").hidden(),
     new(REMOTE_STORAGE_ENABLE, Boolean, "false",
         "Whether records are uploaded to the brokers' remote-store; a compacted topic is only backed up there, and stays complete on the brokers."),
+    new(REMOTE_BACKUP_ENABLE, Boolean, "false",
+        "Whether an untiered topic is backed up to the brokers' remote-store; it stays complete on the brokers. The topics of Cairn's own features are backed up unless they set this to false themselves.")
+        .same_broker_name().needs(BackupPolicies).hidden(),
     new(LOCAL_RETENTION_MS, long_from(-2), "-2",
         "In a tiered topic, brokers delete uploaded segments that are older than this, in milliseconds; -2 for retention.ms, -1 for never.")
         .broker("log.local.retention.ms"),

@@ -4,7 +4,7 @@ use super::{
     ConfigError, TopicDefaults, Values,
     setting::items,
     table::{
-        CLEANUP_POLICY, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS, REMOTE_COPY_DISABLE,
+        CLEANUP_POLICY, LOCAL_RETENTION_BYTES, LOCAL_RETENTION_MS, REMOTE_BACKUP_ENABLE, REMOTE_COPY_DISABLE,
         REMOTE_COPY_LAG_BYTES, REMOTE_COPY_LAG_MS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
     },
 };
@@ -76,7 +76,17 @@ impl<'a> TierSettings<'a> {
 
     /// The kind of the topic's objects, if it has any.
     pub(crate) fn kind(self) -> TierKind {
-        if self.has_cleanup("compact") { TierKind::Backup } else { TierKind::Tier }
+        if self.is_enabled() && !self.is_compacted() { TierKind::Tier } else { TierKind::Backup }
+    }
+
+    pub(crate) fn is_compacted(self) -> bool {
+        self.has_cleanup("compact")
+    }
+
+    /// Whether an untiered topic is to be backed up. Only the topic's own setting overrides `is_automatic`.
+    pub(crate) fn wants_backup(self, is_automatic: bool) -> bool {
+        self.value(REMOTE_BACKUP_ENABLE) == "true"
+            || (is_automatic && !self.own.contains_key(REMOTE_BACKUP_ENABLE))
     }
 
     /// The policy of a topic that uses the store.

@@ -11,11 +11,12 @@ impl Reconciler {
         last: &ClusterState,
         record: &BrokerRecord,
     ) {
-        if Arc::ptr_eq(&image.tiering, &last.tiering) {
+        let changes_policies = image.changes_tier_policies_since(last);
+        if Arc::ptr_eq(&image.tiering, &last.tiering) && !changes_policies {
             return;
         }
         self.shared.tiers.has_store.store(image.tiering.store.is_some(), Ordering::Relaxed);
-        if image.tiering.changes_policies_since(&last.tiering) {
+        if changes_policies {
             // New topics already have their policies.
             for (id, topic) in image.topics.iter().filter(|(id, _)| last.topics.contains_key(*id)) {
                 if image.tier_kind(topic).is_some() {

@@ -1,5 +1,6 @@
 //! `cairn tier status`: shows the condition of the store, and the offsets that a restore would lose.
 
+use super::function_names;
 use crate::support::{
     failure::Failure,
     session::Session,
@@ -8,7 +9,7 @@ use crate::support::{
         Table, bytes, counted, duration, printable,
     },
 };
-use cairn_client::{PendingAdoption, TierMode, TierPartition, TierStatus};
+use cairn_client::{PendingAdoption, TierMode, TierPartition, TierStatus, TierTopic};
 use serde::Serialize;
 
 const UNKNOWN: &str = "unknown";
@@ -36,6 +37,7 @@ struct Json<'a> {
 pub(super) async fn run(args: &StatusArgs, session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let mut status = admin.tier_status().await?;
+    function_names::add(&mut status, &session.client).await;
     if let Some(name) = &args.topic {
         status.topics.retain(|topic| topic.name == *name);
         status.hidden_topics = 0;
@@ -63,16 +65,21 @@ fn summary(status: &TierStatus) -> String {
         _ if !status.has_store() => "there is no backup: start the brokers with --remote-store".into(),
         None => "no controller reports a metadata backup, and a restore needs one".into(),
         Some(age) if status.backup_is_current => format!("the metadata backup is {age} old and current"),
-        Some(age) => format!("the metadata backup is {age} old and lacks later changes"),
+        Some(age) => format!(
+            "the metadata backup is {age} old and lacks later changes, such as new topics, users or uploads"
+        ),
     });
     let lost = counted(status.lost_offsets(), "offset");
     lines.push(match (status.lost_offsets(), status.is_complete()) {
         (0, false) => "what a restore would lose now is unknown".into(),
         (_, is_complete) => format!("a restore now would lose {}{lost}", at_least(is_complete)),
     });
+    lines.extend(
+        status.topics.iter().filter_map(TierTopic::lost_contents).map(|lost| format!("  including {lost}")),
+    );
     if status.topics.iter().any(|topic| topic.mode == TierMode::Local && topic.lost_offsets() > 0) {
         lines.push(
-            "local topics lose all their records: set remote.storage.enable=true to upload them".into(),
+            "local topics lose all their records: set remote.backup.enable=true on them, or as a topic default".into(),
         );
     }
     if status.hidden_topics > 0 {
@@ -112,6 +119,8 @@ fn brokers(status: &TierStatus) -> String {
         let lag = duration(broker.upload_lag_ms);
         table.row([broker.broker_id.to_string(), broker.condition.name().into(), lag, broker.store.clone()]);
         errors.extend((!broker.error.is_empty()).then_some((&broker.broker_id, &broker.error)));
+        let problem = broker.backup_problem.as_ref().filter(|problem| **problem != broker.error);
+        errors.extend(problem.map(|problem| (&broker.broker_id, problem)));
     }
     for id in status.unreachable.keys() {
         table.row([id.to_string(), UNKNOWN.into(), UNKNOWN.into(), String::new()]);

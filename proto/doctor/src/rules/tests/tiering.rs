@@ -33,6 +33,21 @@ fn store_fault_is_one_finding_that_includes_the_upload_lag() {
 }
 
 #[test]
+fn stale_backup_is_reported_unless_a_fault_explains_it_and_no_limit_is_exceeded() {
+    for (condition, exceeds_limit, expected) in [
+        (StoreCondition::StaleBackup, false, &["tier-backup-stale 2"][..]),
+        (StoreCondition::Down, false, &["tier-stalled 2"][..]),
+        (StoreCondition::Down, true, &["tier-stalled 2", "tier-backup-stale 2"][..]),
+    ] {
+        check(expected, |cluster| {
+            cluster.store(2).set_condition(condition);
+            cluster.store(2).backup_problem = "why".into();
+            cluster.store(2).exceeds_backup_age = exceeds_limit;
+        });
+    }
+}
+
+#[test]
 fn broker_needs_a_store_only_if_the_cluster_uses_one() {
     for (is_needed, expected) in [(false, &[][..]), (true, &["tier-wrong-store 2"][..])] {
         check(expected, |cluster| {
