@@ -81,7 +81,8 @@ pub use admin::{
     RestoreOptions, RestoreReport, RestoredPartition, VerifyOptions, VerifyReport,
 };
 pub use admin::{
-    BalancerStatus, BrokerUsage, Change, PlannedBroker, PlannedMove, RebalancePlan, ThrottleRates, Validation,
+    BalancerStatus, BrokerUsage, Change, GroupSettingsList, PlannedBroker, PlannedMove, RebalancePlan,
+    ThrottleRates, Validation,
 };
 pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use admin::{

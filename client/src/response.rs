@@ -50,6 +50,7 @@ answers!(
     GroupHeartbeatResponse,
     InitProducerIdResponse,
     LeaveGroupResponse,
+    ListGroupSettingsResponse,
     ListGroupsResponse,
     ListOpenTransactionsResponse,
     ListQueuesResponse,

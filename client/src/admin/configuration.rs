@@ -2,7 +2,7 @@
 
 use super::{
     AccessChange, Admin, NewTopic, TopicAlteration, alteration_request, call_error, check_code,
-    creation_request, security::quota_request,
+    creation_request, group_settings, security::quota_request,
 };
 use crate::AdminError;
 use cairn_access::{Acl, AclFilter, QuotaEntity, QuotaKey};
@@ -10,7 +10,7 @@ use cairn_proto::v1::{self, configuration_client::ConfigurationClient, proposed_
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Code, Status};
 
-/// A change of a topic, a user, ACLs or quotas. It has no `Debug` output, because it may hold a password.
+/// A change of a topic, a user, ACLs, quotas or the settings of a group. It has no `Debug` output, because it may hold a password.
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Change {
@@ -32,6 +32,8 @@ pub enum Change {
     DeleteAcl(Acl),
     /// Sets the first list of an entity's quotas, and removes the second.
     AlterQuotas(QuotaEntity, Vec<(QuotaKey, f64)>, Vec<QuotaKey>),
+    /// Sets the first list of settings of the queue or consumer group with this name, and resets the second.
+    AlterGroup(String, Vec<(String, String)>, Vec<String>),
 }
 
 /// The result of [`Admin::validate_changes`].
@@ -63,11 +65,18 @@ impl Admin {
     /// # Errors
     /// A topic appears twice, the changes exceed 1 MiB, the broker predates this call, or see [`AdminError`].
     pub async fn validate_changes(&self, changes: &[Change]) -> Result<Validation, AdminError> {
-        let changes = changes.iter().cloned().map(proposed).collect::<Result<_, _>>()?;
-        let request = v1::ValidateChangesRequest { changes };
+        let changes: Vec<_> = changes.iter().cloned().map(proposed).collect::<Result<_, _>>()?;
         let call = self.request_with_quorum(true, |channel| {
-            let request = request.clone();
-            async move { ConfigurationClient::new(channel).validate_changes(request).await.map_err(explain) }
+            let changes = changes.clone();
+            async move {
+                // Older brokers have only the second call.
+                if changes.iter().any(|change| change.group.is_some()) {
+                    return group_settings::validate(channel, changes).await;
+                }
+                let changes = changes.into_iter().filter_map(|change| change.other).collect();
+                let request = v1::ValidateChangesRequest { changes };
+                ConfigurationClient::new(channel).validate_changes(request).await.map_err(explain)
+            }
         });
         let reply = call.await?;
         check_code("", reply.error, reply.message)?;
@@ -91,6 +100,11 @@ impl Admin {
             Change::DeleteTopic(name) => return self.delete_topic(name).await.map(|()| none),
             Change::AlterQuotas(entity, set, remove) => {
                 return self.alter_quotas(entity, set, remove).await.map(|()| none);
+            }
+            Change::AlterGroup(name, set, reset) => {
+                let set: Vec<_> = set.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+                let reset: Vec<_> = reset.iter().map(String::as_str).collect();
+                return self.alter_queue_settings(name, &set, &reset).await.map(|()| none);
             }
             Change::CreateUser(name, password) => AccessChange::CreateUser(name, password),
             Change::SetPassword(name, password) => AccessChange::SetPassword(name, password),
@@ -137,7 +151,7 @@ fn explain(status: Status) -> Status {
     }
 }
 
-fn proposed(change: Change) -> Result<v1::ProposedChange, AdminError> {
+fn proposed(change: Change) -> Result<v1::GroupOrOtherChange, AdminError> {
     let is_new = matches!(change, Change::CreateUser(..));
     let kind = match change {
         Change::CreateTopic(topic) => Kind::CreateTopic(creation_request(topic)?),
@@ -152,8 +166,12 @@ fn proposed(change: Change) -> Result<v1::ProposedChange, AdminError> {
         }
         Change::DeleteAcl(acl) => Kind::DeleteAcl(acl.into()),
         Change::AlterQuotas(entity, set, remove) => Kind::AlterQuotas(quota_request(&entity, &set, &remove)),
+        Change::AlterGroup(group, set, reset) => {
+            let request = v1::AlterQueueSettingsRequest { group, set: set.into_iter().collect(), reset };
+            return Ok(v1::GroupOrOtherChange { group: Some(request), other: None });
+        }
     };
-    Ok(v1::ProposedChange { kind: Some(kind) })
+    Ok(v1::GroupOrOtherChange { group: None, other: Some(v1::ProposedChange { kind: Some(kind) }) })
 }
 
 fn exact_filter(acl: Acl) -> AclFilter {

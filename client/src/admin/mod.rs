@@ -7,6 +7,7 @@ mod cluster;
 mod configuration;
 mod convert;
 mod feature_level;
+mod group_settings;
 mod groups;
 mod lag;
 mod leaders;
@@ -29,6 +30,7 @@ pub use backups::{
 pub use balancer::{BalancerStatus, BrokerUsage, PlannedBroker, PlannedMove, RebalancePlan};
 pub use configuration::{Change, ThrottleRates, Validation};
 pub use feature_level::{FeatureLevelStatus, LevelHold};
+pub use group_settings::GroupSettingsList;
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
 pub use queues::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};

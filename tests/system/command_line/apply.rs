@@ -52,6 +52,33 @@ fn manuals_example_is_applied_exported_and_pruned() -> Result<()> {
 }
 
 #[test]
+fn export_carries_the_settings_of_queues_and_groups_to_another_cluster() -> Result<()> {
+    let (_source_fixture, source_broker, source) = start_broker()?;
+    text(
+        &source,
+        "queue config workers --dead-letter-topic jobs.dead --set share.record.lock.duration.ms=2m",
+    )?;
+    text(&source, "queue config readers --set consumer.session.timeout.ms=1m")?;
+    let export = source.run(["export"])?.expect_code(0)?;
+    ensure!(export.errors.contains("an export does not contain: records, "), "{}", export.errors);
+    let (_target_fixture, target_broker, target) = start_broker()?;
+    let invalid = export.text()?.replace("share.record.lock", "share.lock");
+    let errors = run_with_input(&target, "apply -f -", invalid)?.expect_code(1)?.errors;
+    ensure!(
+        errors.contains("group workers: ") && !text(&target, "export")?.contains("jobs.dead"),
+        "{errors}"
+    );
+    run_with_input(&target, "apply -f -", export.text()?)?.expect_code(0)?;
+    assert_eq!(text(&target, "export")?, export.text()?);
+    ensure!(text(&target, "queue config workers")?.contains("jobs.dead"));
+    ensure!(text(&target, "export --only groups")?.contains("consumer.session.timeout.ms"));
+    run_with_input(&target, "apply -f - --prune", "groups = []")?.expect_code(0)?;
+    ensure!(!text(&target, "export")?.contains("[[groups]]"));
+    stop_cleanly(source_broker)?;
+    stop_cleanly(target_broker)
+}
+
+#[test]
 fn wrong_or_truncated_file_deletes_no_records() -> Result<()> {
     let (_fixture, broker, cairn) = start_broker()?;
     let empty = text(&cairn, "export")?;

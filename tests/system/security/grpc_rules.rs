@@ -91,6 +91,7 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
     let query =
         m!(OffsetQuery { topic_id: id.clone(), leader_epoch: -1, at: v1::offset_query::At::Latest(true) });
     let deletion = v1::proposed_change::Kind::DeleteTopic(m!(DeleteTopicRequest { name: TOPIC }));
+    let group_change = m!(GroupOrOtherChange { group: m!(AlterQueueSettingsRequest { group: GROUP }) });
     let retention = [("retention.ms".to_owned(), "86400000".to_owned())];
     Ok(vec![
         rule(
@@ -142,6 +143,13 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             m!(ValidateChangesRequest { changes: [m!(ProposedChange { kind: deletion })] }),
             [(Delete, topic)],
         ),
+        rule(
+            "GroupSettings/ValidateWithGroupSettings",
+            m!(ValidateWithGroupSettingsRequest { changes: [group_change] }),
+            [(AlterConfigs, &Pattern::group(GROUP))],
+        ),
+        // The list is filtered.
+        rule("GroupSettings/ListGroupSettings", (), []),
         rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
         rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
         rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),

@@ -30,22 +30,29 @@ impl Services {
         request: Request<v1::ValidateChangesRequest>,
     ) -> Result<Response<v1::ValidateChangesResponse>, Status> {
         let context = self.call_context(&request);
-        let mut response = v1::ValidateChangesResponse::default();
-        match self.validation(&context, request.into_inner().changes).await {
-            Ok(validation) => response = validation,
-            Err(failure) => (response.error, response.message) = failure,
-        }
-        Ok(Response::new(response))
+        let changes = request.into_inner().changes.into_iter().map(proposed_change).collect();
+        Ok(self.validation_response(&context, changes).await)
+    }
+
+    pub(super) async fn validation_response(
+        &self,
+        context: &Context,
+        changes: Result<Vec<ProposedChange>, CodeAndMessage>,
+    ) -> Response<v1::ValidateChangesResponse> {
+        let failed = |(error, message)| v1::ValidateChangesResponse { error, message, ..Default::default() };
+        Response::new(self.validation(context, changes).await.unwrap_or_else(failed))
     }
 
     async fn validation(
         &self,
         context: &Context,
-        changes: Vec<v1::ProposedChange>,
+        changes: Result<Vec<ProposedChange>, CodeAndMessage>,
     ) -> Result<v1::ValidateChangesResponse, CodeAndMessage> {
-        let changes = changes.into_iter().map(proposed_change).collect::<Result<_, _>>()?;
-        let validation =
-            self.broker.validate_changes(context, changes).await.map_err(|error| error.code_and_message())?;
+        let validation = self
+            .broker
+            .validate_changes(context, changes?)
+            .await
+            .map_err(|error| error.code_and_message())?;
         let convert = |(index, error): (usize, SecurityError)| {
             let (error, message) = error.code_and_message();
             v1::RejectedChange { index: saturating_u32(index), error, message }
@@ -76,7 +83,7 @@ impl Services {
     }
 }
 
-fn proposed_change(change: v1::ProposedChange) -> Result<ProposedChange, CodeAndMessage> {
+pub(super) fn proposed_change(change: v1::ProposedChange) -> Result<ProposedChange, CodeAndMessage> {
     let acl =
         |acl: v1::Acl| Acl::try_from(acl).map_err(|unknown| SecurityError::from(unknown).code_and_message());
     let Some(kind) = change.kind else {

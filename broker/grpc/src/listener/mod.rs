@@ -13,6 +13,7 @@ mod delegated;
 mod diagnostics;
 mod error_code;
 mod fetch;
+mod group_settings;
 mod groups;
 mod guard;
 mod identity;
@@ -141,6 +142,7 @@ impl ClientServices {
             )
             .add_service(queues::QueuesService::new(services.clone()))
             .add_service(schemas::server(&services))
+            .add_service(group_settings::server(&services))
             .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
@@ -220,6 +222,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::backups_server::SERVICE_NAME,
         cairn_proto::v1::queues_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,
+        cairn_proto::v1::group_settings_server::SERVICE_NAME,
     ];
     for name in names {
         health.set_service_status(name, status).await;

@@ -64,27 +64,56 @@ impl Broker {
         validate_only: bool,
     ) -> Result<(), TopicError> {
         let timeout = self.admission().admit(context, Access::group(Operation::AlterConfigs, group))?;
-        let ((set, mut reset), image) = (resolve(changes)?, self.image());
-        // Below its feature level a setting cannot be set, so there is nothing to reset.
-        reset.retain(|name| {
-            group_config::setting(name).is_ok_and(|setting| image.feature_level.allows(setting.feature))
-        });
-        if set.is_empty() && reset.is_empty() {
+        let image = self.image();
+        let authorize = |access: Access<'_>| self.admission().admit(context, access).map(drop);
+        let command = group_command(&image, group, changes, authorize)?;
+        if matches!(&command, Command::AlterGroup { set, reset, .. } if set.is_empty() && reset.is_empty()) {
             return Ok(());
         }
-        let dead_letter_topic = set.get(DEAD_LETTER_TOPIC.name).map(|name| name.trim());
-        if let Some(topic) = dead_letter_topic.filter(|name| !name.is_empty()) {
-            // The brokers will write to that topic on the caller's behalf.
-            self.admission().admit(context, Access::topic(Operation::Write, topic))?;
-            check_dead_letter_topic(&image, topic).map_err(|error| ProposeError::Rejected(error.into()))?;
-        }
-        let command = Command::AlterGroup { group: group.to_owned(), set, reset };
         match validate_only {
             true => image.check(&command).map_err(ProposeError::Rejected)?,
             false => with_timeout(timeout, self.commit(command)).await.ok_or(TopicError::TimedOut)??,
         };
         Ok(())
     }
+
+    /// Returns the own settings of each group whose settings the caller may describe, and whether other groups have any.
+    #[doc(hidden)]
+    pub fn list_group_configs(
+        &self,
+        context: &Context,
+    ) -> Result<(Vec<(String, Values)>, bool), AdmissionError> {
+        self.admission().admit(context, Access::Authenticated)?;
+        let image = self.image();
+        let permissions = self.security().permissions(&context.principal);
+        let visible: Vec<_> = (image.group_configs.iter())
+            .filter(|(group, _)| permissions.allows(Access::group(Operation::DescribeConfigs, group)))
+            .map(|(group, values)| (group.clone(), values.clone()))
+            .collect();
+        let has_hidden = visible.len() < image.group_configs.len();
+        Ok((visible, has_hidden))
+    }
+}
+
+/// Returns the command that makes the changes, for a caller that may alter the group's settings.
+pub(super) fn group_command(
+    image: &ClusterState,
+    group: &str,
+    changes: ConfigChanges,
+    authorize: impl Fn(Access<'_>) -> Result<(), AdmissionError>,
+) -> Result<Command, TopicError> {
+    let (set, mut reset) = resolve(changes)?;
+    // Below its feature level a setting cannot be set, so there is nothing to reset.
+    reset.retain(|name| {
+        group_config::setting(name).is_ok_and(|setting| image.feature_level.allows(setting.feature))
+    });
+    let dead_letter_topic = set.get(DEAD_LETTER_TOPIC.name).map(|name| name.trim());
+    if let Some(topic) = dead_letter_topic.filter(|name| !name.is_empty()) {
+        // The brokers will write to that topic on the caller's behalf.
+        authorize(Access::topic(Operation::Write, topic))?;
+        check_dead_letter_topic(image, topic).map_err(|error| ProposeError::Rejected(error.into()))?;
+    }
+    Ok(Command::AlterGroup { group: group.to_owned(), set, reset })
 }
 
 /// The metadata state machine does not check this, because a restore sets group settings before it creates topics.

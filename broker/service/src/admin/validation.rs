@@ -1,10 +1,15 @@
 //! Validates a sequence of changes by applying them to a copy of the metadata image. Each change sees the effects of the
 //! earlier ones, including those on the caller's permissions.
 
-use super::security::{
-    SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
+use super::{
+    group_configs::group_command,
+    security::{
+        SecurityError, check_acls, check_login, expect_user, may_revoke_administration, required_access,
+    },
 };
-use crate::{Access, AdmissionError, Broker, Context, NewTopic, TopicChange, TopicError, with_timeout};
+use crate::{
+    Access, AdmissionError, Broker, ConfigChanges, Context, NewTopic, TopicChange, TopicError, with_timeout,
+};
 use cairn_access::{Credential, Mechanism, Operation};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
 use cairn_metadata::{ClusterState, Command, ProposeError, SecurityChange, Topic};
@@ -38,6 +43,8 @@ pub enum ProposedChange {
     DeleteUser(String),
     /// A change of ACLs or quotas.
     Security(SecurityChange),
+    /// A change of the named group's settings.
+    AlterGroup(String, ConfigChanges),
 }
 
 impl ProposedChange {
@@ -155,6 +162,10 @@ impl Trial {
                     set: Vec::new(),
                     remove: Mechanism::ALL.to_vec(),
                 })
+            }
+            ProposedChange::AlterGroup(group, changes) => {
+                self.authorize(Access::group(Operation::AlterConfigs, &group))?;
+                Ok(group_command(&self.image, &group, changes, |access| self.authorize(access))?)
             }
             ProposedChange::Security(change) => {
                 self.authorize(required_access(&change))?;

@@ -6,6 +6,7 @@ mod document;
 mod export;
 mod function_entry;
 mod functions;
+mod groups;
 mod parse;
 mod plan;
 mod schemas;
@@ -92,6 +93,14 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
             Err(failure) => return Err(failure),
         }
     }
+    if sections.contains(&Section::Groups) {
+        state.groups = groups::export(session, !args.only.is_empty() && !args.allow_incomplete).await?;
+    }
+    if args.only.is_empty() {
+        session
+            .output
+            .print_note(&format!("note: an export does not contain: {}", cairn_durable::omitted_by_export()));
+    }
     let document = export::document(state);
     let text = export::toml_text(&document)
         .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
@@ -169,6 +178,9 @@ async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
         current::check_declared_schemas_topic(&admin).await?;
     }
     let mut current = current::read(&admin, &declared.sections(), is_declared).await?;
+    if declared.groups.is_some() {
+        current.groups = Some(admin.list_group_settings().await?.groups);
+    }
     let directory = args.file.parent().unwrap_or(Path::new(""));
     let schemas = schemas::plan(&declared.schemas, directory, &session.client.schemas()).await?;
     let mut functions = Box::pin(plan_functions(args, &declared, &mut current, session)).await?;

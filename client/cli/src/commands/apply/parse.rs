@@ -5,6 +5,7 @@ use super::{
         AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, SchemaEntry, TopicEntry, UserEntry,
     },
     function_entry::{FunctionEntry, label},
+    groups::GroupEntry,
     state::{PasswordSource, State, Topic, User},
     unique_keys::UniqueKeys,
     value::text,
@@ -23,7 +24,7 @@ use std::{
 
 /// Returns what the file declares, or its first problem.
 pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
-    let Document { topics, users, acls, quotas, schemas, functions } = document(bytes)?;
+    let Document { topics, users, acls, quotas, schemas, functions, groups } = document(bytes)?;
     Ok(State {
         topics: topics.map(|entries| section("topics", entries, topic)).transpose()?,
         users: users.map(|entries| section("users", entries, user)).transpose()?,
@@ -31,6 +32,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<State, String> {
         quotas: quotas.map(|entries| section("quotas", entries, limits)).transpose()?,
         schemas: schema_section(schemas.unwrap_or_default())?,
         functions: functions.map(function_section).transpose()?,
+        groups: groups.map(|entries| section("groups", entries, group)).transpose()?,
     })
 }
 
@@ -52,7 +54,7 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
     }
     let document = toml_document(text)?;
     if !has_start && document == Document::default() {
-        return Err("it declares no topics, schemas, functions, users, acls or quotas".into());
+        return Err("it declares no topics, schemas, functions, groups, users, acls or quotas".into());
     }
     Ok(document)
 }
@@ -60,7 +62,7 @@ fn document(bytes: &[u8]) -> Result<Document, String> {
 fn toml_document(text: &str) -> Result<Document, String> {
     toml::from_str(text).map_err(|error| {
         if text.lines().any(|line| {
-            ["---", "topics:", "schemas:", "functions:", "users:", "acls:", "quotas:"]
+            ["---", "topics:", "schemas:", "functions:", "groups:", "users:", "acls:", "quotas:"]
                 .contains(&line.trim_end())
         }) {
             return "it looks like YAML; write TOML or JSON".into();
@@ -107,6 +109,12 @@ fn topic(entry: TopicEntry) -> Result<(String, Topic), String> {
     let mut config = BTreeMap::new();
     flatten("", settings, &mut config)?;
     Ok((name, Topic { partitions, replication_factor, config }))
+}
+
+fn group(entry: GroupEntry) -> Result<(String, BTreeMap<String, String>), String> {
+    let mut config = BTreeMap::new();
+    flatten("", entry.config, &mut config)?;
+    Ok((entry.name, config))
 }
 
 /// TOML reads an unquoted `retention.ms` as the key `ms` in a table `retention`.

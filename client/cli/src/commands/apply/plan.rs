@@ -6,6 +6,7 @@
 use super::{
     difference::{Action, Difference},
     functions::FunctionPlan,
+    groups,
     schemas::SchemaPlan,
     state::{
         PasswordSource, Quotas, State, Topic, Topics, User, Users, is_managed_setting, is_managed_topic,
@@ -96,6 +97,9 @@ pub(super) fn plan(declared: &State, current: &State, options: &Options<'_>) -> 
     }
     if let (Some(declared), Some(current)) = (&declared.quotas, &current.quotas) {
         planner.quotas(declared, current);
+    }
+    if let (Some(declared), Some(current)) = (&declared.groups, &current.groups) {
+        groups::plan(declared, current, options.prune, &mut planner.plan);
     }
     planner.plan.steps.sort_by_key(|step| phase(&step.change, options.caller));
     planner.plan.data_loss.dedup();

@@ -1,6 +1,6 @@
 //! The topics, users, ACLs and quotas that a file declares or that a cluster has.
 
-use super::{document::SchemaEntry, function_entry::FunctionEntry};
+use super::{document::SchemaEntry, function_entry::FunctionEntry, groups::Groups};
 use crate::commands::{canary, topic::throttles};
 use cairn_client::{Acl, Pattern, QuotaEntity, QuotaKey, ResourceType};
 use std::{
@@ -22,6 +22,7 @@ pub(super) struct State {
     /// Only in a file. Each entry follows those that it references.
     pub(super) schemas: Vec<SchemaEntry>,
     pub(super) functions: Option<Vec<FunctionEntry>>,
+    pub(super) groups: Option<Groups>,
 }
 
 /// A count is `None` if the file leaves it open.
@@ -55,6 +56,7 @@ pub(super) enum Section {
     Acls,
     Quotas,
     Functions,
+    Groups,
 }
 
 impl State {
