@@ -67,6 +67,7 @@ mod tls;
 mod trace_context;
 mod transaction;
 
+pub use admin::Lineage;
 pub use admin::{
     AbortOutcome, AccessChange, AccessOutcome, AclList, Admin, BrokerStatus, ClusterEvent, ClusterStatus,
     ConfigEntry, ConfigSource, CreatedTopic, DegradedPartition, DirectoryStatus, DrainProgress, EventBatch,

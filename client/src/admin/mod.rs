@@ -11,6 +11,7 @@ mod group_settings;
 mod groups;
 mod lag;
 mod leaders;
+mod lineage;
 mod offsets;
 mod queues;
 mod reassignments;
@@ -33,6 +34,7 @@ pub use feature_level::{FeatureLevelStatus, LevelHold};
 pub use group_settings::GroupSettingsList;
 pub use groups::{GroupDescription, GroupKind, GroupMember, GroupOffset, GroupSummary};
 pub use lag::GroupLag;
+pub use lineage::Lineage;
 pub use queues::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
 pub use reassignments::{
     DrainProgress, LossyElection, OngoingReassignment, PartitionOutcome, Placement, PlacementLimits,

@@ -152,6 +152,7 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
         rule("GroupSettings/ListGroupSettings", (), []),
         rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
         rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
+        rule("Lineage/GetLineage", m!(LineageRequest { topic: TOPIC }), [(Describe, topic)]),
         rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),
         // `permissions` checks that the list is filtered.
         rule("Admin/ListTopics", (), []),

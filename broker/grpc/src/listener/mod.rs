@@ -19,6 +19,7 @@ mod guard;
 mod identity;
 pub mod internal;
 mod leader_hint;
+mod lineage;
 mod log;
 mod metering;
 mod observed_health;
@@ -145,6 +146,7 @@ impl ClientServices {
             .add_service(group_settings::server(&services))
             .add_service(tiering::server(&services))
             .add_service(backups::server(&services))
+            .add_service(lineage::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
             .add_service(diagnostics::server(&services, monitor.clone()));
         Self { routes: metering::metered(routes, &services.broker), services, monitor }
@@ -220,6 +222,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::tiering_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
+        cairn_proto::v1::lineage_server::SERVICE_NAME,
         cairn_proto::v1::queues_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,
         cairn_proto::v1::group_settings_server::SERVICE_NAME,

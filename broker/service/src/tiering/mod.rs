@@ -1,6 +1,7 @@
 //! The broker's handle on tiered storage. A broker without `remote-store` has none.
 
 mod host;
+mod lineage;
 #[doc(hidden)]
 pub mod restore;
 mod restore_notes;
