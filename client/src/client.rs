@@ -368,7 +368,9 @@ impl ClientBuilder {
         let probe = |channel| async move {
             let response = cluster_client(channel).status(StatusRequest {}).await?;
             if must_serve && response.get_ref().is_waiting {
-                return Err(Status::resource_exhausted("the broker is waiting for the metadata quorum"));
+                return Err(Status::resource_exhausted(
+                    "the broker is waiting for the metadata quorum or for a restore",
+                ));
             }
             connections.expect_cluster(&response.get_ref().cluster_id);
             Ok(response)

@@ -4,6 +4,10 @@ use crate::v1::{self, PendingAdoption, StoreCondition, TierMode};
 use serde::{Serialize, Serializer};
 use std::{collections::BTreeMap, ops::Range};
 
+/// How the problem begins that a broker reports in its status while it waits for the restore of `restore-from`.
+#[doc(hidden)]
+pub const PENDING_RESTORE: &str = "the restore of cluster ";
+
 macro_rules! names {
     ($($type:ident { $($variant:ident $name:literal),* })*) => {$(
         impl $type {
@@ -55,6 +59,10 @@ pub struct TierStatus {
     pub topics: Vec<TierTopic>,
     /// The number of other topics.
     pub hidden_topics: u32,
+    /// The id of the cluster that this one was restored from.
+    pub restored_from: Option<String>,
+    /// The ids of stopped clusters that have a backup in the store, and that no cluster was restored from.
+    pub other_backups: std::collections::BTreeSet<String>,
 }
 
 /// One broker's use of the store.
@@ -239,6 +247,10 @@ impl TierStatus {
 
     fn add_broker(&mut self, broker_id: u32, report: v1::StoreReport) {
         self.pending_adoption = report.adoption();
+        self.other_backups.extend(report.other_backups.iter().cloned());
+        if !report.restored_from.is_empty() {
+            self.restored_from = Some(report.restored_from.clone());
+        }
         if let Some(backup) = report.backup {
             (self.backup_age_ms, self.backup_is_current) = (backup.age_ms, backup.is_current);
         }

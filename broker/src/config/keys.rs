@@ -128,6 +128,11 @@ settings! {
     remote_upload_interval_ms: u64 = "remote-upload-interval-ms", Kind::Number(10, 604_800_000), "3600000", "The longest that a record of a tiered topic waits for its upload, and so about the most that a restore loses";
     remote_backup_age_max_ms: u64 = "remote-backup-age-max-ms", Kind::Number(0, 2_592_000_000), "0", "The most recent history that a restore may lose. Uploads start after a quarter of it at the latest, and the broker reports a stale backup once it is exceeded; 0: no limit";
     remote_upload_bytes_per_second: u64 = "remote-upload-bytes-per-second", Kind::Number(0, i64::MAX as u64), "0", "Rate limit on this broker's uploads; 0: no limit";
+    restore_from: String = "restore-from", Kind::Text, "", "Id of a lost cluster in remote-store. A new cluster restores its backup before it serves clients; give all brokers the same id";
+    restore_brokers: usize = "restore-brokers", Kind::Number(0, 10_000), "0", "Brokers that must run before restore-from creates topics; 0: as many as quorum lists";
+    restore_keep_expired: bool = "restore-keep-expired", Kind::Switch, "false", "Make restore-from keep records that are older than retention.ms, by setting it to -1 on their topics";
+    restore_accept_data_loss: bool = "restore-accept-data-loss", Kind::Switch, "false", "Make restore-from continue although objects are missing or corrupt";
+    restore_ignore_clusters: String = "restore-ignore-clusters", Kind::Text, "", "Comma-separated ids of other clusters in remote-store, such as rehearsals, whose backups the broker neither reports nor prefers to that of restore-from";
 
     offsets_topic_partitions: u32 = "offsets-topic-partitions", Kind::Number(1, 10_000), "50", "Partitions of the internal topic for consumer groups; fixed once the topic exists";
     offsets_retention_ms: u64 = "offsets-retention-ms", Kind::Number(60_000, i64::MAX as u64), "604800000", "A group with no members and no commits for this long is deleted, with its offsets";

@@ -8,6 +8,7 @@ mod kafka_properties;
 mod keys;
 mod listeners;
 mod machine;
+mod restore;
 mod sources;
 mod topic_defaults;
 mod types;
@@ -195,6 +196,7 @@ impl Config {
                 directory.display()
             )));
         }
+        self.check_restore().map_err(ConfigError::Conflict)?;
         if self.fetch_response_bytes > self.fetch_response_bytes_max {
             return Err(ConfigError::Conflict(format!(
                 "fetch-response-bytes must not exceed fetch-response-bytes-max: {} > {}; raise fetch-response-bytes-max or lower fetch-response-bytes",

@@ -17,6 +17,7 @@ mod http_options;
 mod linger;
 mod quorum_flag;
 mod registration;
+mod restore;
 mod security;
 mod sockets;
 mod startup;

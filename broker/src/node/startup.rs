@@ -9,6 +9,7 @@ use super::{
     http_options::http_options,
     quorum_flag,
     registration::{self, Registered, RegistrationSetup},
+    restore,
     security::{self, Announcement},
     sockets::{Bound, Sockets},
     stores::{self, Stores, StoresSetup},
@@ -262,7 +263,7 @@ impl Startup {
         Ok(Joined { images, heartbeats })
     }
 
-    /// Builds the broker, starts its background tasks, and serves clients.
+    /// Builds the broker, starts its background tasks, waits for any restore, and serves clients.
     async fn serve(
         mut self,
         Recovered { stores, security, directories }: Recovered,
@@ -270,6 +271,15 @@ impl Startup {
         Joined { images, heartbeats }: Joined,
         remote_store: Option<Backend>,
     ) -> Result<Node, StartError> {
+        let readiness = self.state.readiness.clone();
+        let waiting = components::waiting_broker(
+            &stores,
+            &directory,
+            directories.clone(),
+            &self.clock,
+            security.clone(),
+            readiness,
+        );
         let Stores { metadata, replicas, .. } = stores;
         let (broker, maintenance, coordinators) = components::broker(BrokerSetup {
             config: &self.config,
@@ -287,6 +297,8 @@ impl Startup {
         self.tasks.spawn(events::open(&self.disk, &directory).await?.run(self.stop_tasks.clone()));
         let tier = TierThreads::start(&broker, remote_store, &self.config)?;
         coordinators.spawn(&mut self.tasks, &broker, &self.stop, &self.stop_tasks);
+        Box::pin(restore::wait(&self.config, &broker, waiting, &self.bound.grpc, self.grpc_options.clone()))
+            .await?;
         broker.spawn_tasks(&mut self.tasks, heartbeats.clone(), &self.stop_tasks);
         self.serve_clients(&broker);
         Ok(Node {

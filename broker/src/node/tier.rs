@@ -42,6 +42,7 @@ impl TierThreads {
         config: &Config,
     ) -> Result<Self, StartError> {
         let Some(backend) = store else { return Ok(Self(None)) };
+        let ignored = config.ignored_clusters().map_err(StartError::Address)?;
         let runtime = Builder::new_multi_thread()
             // At least two, so that the checksum of a large upload does not delay remote reads.
             .worker_threads((config.async_threads / 2).clamp(2, 8))
@@ -66,6 +67,9 @@ impl TierThreads {
         );
         for task in tier.tasks() {
             runtime.spawn(task);
+        }
+        if config.restore_from.is_empty() {
+            runtime.spawn(tier.watch_other_backups(ignored));
         }
         runtime.spawn(reload_periodically(backend));
         Ok(Self(Some(runtime)))

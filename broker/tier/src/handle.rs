@@ -127,6 +127,24 @@ impl Tier {
         restore::restore(&self.context, source, options, on_progress).boxed()
     }
 
+    /// Runs or awaits the restore that the broker's settings request, and retries it indefinitely. Returns its report if this
+    /// call completed it.
+    pub fn restore_at_startup<'a>(
+        &'a self,
+        request: &'a restore::StartupRestore,
+        report: &'a (dyn Fn(restore::StartupState) + Sync),
+    ) -> BoxFuture<'a, Option<Restored>> {
+        restore::restore_at_startup(&self.context, request, report).boxed()
+    }
+
+    /// Returns the task that fills [`TierStatus::other_backups`]. It omits the clusters in `ignored`.
+    pub fn watch_other_backups(
+        &self,
+        ignored: std::collections::BTreeSet<ClusterId>,
+    ) -> BoxFuture<'static, ()> {
+        restore::watch_other_backups(Arc::clone(&self.context), ignored).boxed()
+    }
+
     /// Makes this cluster the owner of its objects, after a restore or a quorum recovery.
     pub fn adopt<'a>(
         &'a self,

@@ -45,4 +45,6 @@ pub struct TierStatus {
     pub resets: Vec<PendingUpload>,
     /// Prefixes of this cluster that the metadata does not explain. Only the controller lists them.
     pub unknown_prefixes: Vec<String>,
+    /// Stopped clusters that have a backup in the store, and that no cluster has been restored from.
+    pub other_backups: Vec<cairn_base::ids::ClusterId>,
 }

@@ -76,10 +76,12 @@ impl Snapshot {
         });
         best.map(|(found, _)| Effect::of(found)).or_else(|| {
             let view = self.view.as_ref().filter(|view| view.is_waiting)?;
+            let is_restoring = self.brokers.values().any(|broker| broker.pending_restore.is_some());
+            let cause = if is_restoring { "a restore" } else { "the quorum" };
             Some(Effect {
-                summary: Some(
-                    "reads and writes fail: every broker that responds is waiting for the quorum".into(),
-                ),
+                summary: Some(format!(
+                    "reads and writes fail: every broker that responds is waiting for {cause}"
+                )),
                 unwritable_partitions: view.partitions,
                 unreadable_partitions: view.partitions,
                 stale: true,

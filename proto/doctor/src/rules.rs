@@ -15,6 +15,7 @@ mod order;
 mod partitions;
 mod queues;
 mod quorum_flag;
+mod restore;
 mod schemas;
 mod sealers;
 mod security;
@@ -50,6 +51,8 @@ const RULES: &[fn(&Snapshot) -> Vec<Finding>] = &[
     tiering::corrupt_objects,
     tiering::adoption,
     backups::stale,
+    restore::pending,
+    restore::other_backups,
     schemas::unavailable,
     transactions::long_running,
     functions::without_workers,

@@ -65,6 +65,9 @@ pub struct Observation {
     pub status: Option<BrokerStatus>,
     /// Whether it is still starting and waits for the metadata quorum.
     pub is_waiting: bool,
+    /// The state of the restore that it waits for, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_restore: Option<String>,
     /// `None` from a broker that is waiting or predates the `Diagnostics` service.
     pub report: Option<BrokerReport>,
     /// `None` from a broker that is waiting or predates the `ObservedHealth` service.

@@ -1,4 +1,4 @@
-//! The gRPC service of a broker that is waiting for the quorum. It serves `Status` and rejects all other calls.
+//! The gRPC service of a broker that is waiting for the quorum or for a restore. It serves `Status` and rejects all other calls.
 
 use super::{
     GrpcOptions, call::context_of, cluster::status_response, guard::guarded, identity, server::Server,
@@ -97,7 +97,7 @@ fn clone_listener(listener: &BoundListener) -> io::Result<BoundListener> {
 fn waiting_for_quorum() -> Status {
     // Clients treat this code as proof that the call had no effect, and try another broker.
     Status::resource_exhausted(
-        "this broker is waiting for the metadata quorum: run `cairn cluster status` for details",
+        "this broker is waiting for the metadata quorum or for a restore: run `cairn cluster status` for details",
     )
 }
 

@@ -27,6 +27,7 @@ pub struct Readiness {
     phase: Arc<Mutex<Phase>>,
     caught_up: Arc<AtomicBool>,
     stop_pending: Arc<AtomicBool>,
+    pending_restore: Arc<Mutex<Option<String>>>,
 }
 
 impl Default for Readiness {
@@ -35,6 +36,7 @@ impl Default for Readiness {
             phase: Arc::new(Mutex::new(Phase::Starting("opening the data directory".into()))),
             caught_up: Arc::default(),
             stop_pending: Arc::default(),
+            pending_restore: Arc::default(),
         }
     }
 }
@@ -68,6 +70,16 @@ impl Readiness {
 
     pub(crate) fn pending_stop_reason(&self) -> Option<String> {
         self.stop_pending.load(Ordering::Relaxed).then(|| "waiting until it is safe to stop".into())
+    }
+
+    pub(crate) fn set_pending_restore(&self, state: Option<String>) {
+        *self.pending_restore.lock() = state;
+    }
+
+    /// The state of the restore that startup waits for. Show it only to callers that may describe the cluster.
+    #[doc(hidden)]
+    pub fn pending_restore(&self) -> Option<String> {
+        self.pending_restore.lock().clone()
     }
 
     /// Why the phase makes the broker unready, or `None` while it is serving.

@@ -132,6 +132,11 @@ impl Broker {
             upload_error: waiting().find_map(|upload| upload.error.clone()).unwrap_or_default(),
             url: status.url,
             unknown_prefixes: status.unknown_prefixes,
+            other_backups: match image.tiering.restore {
+                None => status.other_backups.iter().map(ToString::to_string).collect(),
+                Some(_) => Vec::new(),
+            },
+            restored_from: image.tiering.restore.iter().map(|restore| restore.source.to_string()).collect(),
             ..report
         }
     }

@@ -1,4 +1,4 @@
-//! A broker that is waiting for the metadata quorum. It serves only status requests, which show the voters that it is
+//! A broker that is waiting for the metadata quorum or for a restore. It serves only status requests, which show what it is
 //! waiting for.
 
 use super::{PartitionSummary, StatusInput, describe};
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 /// How often to check whether the quorum is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The components of a broker that has not registered yet.
+/// The components of a broker that does not serve clients yet.
 #[derive(Clone)]
 pub struct WaitingBroker {
     /// The broker id.
@@ -66,6 +66,7 @@ impl WaitingBroker {
             describe(&this.replicas, input)
         });
         let mut status = described.await.ok()?.with_quorum_loss(quorum_loss);
+        status.problems.extend(self.readiness.pending_restore());
         if status.image.cluster.is_none() {
             // Explain the empty lists, so that the operator does not conclude that the data is lost.
             status.problems.push(format!(

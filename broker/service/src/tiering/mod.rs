@@ -5,6 +5,7 @@ mod lineage;
 #[doc(hidden)]
 pub mod restore;
 mod restore_notes;
+mod startup;
 
 use crate::Broker;
 use cairn_objects::Store;

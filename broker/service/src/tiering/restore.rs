@@ -15,6 +15,11 @@ pub use cairn_tier::restore::{
     Restored, Verified,
 };
 
+pub use cairn_tier::restore::StartupRestore;
+
+/// The most topics that [`not_empty_message`] names.
+const NAMED_TOPICS_MAX: usize = 10;
+
 /// An operator's request about the store's contents.
 #[derive(Debug)]
 pub enum BackupRequest {
@@ -115,6 +120,18 @@ impl Broker {
             BackupRequest::Restore { source, dry_run, accept_data_loss, keep_expired } => {
                 let invalid = "the source is not a cluster id: list the ids with cairn cluster restore";
                 let source = source.parse().ok().ok_or_else(|| RestoreError::Rejected(invalid.into()))?;
+                let permissions = self.security().permissions(&context.principal);
+                if image.tiering.restore.is_none()
+                    && image.cluster != Some(ClusterId(source))
+                    && let Some(message) =
+                        not_empty_message(&image, |name| permissions.may_describe_topic(name))
+                {
+                    return Err(RestoreError::Rejected(format!(
+                        "{message}: delete them, or start a new cluster with --restore-from. If running clients create them, \
+                         start the brokers with --auto-create-topics false"
+                    ))
+                    .into());
+                }
                 let restores_acl_mode =
                     self.security().is_super_user(&image.security, context.principal.name());
                 Work::Restore(
@@ -135,6 +152,22 @@ impl Broker {
             }
         })
     }
+}
+
+/// Names the topics that prevent a restore, and counts those that are not visible. Returns `None` if there are none.
+pub(super) fn not_empty_message(
+    image: &cairn_metadata::ClusterState,
+    is_visible: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let mut names: Vec<&str> =
+        image.topics.values().filter(|topic| !topic.internal).map(|topic| topic.name.as_str()).collect();
+    let count = Some(names.len()).filter(|count| *count > 0)?;
+    names.retain(|name| is_visible(name));
+    names.sort_unstable();
+    names.truncate(NAMED_TOPICS_MAX);
+    let others = (count > names.len()).then(|| format!("{} not listed here", count - names.len()));
+    names.extend(others.as_deref());
+    Some(format!("a restore needs an empty cluster, but this one has topics ({})", names.join(", ")))
 }
 
 impl Work {

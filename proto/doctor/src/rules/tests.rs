@@ -66,6 +66,7 @@ fn healthy() -> Snapshot {
     let observation = |id| Observation {
         status: Some(status(id)),
         is_waiting: false,
+        pending_restore: None,
         report: Some(report(id)),
         health: None,
         clock: Some(ClockOffset { offset_ms: 90_000, error_ms: 1 }),

@@ -233,6 +233,8 @@ impl Collector {
         if let Some(own) = status.brokers.iter().find(|broker| !broker.version.is_empty()) {
             let Some(broker) = self.responder(address, &status.cluster_id, own.broker_id) else { return };
             (broker.status, broker.is_waiting) = (Some(own.clone()), status.is_waiting);
+            let is_restore = |problem: &&String| problem.starts_with(cairn_proto::tiering::PENDING_RESTORE);
+            broker.pending_restore = status.problems.iter().find(is_restore).cloned();
             if !status.is_waiting {
                 self.connect_kafka(&own.kafka_address);
             }

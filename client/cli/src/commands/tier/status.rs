@@ -104,6 +104,12 @@ fn summary(status: &TierStatus) -> String {
         ),
         _ => None,
     });
+    lines.extend(
+        status.restored_from.iter().map(|source| format!("this cluster was restored from cluster {source}")),
+    );
+    lines.extend(status.other_backups.iter().map(|other| {
+        format!("the store has a backup of cluster {other}, which is not running; see: cairn doctor explain backup-found")
+    }));
     let unknown = status.unknown_prefixes.iter();
     lines.extend(
         unknown.map(|prefix| format!("the prefix {prefix} belongs to no known topic, and is never deleted")),
