@@ -21,6 +21,11 @@ services:
       # Tiered storage is off unless the shell sets a URL, such as file:///var/lib/cairn-store. Only then are its keys passed on.
       CAIRN_REMOTE_STORE: ${CAIRN_REMOTE_STORE:-}
       CAIRN_REMOTE_UPLOAD_INTERVAL_MS: ${CAIRN_REMOTE_UPLOAD_INTERVAL_MS:-1h}
+      # With a lost cluster's id, empty volumes are restored from the store before the other services start.
+      CAIRN_RESTORE_FROM: ${CAIRN_RESTORE_FROM:-}
+      CAIRN_RESTORE_KEEP_EXPIRED: ${CAIRN_RESTORE_KEEP_EXPIRED:-false}
+      CAIRN_RESTORE_ACCEPT_DATA_LOSS: ${CAIRN_RESTORE_ACCEPT_DATA_LOSS:-false}
+      CAIRN_RESTORE_IGNORE_CLUSTERS: ${CAIRN_RESTORE_IGNORE_CLUSTERS:-}
       AWS_ACCESS_KEY_ID: ${CAIRN_REMOTE_STORE:+${AWS_ACCESS_KEY_ID:-}}
       AWS_SECRET_ACCESS_KEY: ${CAIRN_REMOTE_STORE:+${AWS_SECRET_ACCESS_KEY:-}}
       AWS_SESSION_TOKEN: ${CAIRN_REMOTE_STORE:+${AWS_SESSION_TOKEN:-}}

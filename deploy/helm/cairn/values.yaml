@@ -90,6 +90,18 @@ remoteStore:
   # With a file:// URL: a ReadWriteMany PersistentVolumeClaim, which all brokers mount at that path.
   claim: ""
 
+# Restores a lost cluster from remoteStore into a new installation. No broker becomes ready, and no job or worker connects,
+# until the restore has finished.
+restore:
+  # The lost cluster's id. It has no effect once that cluster is restored.
+  from: ""
+  # Keep records that are older than retention.ms, by setting it to -1 on their topics.
+  keepExpired: false
+  # Restore although objects are missing or corrupt.
+  acceptDataLoss: false
+  # The ids of other clusters in the store whose backups do not matter, such as rehearsals.
+  ignoreClusters: []
+
 # The broker derives its thread counts and buffer sizes from the limits.
 resources:
   requests: {cpu: "1", memory: 2Gi}

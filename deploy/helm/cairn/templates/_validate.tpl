@@ -97,11 +97,17 @@
 {{- else if not (or $store.secret .Values.serviceAccountName .Values.extraEnv (hasKey (.Values.config | default dict) "remote-store-credentials")) }}
   {{- fail "the store needs credentials: set remoteStore.secret or serviceAccountName, or add credentials=instance to remoteStore.url" }}
 {{- end }}
+{{- if and (.Values.restore).from (not $url) (not (hasKey (.Values.config | default dict) "remote-store")) }}
+  {{- fail "restore.from needs remoteStore.url, the lost cluster's store" }}
+{{- end }}
 {{- $storeKeys := dict "remote-store" $url "remote-store-credentials" $store.secret "remote-store-ca" $store.caSecret }}
 
 {{- range $key, $_ := .Values.config }}
   {{- if get $storeKeys $key }}
     {{- fail (printf "config.%s repeats a value under remoteStore: unset one of them" $key) }}
+  {{- end }}
+  {{- if hasPrefix "restore-" $key }}
+    {{- fail (printf "the chart sets config.%s itself: use the values under restore" $key) }}
   {{- end }}
   {{- if regexMatch "^(broker-id|data-dir|quorum|rack|insecure|security-dir|tls-cert|tls-key|listeners|listen-.*|advertise-.*|safe-stop-timeout-ms|preferred-leader-delay-ms)$" $key }}
     {{- fail (printf "the chart sets config.%s itself: use the values under security, external, placement or upgrade" $key) }}

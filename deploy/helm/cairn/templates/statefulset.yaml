@@ -2,6 +2,7 @@
 {{- $name := include "cairn.name" . }}
 {{- $security := .Values.security }}
 {{- $store := .Values.remoteStore | default dict }}
+{{- $restore := .Values.restore | default dict }}
 {{- $placement := .Values.placement }}
 {{- $scheme := $security.insecure | ternary "HTTP" "HTTPS" }}
 {{- /* These repeat the defaults of values.yaml, which `helm upgrade --reuse-values` does not add to an older release. */}}
@@ -104,6 +105,15 @@ spec:
             {{- end }}
             {{- if $store.caSecret }}
             - {name: CAIRN_REMOTE_STORE_CA, value: /etc/cairn/store-ca/ca.crt}
+            {{- end }}
+            {{- with $restore.from }}
+            - {name: CAIRN_RESTORE_FROM, value: {{ quote . }}}
+            - {name: CAIRN_RESTORE_BROKERS, value: {{ quote $.Values.replicas }}}
+            - {name: CAIRN_RESTORE_KEEP_EXPIRED, value: {{ $restore.keepExpired | default false | quote }}}
+            - {name: CAIRN_RESTORE_ACCEPT_DATA_LOSS, value: {{ $restore.acceptDataLoss | default false | quote }}}
+            {{- end }}
+            {{- with $restore.ignoreClusters }}
+            - {name: CAIRN_RESTORE_IGNORE_CLUSTERS, value: {{ join "," . | quote }}}
             {{- end }}
             {{- range $key, $value := .Values.config }}
             - name: CAIRN_{{ $key | upper | replace "-" "_" }}
