@@ -13,6 +13,7 @@ mod appender;
 mod group;
 mod plan;
 mod reader;
+mod restored;
 mod session;
 
 use crate::{

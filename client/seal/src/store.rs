@@ -22,6 +22,7 @@ pub(crate) use tree::{Published, Start, Tree};
 use crate::{
     CHECKPOINT_FILE, COSIGNED_FILE, Origin, SealError, SigningKey, TreeDir, TreeId,
     disk::{self, Batch, Disk, next_name, read_file},
+    epochs::Epochs,
     evidence::{from_json, list_trees, to_json, topic_dir},
 };
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,11 @@ impl Store {
         format!("cairn-seal.{}.{}", self.topic, self.identity.id)
     }
 
+    /// Returns the id of the cluster that the directory is tied to.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.identity.cluster_id.as_deref()
+    }
+
     /// Ties the directory to a cluster. Another cluster's topic would look like a recreated one, and so like a loss.
     pub(crate) fn check_cluster(&mut self, cluster_id: &str) -> Result<(), SealError> {
         let topic_dir = self.dir.join(&self.topic);
@@ -100,13 +106,29 @@ impl Store {
                 "{} holds evidence of cluster {known}, not of {cluster_id}: check the broker's address, or choose another directory",
                 topic_dir.display()
             ))),
-            None => {
-                let identity = Identity { cluster_id: Some(cluster_id.to_owned()), ..self.identity.clone() };
-                write_identity(&*self.disk, &topic_dir, &identity)?;
-                self.identity = identity;
-                Ok(())
-            }
+            None => self.set_cluster(cluster_id),
         }
+    }
+
+    /// Ties the directory to this cluster, in place of any other.
+    pub(crate) fn set_cluster(&mut self, cluster_id: &str) -> Result<(), SealError> {
+        let identity = Identity { cluster_id: Some(cluster_id.to_owned()), ..self.identity.clone() };
+        write_identity(&*self.disk, &self.dir.join(&self.topic), &identity)?;
+        self.identity = identity;
+        Ok(())
+    }
+
+    /// Durably removes the leader epochs of all trees, because the log has other ones for the same records.
+    pub(crate) fn forget_epochs(&mut self) -> Result<(), SealError> {
+        disk::require_locked(&self.dir.join(&self.topic), &self.lock)?;
+        let mut states = Vec::new();
+        for tree in self.trees.values_mut() {
+            tree.state.epochs = Epochs::default();
+            states.extend(tree.take_state().map(|state| (state, tree.published.dir.clone())));
+        }
+        let mut batch = Batch::new(&*self.disk);
+        batch.replace(STATE_FILE, &states)?;
+        batch.sync()
     }
 
     /// Reads each partition's latest tree, checks its last tiles, and completes an interrupted publication.

@@ -86,7 +86,10 @@ impl Sealer {
             Ok(status) if status.cluster_id.is_empty() => {
                 return Err(Interruption::retry("the cluster is still forming"));
             }
-            Ok(status) => block_in_place(|| self.appender.store.check_cluster(&status.cluster_id))?,
+            Ok(status) => {
+                Box::pin(self.bind_to_cluster(client, &status.cluster_id, &description.summary.topic_id))
+                    .await?
+            }
             Err(AdminError::Refused { retryable: false, .. }) => {}
             Err(error) => return Err(error.into()),
         }
