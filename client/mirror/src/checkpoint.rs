@@ -111,6 +111,34 @@ impl Checkpoint {
         self.stored_map = StoredMap::Invalid;
     }
 
+    /// Forgets the leader epochs, because the source has other ones for the same records.
+    pub(crate) fn forget_epochs(&mut self) {
+        self.epochs.clear();
+    }
+
+    /// Moves the position back to the last copy that is known to be below the target offset `end`, if there were later ones.
+    pub(crate) fn limit_to_target(&mut self, end: i64) {
+        // A restore can split a transaction, and so bring a later map than position.
+        self.map.truncate(self.position);
+        if self.target_end > end {
+            let (position, target_end) = self.map.last_copy_below(end).unwrap_or_default();
+            self.rewind_to(position);
+            self.target_end = target_end;
+            self.shared_from = self.shared_from.map(|from| from.min(target_end));
+        }
+    }
+
+    /// Moves the position forward, after the record at `source`, whose copy was found at `target`.
+    pub(crate) fn resume_after(&mut self, source: i64, target: i64) {
+        self.skip_to(source + 1);
+        if self.map.last().is_none() {
+            // Without this span, a group that is further behind would be translated to `target`.
+            self.add_copy(0..0, 0);
+        }
+        self.add_copy(source..source + 1, target);
+        self.stored_map = StoredMap::Invalid;
+    }
+
     /// Forgets where records were copied to, because the target has lost them.
     pub(crate) fn forget_target(&mut self) {
         (self.map, self.stored_map) = (OffsetMap::default(), StoredMap::Invalid);
@@ -201,6 +229,32 @@ mod tests {
         assert_eq!(
             [checkpoint.translate(80, Some(7)), checkpoint.translate(80, Some(9))],
             [Some(51), Some(61)]
+        );
+    }
+
+    #[test]
+    fn restored_target_moves_the_position_to_its_last_known_copy() {
+        let limited = |end| {
+            let mut checkpoint = checkpoint();
+            checkpoint.add_copy(80..90, 51);
+            checkpoint.position = 90;
+            checkpoint.limit_to_target(end);
+            (checkpoint.position, checkpoint.target_end)
+        };
+        assert_eq!(
+            [0, 20, 51, 55, 61, 99].map(limited),
+            [(0, 0), (50, 20), (80, 50), (84, 55), (90, 61), (90, 61)]
+        );
+    }
+
+    #[test]
+    fn position_found_without_a_map_makes_no_group_skip_records() {
+        let mut checkpoint = Checkpoint::restarted();
+        checkpoint.resume_after(59, 62);
+        assert_eq!((checkpoint.position, checkpoint.target_end), (60, 63));
+        assert_eq!(
+            [10, 59, 60].map(|offset| checkpoint.translate(offset, None)),
+            [Some(0), Some(62), Some(63)]
         );
     }
 

@@ -70,7 +70,7 @@ impl Context {
         }
     }
 
-    fn client(&self, side: Side) -> &Client {
+    pub(crate) fn client(&self, side: Side) -> &Client {
         if side == Side::Source { &self.source } else { &self.target }
     }
 

@@ -20,6 +20,13 @@ pub(crate) struct Identity {
     pub(crate) prefix: String,
 }
 
+/// The ids of a mirror's two clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Clusters {
+    pub(crate) source: String,
+    pub(crate) target: String,
+}
+
 /// A topic as the mirror last saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicState {
@@ -31,6 +38,9 @@ pub(crate) struct TopicState {
     /// The topic was deleted on the source, or the options no longer select it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_dropped: bool,
+    /// The clusters in which the topic's checkpoints are valid. A restore changes a cluster's id. Earlier releases omit this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) clusters: Clusters,
 }
 
 /// The value of one record in the state topic, as JSON.

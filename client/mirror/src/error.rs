@@ -49,6 +49,31 @@ pub enum MirrorError {
         /// The stored prefix.
         prefix: String,
     },
+    /// The source was restored from the mirror's cluster, and may be a rehearsal.
+    #[error(
+        "mirror '{name}' copies from cluster {source_cluster}, and the source is a restored copy that has not replaced that cluster"
+    )]
+    SourceNotAdopted {
+        /// The mirror's name.
+        name: String,
+        /// The stored id of the source cluster.
+        source_cluster: String,
+    },
+    /// The target was restored, and the mirror cannot tell which source record its last copy belongs to.
+    #[error(
+        "{topic}/{partition}: the target was restored, and the original of its last copy (target offset {target_offset}) cannot be \
+         identified on the source; the last position that is known to be copied is source offset {position}"
+    )]
+    PositionUnknown {
+        /// The topic's name on the source.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The offset of the last restored copy.
+        target_offset: i64,
+        /// The source offset from which [`Options::accept_repeats`](crate::Options::accept_repeats) would copy.
+        position: i64,
+    },
     /// The source that was given for a [`MirrorReport`](crate::MirrorReport) is not that of any selected mirror.
     #[error("the given source is cluster {given}, but mirror '{name}' copies from cluster {source_cluster}")]
     OtherSource {

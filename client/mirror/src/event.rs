@@ -22,6 +22,8 @@ pub enum Event {
     TopicSkipped { topic: String, copy_of: String },
     /// The target differs from the source.
     Loss(Loss),
+    /// The target was restored with more or fewer copies than the stored position accounts for.
+    PositionRestored { topic: String, partition: u32, position: i64 },
     /// A target partition has records from another producer.
     PartitionShared { topic: String, partition: u32, target_offset: i64 },
     /// A header's key is not UTF-8. The mirror reports the first such record of each topic.
@@ -46,6 +48,7 @@ impl Event {
             self,
             Self::Started { .. }
                 | Self::Copying { .. }
+                | Self::PositionRestored { .. }
                 | Self::SettingsChanged { .. }
                 | Self::Resumed { .. }
                 | Self::ProblemResolved { .. }
@@ -78,6 +81,12 @@ impl fmt::Display for Event {
                 "not copying {topic}, which appears to be a copy of the target's {copy_of}; name the topic to copy it"
             ),
             Self::Loss(loss) => loss.fmt(f),
+            Self::PositionRestored { topic, partition, position } => {
+                write!(
+                    f,
+                    "{topic}/{partition}: the restored target has the records before offset {position}; continuing there"
+                )
+            }
             Self::PartitionShared { topic, partition, target_offset } => write!(
                 f,
                 "the copy of {topic}/{partition} has records from another producer; \

@@ -105,7 +105,9 @@ async fn sync_topic(
     current: &[GroupOffset],
 ) -> Result<(), Interruption> {
     let ((group, topic), copy) = (&key, context.options.target_name(&key.1));
-    let Some(known) = state.topics.get(topic).filter(|known| !known.is_dropped) else { return Ok(()) };
+    // After a restore, the offset maps are invalid until the copier has checked the topic.
+    let known = state.topics.get(topic).filter(|known| !known.is_dropped && known.clusters == state.clusters);
+    let Some(known) = known else { return Ok(()) };
     // The offset maps do not apply to a recreated topic. The copier reports it and replaces them.
     if !context.routes_to(Source, topic, &known.source_id).await?
         || !context.routes_to(Target, &copy, &known.target_id).await?

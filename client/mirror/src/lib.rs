@@ -28,6 +28,7 @@ mod origin;
 mod pacing;
 mod problem;
 mod reader;
+mod restored;
 mod settings;
 mod source;
 mod state;

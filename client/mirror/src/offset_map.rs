@@ -79,6 +79,13 @@ impl OffsetMap {
         self.spans.iter().rev().find(|span| span.target <= target).map_or(0, |span| span.source)
     }
 
+    /// Returns the source and target offsets after the last known copy below the target offset `end`.
+    pub(crate) fn last_copy_below(&self, end: i64) -> Option<(i64, i64)> {
+        let span = self.spans.iter().rev().find(|span| span.target < end)?;
+        let count = span.count.min(end - span.target);
+        Some((span.source + count, span.target + count))
+    }
+
     /// Forgets the source offsets from `source` on.
     pub(crate) fn truncate(&mut self, source: i64) {
         self.spans.retain(|span| span.source < source);

@@ -51,6 +51,13 @@ impl Route {
         }
     }
 
+    /// Returns whether a record of the target is a copy from the source topic. Without the header, every record may be one.
+    pub(crate) fn is_copy(&self, record: &ConsumedRecord) -> bool {
+        let Some((_, tag)) = &self.header else { return true };
+        let last = record.headers.iter().last();
+        last.is_some_and(|header| header.key == HEADER.as_bytes() && header.value.as_ref() == Some(tag))
+    }
+
     /// Returns the copy of a record, or `None` if the record came from the target topic. The flag is set if a header's
     /// key was not UTF-8.
     pub(crate) fn copy(&self, record: ConsumedRecord) -> Option<(Record, bool)> {

@@ -3,7 +3,7 @@
 use crate::{
     Loss, Problem,
     checkpoint::{Checkpoint, StoredMap},
-    entry::{Entry, Extension, Identity, TopicState},
+    entry::{Clusters, Entry, Extension, Identity, TopicState},
     offset_map::OffsetMap,
     translation::Translations,
 };
@@ -23,6 +23,10 @@ pub(crate) struct State {
     pub(crate) problems: Arc<Vec<Problem>>,
     /// How many loss events the state partition had when the mirror loaded it. Later ones do not affect the state in memory.
     pub(crate) loss_events: usize,
+    /// The clusters that the mirror is connected to.
+    pub(crate) clusters: Clusters,
+    /// Whether the stored identity or topics lack a cluster's id, so that the next transaction must write them again.
+    pub(crate) needs_rewrite: bool,
 }
 
 impl State {
@@ -56,6 +60,19 @@ impl State {
             state.checkpoints.insert((key.0.into(), key.1), Arc::new(checkpoint));
         }
         state
+    }
+
+    /// Sets the current clusters. Topics from an earlier release get the stored source, and `last_target`, where they were written.
+    pub(crate) fn set_clusters(&mut self, clusters: Clusters, last_target: &str) {
+        let last_source = self.identity.as_ref().map_or(&clusters.source, |stored| &stored.source_cluster);
+        self.needs_rewrite = *last_source != clusters.source;
+        for topic in Arc::make_mut(&mut self.topics).values_mut() {
+            if topic.clusters == Clusters::default() {
+                topic.clusters = Clusters { source: last_source.clone(), target: last_target.to_owned() };
+                self.needs_rewrite = true;
+            }
+        }
+        self.clusters = clusters;
     }
 
     /// Returns the next source offset to copy.

@@ -4,13 +4,13 @@ use crate::{
     Event, MirrorError, Problem, STATE_TOPIC_PREFIX,
     Side::{Source, Target},
     context::{Context, millis, unix_time},
-    entry::{Entry, FORMAT, Identity},
+    entry::{Clusters, Entry, FORMAT, Identity},
     error::{Interruption, OnSide as _},
     state::{Changes, State},
     target::{READ_TIMEOUT, require_proved_end},
 };
 use cairn_client::{
-    AdminError, Client, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError,
+    AdminError, Client, Lineage, NewTopic, ProduceError, Record, StartAt, Transaction, TransactionError,
     TransactionalProducer,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -40,6 +40,8 @@ pub(crate) struct Names {
     pub(crate) state_topic: Arc<str>,
     target_cluster: String,
     identity: Identity,
+    /// Set if the source was restored.
+    source_lineage: Option<Lineage>,
 }
 
 impl Names {
@@ -59,21 +61,39 @@ impl Names {
         if let Some(missing) = options.topics.iter().find(|name| !exists(name)) {
             return Err(MirrorError::UnknownTopic(missing.clone()).into());
         }
-        let name = options.name.clone().unwrap_or_else(|| source_cluster.clone());
+        let source_lineage = Box::pin(source.lineage(None)).await.on(Source)?;
+        let name = match &options.name {
+            Some(name) => name.clone(),
+            None => default_name(context, &source_cluster, source_lineage.as_ref()).await?,
+        };
         let identity = Identity { format: FORMAT, source_cluster, prefix: options.prefix.clone() };
-        Ok(Self { state_topic: format!("{STATE_TOPIC_PREFIX}{name}").into(), name, target_cluster, identity })
+        Ok(Self {
+            state_topic: format!("{STATE_TOPIC_PREFIX}{name}").into(),
+            name,
+            target_cluster,
+            identity,
+            source_lineage,
+        })
     }
 
     fn invalid_state(&self, reason: String) -> Interruption {
         MirrorError::InvalidState { topic: self.state_topic.to_string(), reason }.into()
     }
 
-    /// Fails if the stored state is that of a different mirror.
+    /// Fails if the stored state is that of a different mirror. A restored cluster that has replaced the source counts as the source.
     fn check(&self, state: &State) -> Result<(), Interruption> {
         match state.identity.clone().filter(|stored| *stored != self.identity) {
             None => Ok(()),
             Some(Identity { format: FORMAT, source_cluster, prefix }) => {
-                Err(MirrorError::NameInUse { name: self.name.clone(), source_cluster, prefix }.into())
+                let name = self.name.clone();
+                let lineage = self.source_lineage.as_ref();
+                match lineage.filter(|lineage| {
+                    lineage.descends_from(&source_cluster) && prefix == self.identity.prefix
+                }) {
+                    Some(lineage) if lineage.is_adopted => Ok(()),
+                    Some(_) => Err(MirrorError::SourceNotAdopted { name, source_cluster }.into()),
+                    None => Err(MirrorError::NameInUse { name, source_cluster, prefix }.into()),
+                }
             }
             Some(Identity { format, .. }) => {
                 Err(self
@@ -117,12 +137,21 @@ impl Names {
         transaction.flush().await.on(Target)?;
         let end = barrier.await.map_err(TransactionError::Produce).on(Target)?.offset;
         transaction.abort().await.on(Target)?;
-        let entries = Box::pin(read(&context.target, &self.state_topic, Some(end))).await?.entries;
+        let Contents { entries, last_offset, .. } =
+            Box::pin(read(&context.target, &self.state_topic, Some(end))).await?;
         context.translations.lock().load(&entries);
         let described = context.target.admin().describe_topic(&self.state_topic).await.on(Target)?;
         let loss_events = described.partitions.first().map_or(0, |partition| partition.loss_events.len());
-        let state = State { loss_events, ..State::from_entries(entries) };
+        let mut state = State { loss_events, ..State::from_entries(entries) };
         self.check(&state)?;
+        let lineage = Box::pin(context.target.admin().lineage(Some(&self.state_topic))).await.on(Target)?;
+        let restored = lineage.filter(|lineage| last_offset < Some(lineage.restored_end(0)));
+        let clusters =
+            Clusters { source: self.identity.source_cluster.clone(), target: self.target_cluster.clone() };
+        state.set_clusters(
+            clusters,
+            restored.as_ref().map_or(&self.target_cluster, |lineage| &lineage.source),
+        );
         context.report(Event::Started {
             name: self.name.clone(),
             source_cluster: self.identity.source_cluster.clone(),
@@ -137,12 +166,29 @@ impl Names {
     }
 }
 
+/// Returns the source's id, unless the target has only the state of a mirror from a cluster that the source was restored from.
+async fn default_name(
+    context: &Context,
+    source_cluster: &str,
+    lineage: Option<&Lineage>,
+) -> Result<String, Interruption> {
+    let Some(lineage) = lineage else { return Ok(source_cluster.to_owned()) };
+    let topics = context.target.admin().list_topics().await.on(Target)?;
+    let has_state =
+        |name: &&str| topics.iter().any(|topic| topic.name.strip_prefix(STATE_TOPIC_PREFIX) == Some(*name));
+    let ancestors = lineage.ancestors.iter().map(String::as_str);
+    let found = [source_cluster, &lineage.source].into_iter().chain(ancestors).find(has_state);
+    Ok(found.unwrap_or(source_cluster).to_owned())
+}
+
 /// The committed contents of a state topic.
 pub(crate) struct Contents {
     /// The last entry of each key.
     pub(crate) entries: Vec<Entry>,
     /// The timestamp of the last entry.
     pub(crate) committed_ms: Option<i64>,
+    /// Its offset.
+    pub(crate) last_offset: Option<i64>,
 }
 
 /// Reads a state topic up to `end`, or else to its last stable offset.
@@ -152,6 +198,7 @@ pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Resu
     require_proved_end(&consumer)?;
     let end = end.or(consumer.end_offset(topic, 0));
     let (mut entries, mut committed_ms) = (BTreeMap::new(), None);
+    let mut last_offset = None;
     while consumer.position(topic, 0) < end {
         let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
             return Err(Interruption::Retry(format!("target: timed out reading {topic}")));
@@ -165,9 +212,10 @@ pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Resu
                 })?;
             entries.insert(entry.key(), entry);
             committed_ms = Some(record.timestamp_ms);
+            last_offset = Some(record.offset);
         }
     }
-    Ok(Contents { entries: entries.into_values().collect(), committed_ms })
+    Ok(Contents { entries: entries.into_values().collect(), committed_ms, last_offset })
 }
 
 fn problems_to_store(context: &Context) -> Vec<Problem> {
@@ -201,12 +249,19 @@ impl<'a> Store<'a> {
         mut changes: Changes,
     ) -> Result<usize, Interruption> {
         changes.translations.clone_from(&context.translations.lock().unstored);
-        changes.problems =
-            Some(problems_to_store(context)).filter(|problems| *problems != *self.state.problems);
+        // The entry of the problems has a copy of the identity.
+        let needs_rewrite = self.state.needs_rewrite;
+        changes.problems = Some(problems_to_store(context))
+            .filter(|problems| needs_rewrite || *problems != *self.state.problems);
+        if needs_rewrite {
+            for (topic, known) in self.state.topics.iter() {
+                changes.topics.entry(topic.clone()).or_insert_with(|| known.clone());
+            }
+        }
         let with_identity = |extension| Entry::Mirror { identity: self.names.identity.clone(), extension };
         let mut entries = changes.entries(millis(unix_time()));
         entries.extend(changes.extensions().into_iter().map(Some).map(with_identity));
-        if entries.is_empty() || self.state.identity.is_none() {
+        if entries.is_empty() || self.state.identity.is_none() || needs_rewrite {
             entries.push(with_identity(None));
         }
         let mut bytes = 0;
@@ -266,7 +321,9 @@ impl<'a> Store<'a> {
                 });
             }
         }
-        self.state.identity.get_or_insert_with(|| self.names.identity.clone());
+        if std::mem::take(&mut self.state.needs_rewrite) || self.state.identity.is_none() {
+            self.state.identity = Some(self.names.identity.clone());
+        }
         self.state.apply(changes);
         context.status.on_commit(self.state.clone(), unix_time());
         Ok(())

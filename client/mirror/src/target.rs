@@ -9,7 +9,7 @@ use crate::{
     error::{Interruption, OnSide as _},
     options::SCHEMAS_TOPIC,
     origin::Route,
-    settings,
+    restored, settings,
     source::{CONCURRENT_REQUESTS, SourceTopic, TopicFailures},
     state::{Changes, State},
 };
@@ -53,14 +53,21 @@ pub(crate) async fn reconcile(
     *context.skipped.lock() = skipped;
     let prepared = stream::iter(copied).map(|topic| async move {
         let exists = existing.contains(&context.options.target_name(&topic.name));
-        (topic, prepare(context, topic, state.topics.get(&*topic.name), exists).await)
+        let prepared = async {
+            let route = prepare(context, topic, state.topics.get(&*topic.name), exists).await?;
+            let corrections = Box::pin(restored::correct(context, state, topic, &route)).await?;
+            Ok::<_, Interruption>((route, corrections))
+        };
+        (topic, prepared.await)
     });
     let mut prepared = prepared.buffered(CONCURRENT_REQUESTS);
     let (mut routes, mut changes, mut failures) = (Routes::new(), Changes::default(), TopicFailures::new());
     while let Some((topic, route)) = prepared.next().await {
         match route {
-            Ok(route) => {
+            Ok((route, corrections)) => {
                 record_topic(state, topic, &route.target_id, &mut changes);
+                changes.checkpoints.extend(corrections.checkpoints);
+                changes.losses.extend(corrections.losses);
                 routes.insert(Arc::clone(&topic.name), route);
             }
             Err(error) => drop(failures.insert(Arc::clone(&topic.name), error)),
@@ -232,6 +239,7 @@ fn record_topic(state: &State, topic: &SourceTopic, target_id: &str, changes: &m
         partitions: topic.partitions,
         settings: topic.settings.clone(),
         is_dropped: false,
+        clusters: state.clusters.clone(),
     };
     let known = state.topics.get(&*topic.name);
     for partition in 0..known.map_or(0, |known| known.partitions) {

@@ -113,6 +113,12 @@ impl From<MirrorError> for Failure {
             }
             MirrorError::NameInUse { .. } => failure
                 .advise("correct the options, or choose another --name, which copies all records again"),
+            MirrorError::SourceNotAdopted { .. } => failure.advise(
+                "if the restored cluster replaces the original, run `cairn tier adopt` there; give a rehearsal its own --name and --prefix",
+            ),
+            MirrorError::PositionUnknown { .. } => failure.advise(
+                "add --accept-repeats to continue from that position, or delete the topic on the target to get a new copy",
+            ),
             MirrorError::Loss(loss) => failure
                 .detail("loss", json!(loss))
                 .advise("to accept this and continue, run the mirror without --stop-on-loss"),

@@ -78,6 +78,9 @@ pub(crate) struct MirrorArgs {
     /// Exit with code 1 when records were deleted or lost, instead of reporting them and continuing
     #[arg(long)]
     stop_on_loss: bool,
+    /// If the end of a restored target's copy cannot be found on the source, continue from an earlier position
+    #[arg(long)]
+    accept_repeats: bool,
     /// Exit after copying the records that exist at the start
     #[arg(short, long)]
     exit_at_end: bool,
@@ -185,6 +188,7 @@ impl MirrorArgs {
             commit_interval: self.commit_interval,
             refresh_interval: self.refresh_interval.0,
             stop_on_loss: self.stop_on_loss,
+            accept_repeats: self.accept_repeats,
             exit_at_end: self.exit_at_end,
         })
     }
