@@ -27,8 +27,9 @@ pub struct Deployment {
     pub spec: Spec,
     /// The module that `spec` identifies, if it has one.
     pub module: Option<Bytes>,
-    /// Where a new function starts. A new version ignores it, and continues at the committed offsets.
-    pub start: Position,
+    /// Where a new function starts. Without it, the function continues at its group's offsets if there are any, and else starts
+    /// at the end. A new version ignores it, and so does a function whose group has offsets in restored input.
+    pub start: Option<Position>,
 }
 
 /// What a deployment did to the function.
@@ -54,6 +55,10 @@ pub struct Deployed {
     pub paused: bool,
     /// The topics that the deployment created.
     pub created_topics: Vec<String>,
+    /// Whether a new function continues at offsets that its group already had.
+    pub kept_offsets: bool,
+    /// Whether the input has records from a restore.
+    pub has_restored_input: bool,
 }
 
 impl Deployment {
@@ -95,17 +100,39 @@ impl Deployment {
         let state = read_definitions(client, &self.pool).await?;
         state.check_deployment(&self.name, &self.spec)?;
         if !state.definitions.contains_key(&self.name) {
-            start::resolve(&admin, &input.summary, self.start, now_ms).await?;
+            start::resolve(&admin, &input.summary, self.start_position(), now_ms).await?;
         }
+        let lineage = Box::pin(admin.lineage(Some(&self.spec.input))).await?;
+        let has_restored_input = lineage.is_some_and(|lineage| !lineage.restored_ends.is_empty());
+        // After a restore, operators repeat their original command, whose `start` was meant for the first deployment.
+        let keeps_offsets = self.start.is_none() || has_restored_input;
+        // An attempt that is fenced may leave its own start offsets behind, so the lookup precedes all attempts.
+        let group = cairn_pool::group(&self.pool, &self.name);
+        let had_offsets = !state.definitions.contains_key(&self.name)
+            && keeps_offsets
+            && committed_partitions(&admin, &group, &self.spec.input).await?.is_some();
         let created_topics = Box::pin(topics::create_missing(&admin, &self.pool, &self.spec, &input)).await?;
-        let (effect, definition) = retrying(|| self.attempt(client, &input.summary, now_ms)).await?;
-        Ok(Deployed { effect, version: definition.version, paused: definition.paused, created_topics })
+        let (effect, definition) =
+            retrying(|| self.attempt(client, &input.summary, keeps_offsets, now_ms)).await?;
+        Ok(Deployed {
+            effect,
+            version: definition.version,
+            paused: definition.paused,
+            created_topics,
+            kept_offsets: had_offsets && effect == Effect::Created,
+            has_restored_input,
+        })
+    }
+
+    fn start_position(&self) -> Position {
+        self.start.unwrap_or(Position::End)
     }
 
     async fn attempt(
         &self,
         client: &Client,
         input: &TopicSummary,
+        keeps_offsets: bool,
         now_ms: i64,
     ) -> Result<(Effect, Definition), PoolError> {
         let (admin, group) = (client.admin(), cairn_pool::group(&self.pool, &self.name));
@@ -125,9 +152,13 @@ impl Deployment {
             _ => {
                 let mut definition = self.first_version(input, now_ms);
                 // A stray record that overwrote the definition must not cost the function its position.
-                match committed_partitions(&admin, &group, &input.name).await?.filter(|_| stored.is_some()) {
+                let committed = committed_partitions(&admin, &group, &input.name).await?;
+                match committed.filter(|_| keeps_offsets || stored.is_some()) {
                     Some(partitions) => definition.input_partitions = partitions,
-                    None => start_offsets = Some(start::resolve(&admin, input, self.start, now_ms).await?),
+                    None => {
+                        start_offsets =
+                            Some(start::resolve(&admin, input, self.start_position(), now_ms).await?)
+                    }
                 }
                 (Effect::Created, definition)
             }

@@ -49,7 +49,7 @@ pub async fn delete(client: &Client, pool: &str, name: &str) -> Result<(), PoolE
 /// Deletes the group of a deleted function once its workers have left, unless the function has been deployed again.
 ///
 /// # Errors
-/// See [`PoolError`]. A group that remains does no harm, because a new function of the same name overwrites its offsets.
+/// See [`PoolError`]. If the group remains, a new function of the same name continues at its offsets, unless it has a start position.
 pub async fn delete_group(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
     wait_for_workers_to_leave(client, pool, name).await?;
     // This also fences a deployment that has committed its start offsets but not yet its definition.

@@ -17,6 +17,7 @@ mod function;
 mod health;
 mod policy;
 mod reporter;
+mod restored;
 mod rules;
 mod runner;
 mod session;

@@ -35,6 +35,8 @@ pub enum EventKind {
     Recovered,
     /// Input was deleted before a function read it.
     Loss,
+    /// A function continues at offsets from a restore, which its restored outputs may not match.
+    Restored,
     /// The worker cannot use one of its pool's topics, and retries.
     Retrying,
 }
@@ -43,6 +45,6 @@ impl EventKind {
     /// Whether an operator may have to act.
     #[must_use]
     pub fn is_warning(self) -> bool {
-        matches!(self, Self::Failing | Self::Stopped | Self::Loss | Self::Retrying)
+        matches!(self, Self::Failing | Self::Stopped | Self::Loss | Self::Restored | Self::Retrying)
     }
 }

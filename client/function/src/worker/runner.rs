@@ -9,6 +9,7 @@ use super::{
     function::{Function, Shared},
     health::Health,
     policy::Policy,
+    restored,
     session::Session,
 };
 use crate::load_module;
@@ -118,6 +119,7 @@ async fn prepare(
             let (shared, definition) = (&function.shared, &function.definition);
             let module = load_module(&shared.client, &shared.options.pool, &function.name, definition).await;
             let module = module.map_err(|error| Failure::cannot("load the module", &error))?;
+            restored::warn(function, &offsets).await?;
             cached.insert(Spec::of(&function.name, &definition.spec, module))
         }
     };

@@ -7,7 +7,7 @@ use super::{
     function_entry::{FunctionEntry, label},
 };
 use crate::{
-    commands::function::{code::read_module, manage, target::PoolArg},
+    commands::function::{code::read_module, deploy::position_note, manage, target::PoolArg},
     support::{failure::Failure, session::Session, values},
 };
 use cairn_client::{Client, SchemaRegistry};
@@ -39,7 +39,9 @@ impl FunctionStep {
             FunctionChange::Deploy(deployment) => {
                 let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
                 let pool = PoolArg { pool: deployment.pool.clone() };
-                Ok(pool.no_worker_note(pool.count_workers_after(&deployed, session).await))
+                let workers = pool.no_worker_note(pool.count_workers_after(&deployed, session).await);
+                let notes = position_note(deployment, &deployed).into_iter().chain(workers);
+                Ok(notes.reduce(|first, second| format!("{first}; {second}")))
             }
         }
     }

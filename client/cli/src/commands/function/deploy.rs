@@ -24,7 +24,8 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', required = true)]
     pub(crate) to: Vec<String>,
     /// Where a new function starts in each partition: beginning, end, an offset, -N for the last N records, an age such as 2h,
-    /// or a time. A new version continues at the committed offsets [default: end]
+    /// or a time. A new version continues at the committed offsets [default: the offsets of the function's group if it has any,
+    /// or else end]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = position::parse)]
     pub(crate) start: Option<Position>,
     /// What happens to a record that fails: dead-letter, skip or stop [default: dead-letter]
@@ -64,12 +65,31 @@ impl DeployArgs {
                 .unwrap_or(default.max_consecutive_failures),
             ..default
         };
-        let (pool, name, start) =
-            (self.pool.pool.clone(), self.name.clone(), self.start.unwrap_or(Position::End));
-        let deployment = Deployment { pool, name, spec, module: loaded.module, start };
+        let (pool, name) = (self.pool.pool.clone(), self.name.clone());
+        let deployment = Deployment { pool, name, spec, module: loaded.module, start: self.start };
         deployment.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
         Ok(deployment)
     }
+}
+
+/// Explains where a new function starts, if the user may expect another position.
+pub(crate) fn position_note(deployment: &Deployment, deployed: &Deployed) -> Option<String> {
+    let group = cairn_pool::group(&deployment.pool, &deployment.name);
+    let is_new_at_end = deployed.effect == Effect::Created && deployment.start.is_none();
+    let position = match (deployed.kept_offsets, deployed.has_restored_input) {
+        (true, true) => format!(
+            "continues at the offsets of group {group}; if those come from a restore, outputs near them may be missing or repeated"
+        ),
+        (true, false) => format!("continues at the offsets that group {group} already had"),
+        (false, true) if is_new_at_end => {
+            format!("skips the restored input, because group {group} has no offsets")
+        }
+        (false, _) => return None,
+    };
+    Some(format!(
+        "function '{}' {position}; to move it, pause it and run: cairn group reset-offsets {group} --all-topics --to POSITION",
+        deployment.name
+    ))
 }
 
 pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Failure> {
@@ -77,8 +97,9 @@ pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Fail
     let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
     let (name, pool) = (&args.name, &args.pool);
     let workers = pool.count_workers_after(&deployed, session).await;
-    let Deployed { effect, version, paused, created_topics } = deployed;
     let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
+    notes.extend(position_note(&deployment, &deployed));
+    let Deployed { effect, version, paused, created_topics, kept_offsets, .. } = deployed;
     if paused {
         notes.insert(format!("the function is paused; resume it with: {}", pool.command("resume", name)));
     }
@@ -95,6 +116,7 @@ pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Fail
         "result": effect,
         "workers": workers,
         "created_topics": created_topics,
+        "kept_offsets": kept_offsets,
     });
     session.output.print_with_notes(value, &notes, || {
         let topics: Vec<_> =

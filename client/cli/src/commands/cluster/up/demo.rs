@@ -61,7 +61,7 @@ pub(super) async fn deploy_function(client: &Client) -> Result<(), PoolError> {
         name: LARGE_ORDERS.into(),
         spec: Spec::new(LARGE_ORDERS, ORDERS.into(), vec![LARGE_ORDERS.into()], code),
         module: None,
-        start: Position::End,
+        start: Some(Position::End),
     };
     Box::pin(deployment.deploy(client, now_ms())).await.map(drop)
 }
