@@ -3,7 +3,10 @@
 mod adoption;
 mod backups;
 mod damage;
+mod every_feature;
 mod expiry;
+mod startup;
+mod tools;
 
 use super::{Tiered, expect_records, options, produce, tiered_topic, value};
 use anyhow::{Context as _, Result, ensure};

@@ -1,0 +1,124 @@
+//! Mirrors, sealers and functions after a restore in which their state and their records are of different moments.
+
+use super::{FLAGS, Tiered};
+use crate::function_deploy::Background;
+use anyhow::{Result, ensure};
+use cairn_tests::waiting::eventually;
+
+/// Defines shell functions: `freeze` stops the uploads of topics, `forget` deletes protected ones, `values` prints a topic on
+/// one line, and `fails CODE TEXT COMMAND...` expects a failure.
+pub(super) const FUNCTIONS: &str = r#"
+freeze() { for topic; do cairn topic alter $topic -c remote.log.copy.disable=true >&2; done; }
+forget() { for topic; do cairn topic alter $topic -c deletion.protection=false >&2; cairn topic delete $topic >&2; done; }
+values() { cairn consume "$@" --from beginning --exit-at-end | paste -sd' '; }
+fails() {
+  code=$1 text=$2; shift 2
+  "$@" >failure 2>&1 && status=0 || status=$?
+  [ $status = $code ] && grep -q -e "$text" failure || { echo "$* exited with $status" >&2; cat failure >&2; exit 1; }
+}
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mirror_continues_at_the_end_of_a_restored_target_wherever_its_state_ends() -> Result<()> {
+    let source = Tiered::start(1, FLAGS).await?;
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    // Equal records in one batch have the same timestamp too, so only their count identifies one.
+    let prelude = format!(
+        r#"{FUNCTIONS}
+        source={} all='ahead behind missing purged'
+        mirror() {{ cairn mirror $1 --name $1 --source $source --target $CAIRN_BROKER -c remote.storage.enable=true -e $2; }}
+        write() {{ for topic in $all; do printf '%s\n' "$@" | cairn -b $source produce $topic >&2; done; }}
+        copy() {{ for topic in $all; do mirror $topic >&2; done; }}
+        "#,
+        source.cluster.addresses()[0]
+    );
+    let run = |on: &Tiered, script: &str| on.script(source.fixture.path(), &format!("{prelude}{script}"));
+    run(&lost, "cairn -b $source topic create $all -p 1; write a b b; copy")?;
+    lost.wait_all_stored().await?;
+    run(
+        &lost,
+        "freeze ahead cairn-mirror-behind; write c d d d; copy; forget cairn-mirror-missing cairn-mirror-purged",
+    )?;
+    let id = lost.lose().await?;
+
+    let new = lost.successor(&id).await?;
+    let copies = run(
+        &new,
+        "all='ahead behind missing'; write d e; copy; copy; for topic in $all; do values $topic; done",
+    )?;
+    assert_eq!(copies, "a b b c d d d d e\n".repeat(3));
+    let purged = "all=purged; cairn -b $source topic purge purged >&2; write e
+        fails 1 accept-repeats mirror purged; mirror purged --accept-repeats >&2; values purged";
+    assert_eq!(run(&new, purged)?, "a b b c d d d e\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mirror_and_sealer_follow_a_restored_source_once_it_has_replaced_the_original() -> Result<()> {
+    let target = Tiered::start(1, FLAGS).await?;
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    let prelude = format!(
+        r#"{FUNCTIONS}
+        target={} all='cut cut-table table'
+        mirror() {{ cairn mirror $all --source $CAIRN_BROKER --target $target -e; }}
+        write() {{ for topic in $all; do printf '%s:%s\n' $(for value; do echo $value $value; done) | cairn produce $topic -K : >&2; done; }}
+        seal() {{ cairn seal run $1 --key key --dir evidence --until-end; }}
+        follow() {{ mirror >events 2>&1 || {{ cat events >&2; exit 1; }}; for topic in $all; do seal $topic >&2; done; }}
+        verify() {{ cairn seal verify "$@" --dir evidence --public-key "$(cat public)"; }}
+        "#,
+        target.cluster.addresses()[0]
+    );
+    let run = |on: &Tiered, script: &str| on.script(target.fixture.path(), &format!("{prelude}{script}"));
+    let setup = "cairn seal keygen example.com --key key >public
+        cairn topic create cut -p 1 -c remote.storage.enable=true
+        cairn topic create cut-table table -p 1 -c remote.storage.enable=true -c cleanup.policy=compact
+        write a b";
+    run(&lost, setup)?;
+    lost.wait_all_stored().await?;
+    run(
+        &lost,
+        "freeze cut cut-table; write c; follow; for topic in $all; do verify $topic --save saved; done",
+    )?;
+    let id = lost.lose().await?;
+
+    // The new records take the lost offset, and pass the stored positions.
+    let new = lost.successor(&id).await?;
+    run(
+        &new,
+        "write d e; fails 1 'tier adopt' mirror; fails 1 'tier adopt' seal table; cairn tier adopt --force; follow",
+    )?;
+    assert_eq!(run(&new, "grep -c 'the source lost offsets 2 to 2' events")?, "2\n");
+    let copies = run(&new, "follow; for topic in $all; do values $topic -b $target; done")?;
+    assert_eq!(copies, "a b c d e\n".repeat(3));
+    let audit = "verify table --since saved | grep '5 records verified'
+        for topic in cut cut-table; do
+          fails 7 'new tree' verify $topic --since saved
+          verify $topic --since saved --accept-loss | grep '4 records verified'
+        done";
+    run(&new, audit).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn function_without_its_definition_is_deployed_again_at_its_restored_offsets() -> Result<()> {
+    let mut lost = Tiered::start(1, FLAGS).await?;
+    let directory = lost.fixture.path().to_owned();
+    let run = |on: &Tiered, script: &str| on.script(&directory, &format!("{FUNCTIONS}{script}"));
+    let deploy = "cairn function deploy default --from in --to from-default --jq . 2>&1
+        cairn function deploy explicit --from in --to from-explicit --jq . --start end 2>&1";
+    run(
+        &lost,
+        "cairn topic create in from-default from-explicit -p 1 -c remote.storage.enable=true; echo 0 | cairn produce in",
+    )?;
+    run(&lost, deploy)?;
+    run(&lost, "seq 3 | cairn produce in; forget cairn-functions-default")?;
+    let id = lost.lose().await?;
+
+    let new = lost.successor(&id).await?;
+    let notes = run(&new, deploy)?;
+    ensure!(notes.matches("continues at the offsets of group").count() == 2, "{notes}");
+    let _worker = Background::start(&new.cairn(), "function worker")?;
+    eventually("the waiting input is processed", async || {
+        Ok((run(&new, "values from-default; values from-explicit")? == "1 2 3\n1 2 3\n").then_some(()))
+    })
+    .await
+}
