@@ -41,6 +41,10 @@ pub enum StoreFault {
     Denied,
     /// Every download of records has one inverted byte. The stored objects stay intact.
     Corrupt,
+    /// Every upload without a signed `x-amz-server-side-encryption` header fails with status 403.
+    EncryptionRequired,
+    /// Every upload and download fails with `KMS.DisabledException`. Listings and deletions need no key.
+    KeyDisabled,
 }
 
 /// A running server. After it is dropped, it closes its port and fails the requests of open connections.
@@ -110,6 +114,7 @@ async fn respond(State(shared): State<Arc<Shared>>, request: Parts, body: Bytes)
     if !authorization.is_some_and(|value| value.contains(&shared.access_key)) {
         return error(StatusCode::FORBIDDEN, "InvalidAccessKeyId");
     }
+    let names_encryption = authorization.is_some_and(|value| value.contains("x-amz-server-side-encryption"));
     let fault = *shared.fault.lock();
     match fault {
         Some(StoreFault::Slow(delay)) => tokio::time::sleep(delay).await,
@@ -117,6 +122,14 @@ async fn respond(State(shared): State<Arc<Shared>>, request: Parts, body: Bytes)
         Some(StoreFault::Denied) => return error(StatusCode::FORBIDDEN, "AccessDenied"),
         Some(StoreFault::Full) if request.method == Method::PUT => {
             return error(StatusCode::INSUFFICIENT_STORAGE, "InsufficientStorage");
+        }
+        Some(StoreFault::EncryptionRequired) if request.method == Method::PUT && !names_encryption => {
+            return error(StatusCode::FORBIDDEN, "AccessDenied");
+        }
+        Some(StoreFault::KeyDisabled)
+            if request.method != Method::DELETE && request.uri.query().is_none() =>
+        {
+            return error(StatusCode::BAD_REQUEST, "KMS.DisabledException");
         }
         _ => {}
     }

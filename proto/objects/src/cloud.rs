@@ -3,6 +3,7 @@
 mod access;
 mod client;
 mod failure;
+mod retry;
 mod transport;
 mod variables;
 
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_tls::Authorities;
 use futures_util::TryStreamExt as _;
-use object_store::{ObjectMeta, ObjectStoreExt as _, PutMode, path::Path};
+use object_store::{ObjectMeta, ObjectStoreExt as _, PutPayload, path::Path};
 use parking_lot::Mutex;
 
 use crate::location::Bucket;
@@ -128,26 +129,35 @@ impl Cloud {
         })
     }
 
-    fn write<'a>(&'a self, name: &'a str, parts: &[Bytes], mode: PutMode) -> StoreFuture<'a, ()> {
-        let small =
-            parts.iter().flat_map(|part| part.chunks(PART_BYTES_MAX).map(|chunk| part.slice_ref(chunk)));
-        let payload = small.collect();
-        self.request("write", name, |client, path| async move { client.put(&path, payload, mode).await })
-    }
-
     fn object(&self, listed: &ObjectMeta) -> Option<Object> {
         let name = listed.location.as_ref().strip_prefix(&self.bucket.prefix)?;
         Some(Object { name: name.to_owned(), size: listed.size })
     }
 }
 
+fn payload(parts: &[Bytes]) -> PutPayload {
+    parts.iter().flat_map(|part| part.chunks(PART_BYTES_MAX).map(|chunk| part.slice_ref(chunk))).collect()
+}
+
+/// A listing names no object. A server that misses one has taken the bucket's name for an object's.
+fn of_listing(error: object_store::Error) -> Error {
+    match of_library(error) {
+        error if error.kind() == ErrorKind::NotFound => Error::rejected(
+            "the server took the listing for a download: remove the bucket's name from the URL's endpoint",
+        ),
+        error => error,
+    }
+}
+
 impl Store for Cloud {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
-        self.write(name, &parts, PutMode::Overwrite)
+        let payload = payload(&parts);
+        self.request("write", name, |client, path| async move { client.put(&path, payload).await })
     }
 
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
-        self.write(name, &parts, PutMode::Create)
+        let payload = payload(&parts);
+        self.request("write", name, |client, path| async move { client.create(&path, payload).await })
     }
 
     fn get<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Bytes> {
@@ -173,7 +183,7 @@ impl Store for Cloud {
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>> {
         self.request("list", prefix, move |client, path| async move {
             let (mut listing, mut objects) = (client.library.list(Some(&path)), Vec::new());
-            while let Some(listed) = listing.try_next().await.map_err(of_library)? {
+            while let Some(listed) = listing.try_next().await.map_err(of_listing)? {
                 objects.extend(self.object(&listed));
             }
             Ok(objects)
@@ -182,7 +192,7 @@ impl Store for Cloud {
 
     fn list_prefixes<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<String>> {
         self.request("list", prefix, |client, path| async move {
-            let listing = client.library.list_with_delimiter(Some(&path)).await.map_err(of_library)?;
+            let listing = client.library.list_with_delimiter(Some(&path)).await.map_err(of_listing)?;
             Ok(listing.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
         })
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 pub enum ErrorKind {
     /// The store exists, and the object does not. A missing bucket or folder is [`Self::Rejected`].
     NotFound,
-    /// The credentials are missing or wrong, or lack a permission.
+    /// The credentials are missing or wrong, or lack a permission, or the store cannot use its encryption key.
     Denied,
     /// The store is out of space or over its quota.
     Full,
@@ -63,18 +63,31 @@ impl fmt::Display for ErrorKind {
     }
 }
 
+/// How a backend can still complete a call whose request has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recourse {
+    None,
+    /// The same request may succeed in a moment.
+    Retry,
+    /// The server may lack conditional writes.
+    OmitCondition,
+    /// The name is taken, possibly by an earlier attempt of the same request.
+    Compare,
+}
+
 /// A failed request. The message names the operation and the object, and contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    recourse: Recourse,
 }
 
 impl Error {
     /// Creates an error. `message` must not contain credentials.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), recourse: Recourse::None }
     }
 
     /// The class of the failure.
@@ -84,6 +97,18 @@ impl Error {
 
     pub(crate) fn unavailable(problem: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Unavailable, problem.to_string())
+    }
+
+    pub(crate) fn rejected(problem: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Rejected, problem.to_string())
+    }
+
+    pub(crate) fn with(self, recourse: Recourse) -> Self {
+        Self { recourse, ..self }
+    }
+
+    pub(crate) fn recourse(&self) -> Recourse {
+        self.recourse
     }
 
     pub(crate) fn not_found() -> Self {

@@ -1,7 +1,7 @@
 //! A store in a folder, usually on a network file system. Each object is a file.
 //!
 //! The store never creates its root, whose absence may mean that a file system is not mounted. A write goes to a hidden file,
-//! which is synced and then renamed. Listings skip hidden files, and remove those that a crashed writer left.
+//! which is synced and then renamed or linked. Listings skip hidden files, and remove those that a crashed writer left.
 
 #![expect(clippy::disallowed_methods, reason = "the folder is not a data directory")]
 
@@ -113,7 +113,15 @@ fn classify(error: io::Error) -> Error {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
         io::ErrorKind::TimedOut => ErrorKind::Timeout,
         io::ErrorKind::AlreadyExists => return Error::exists(),
-        _ => ErrorKind::Unavailable,
+        io::ErrorKind::ConnectionAborted
+        | io::ErrorKind::ConnectionRefused
+        | io::ErrorKind::ConnectionReset
+        | io::ErrorKind::HostUnreachable
+        | io::ErrorKind::NetworkDown
+        | io::ErrorKind::NetworkUnreachable
+        | io::ErrorKind::NotConnected => ErrorKind::Unavailable,
+        // An I/O error or a stale handle may mean that the files are gone.
+        _ => ErrorKind::Rejected,
     };
     Error::new(kind, error.to_string())
 }
@@ -159,10 +167,36 @@ fn read(path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Error> {
 
 /// Gives the file at `from` the name `to`, unless that name is taken. NFS supports no exclusive rename.
 fn link_new(from: &Path, to: &Path) -> io::Result<()> {
-    fs::hard_link(from, to)?;
+    match fs::hard_link(from, to) {
+        Ok(()) => {}
+        // An NFS client that repeats the call can find its own link.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && is_same_file(from, to) => {}
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(error),
+        // File systems without hard links differ in the error that they return.
+        Err(_) => return rename_if_free(from, to),
+    }
     // A listing removes the hidden name later if this fails.
     let _ = fs::remove_file(from);
     Ok(())
+}
+
+#[cfg(unix)]
+fn is_same_file(first: &Path, second: &Path) -> bool {
+    let inode = |path| fs::metadata(path).ok().map(|metadata| std::os::unix::fs::MetadataExt::ino(&metadata));
+    inode(first).zip(inode(second)).is_some_and(|(first, second)| first == second)
+}
+
+#[cfg(not(unix))]
+fn is_same_file(_: &Path, _: &Path) -> bool {
+    false
+}
+
+/// Replaces only a file that appears between its two steps.
+fn rename_if_free(from: &Path, to: &Path) -> io::Result<()> {
+    match if_exists(fs::symlink_metadata(to))? {
+        Some(_) => Err(io::ErrorKind::AlreadyExists.into()),
+        None => fs::rename(from, to),
+    }
 }
 
 /// Writes a hidden file, which `publish` then gives the object's name.

@@ -48,5 +48,5 @@ pub(crate) async fn within<T>(timeout: Duration, future: impl Future<Output = T>
 /// Parses a name or a prefix. The result is relative and has no `..`, so it cannot lead out of the store.
 pub(crate) fn checked(name: &str) -> Result<Path, Error> {
     let path = Path::parse(name).ok().filter(|_| name.len() <= NAME_BYTES_MAX);
-    path.ok_or_else(|| Error::unavailable("the name is not valid"))
+    path.ok_or_else(|| Error::rejected("the name is not valid"))
 }

@@ -25,6 +25,13 @@ pub(crate) enum Provider {
     Azure,
 }
 
+/// The server-side encryption that each upload to S3 requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encryption {
+    Aes256,
+    Kms,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
     pub(crate) provider: Provider,
@@ -36,6 +43,8 @@ pub(crate) struct Bucket {
     pub(crate) account: Option<String>,
     pub(crate) uses_instance_credentials: bool,
     pub(crate) uses_sha256: bool,
+    pub(crate) encryption: Option<Encryption>,
+    pub(crate) kms_key: Option<String>,
     read_back: Option<bool>,
 }
 
@@ -91,6 +100,9 @@ impl Bucket {
             }
             bucket.set(&option, &value)?;
         }
+        if bucket.kms_key.is_some() && bucket.encryption != Some(Encryption::Kms) {
+            return Err("kms-key needs encryption=kms".into());
+        }
         Ok(bucket)
     }
 
@@ -112,10 +124,15 @@ impl Bucket {
             (Provider::S3, "read-back", "true" | "false") => self.read_back = Some(value == "true"),
             (Provider::S3, "region", _) => self.region = Some(identifier(option, value)?),
             (Provider::S3, "checksum", "crc64" | "sha256") => self.uses_sha256 = value == "sha256",
+            (Provider::S3, "encryption", "aes256") => self.encryption = Some(Encryption::Aes256),
+            (Provider::S3, "encryption", "kms") => self.encryption = Some(Encryption::Kms),
+            (Provider::S3, "kms-key", _) => self.kms_key = Some(kms_key(value)?),
             (Provider::Azure, "account", _) => self.account = Some(identifier(option, value)?),
             (provider, ..) => {
                 let own = match provider {
-                    Provider::S3 => ", region, checksum=sha256, read-back=true",
+                    Provider::S3 => {
+                        ", region, checksum=sha256, read-back=true, encryption=aes256 or kms, kms-key"
+                    }
                     Provider::Gcs => "",
                     Provider::Azure => ", account",
                 };
@@ -135,6 +152,13 @@ pub(crate) fn identifier(subject: &str, value: &str) -> Result<String, String> {
     is_valid
         .then(|| value.to_owned())
         .ok_or_else(|| format!("{subject} must consist of letters, digits, '.', '-' and '_'"))
+}
+
+/// Accepts a key's id, alias or ARN.
+fn kms_key(value: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:/".contains(&byte);
+    let is_valid = (1..=2048).contains(&value.len()) && value.bytes().all(is_allowed);
+    is_valid.then(|| value.to_owned()).ok_or_else(|| "kms-key must be a key's id, alias or ARN".into())
 }
 
 /// Accepts the base URL of a server, and returns it without a final slash.
@@ -180,6 +204,10 @@ mod tests {
             ("s3://logs?credentials=hunter2", "not in the URL"),
             ("s3://logs?endpoint=hunter2:9000", "http://"),
             ("s3://logs?region=a&region=hunter2", "twice"),
+            ("s3://logs?encryption=hunter2", "aes256 or kms"),
+            ("s3://logs?encryption=aes256&kms-key=hunter2", "needs encryption=kms"),
+            ("s3://logs?encryption=kms&kms-key=hunter2%0A", "alias or ARN"),
+            ("gs://logs?encryption=kms", "the options are"),
             ("az://logs?sig=hunter2", "account"),
             ("az://logs?endpoint=https://host?sig=hunter2", "without credentials"),
             ("gs://logs/hunter2 x", "prefix"),

@@ -25,13 +25,15 @@ pub struct Object {
 /// A name is a sequence of segments joined by `/`. A prefix consists of whole segments, so `a/1` does not cover `a/10/x`.
 /// A prefix may end in `/`, and the empty prefix covers everything.
 ///
-/// Each call is one attempt with a timeout, and the caller retries. A failed `put` or `delete` may still take effect later.
+/// Each call has a timeout. A bucket repeats a throttled request for a moment, and the caller retries after that. A failed
+/// `put` or `delete` may still take effect later.
 pub trait Store: Debug + Send + Sync + 'static {
     /// Stores the concatenation of `parts` atomically and durably, replacing any object of that name.
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()>;
 
     /// Like [`Store::put`], but fails with [`crate::ErrorKind::Exists`] if the name is taken, which may be by an earlier
-    /// attempt of the same write. A server that ignores conditional writes replaces the object.
+    /// call that failed. On a server that ignores conditional writes, it replaces the object. Where they are rejected, it checks
+    /// the name first, so that only a concurrent write can be replaced.
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()>;
 
     /// Reads a whole object.

@@ -6,7 +6,7 @@ use axum::{
     extract::Query,
     http::{
         Method, StatusCode,
-        header::{CONTENT_RANGE, ETAG, RANGE},
+        header::{CONTENT_RANGE, ETAG, IF_NONE_MATCH, RANGE},
         request::Parts,
     },
     response::{IntoResponse as _, Response},
@@ -58,18 +58,22 @@ impl Bucket {
             (&Method::GET, "") => self.list(request),
             _ if !is_plain(name) => Ok(error(StatusCode::BAD_REQUEST, "InvalidArgument")),
             (&Method::GET, _) => self.get(name, requested_range(request), corrupts && name.ends_with(".log")),
-            (&Method::PUT, _) => self.put(name, body),
+            (&Method::PUT, _) => self.put(name, body, request.headers.contains_key(IF_NONE_MATCH)),
             (&Method::DELETE, _) => self.delete(name).map(|()| StatusCode::NO_CONTENT.into_response()),
             _ => Ok(error(StatusCode::NOT_IMPLEMENTED, "NotImplemented")),
         }
     }
 
-    fn put(&self, name: &str, body: &[u8]) -> io::Result<Response> {
+    fn put(&self, name: &str, body: &[u8], is_conditional: bool) -> io::Result<Response> {
         let (path, version) = (self.directory.join(name), rand::random::<u64>());
         let staged = self.directory.join(format!(".{version}"));
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::write(&staged, body)?;
         let mut objects = self.objects.lock();
+        if is_conditional && path.exists() {
+            fs::remove_file(staged)?;
+            return Ok(error(StatusCode::PRECONDITION_FAILED, "PreconditionFailed"));
+        }
         fs::rename(staged, path)?;
         objects.insert(name.into(), body.len());
         Ok([(ETAG, format!("\"{version}\""))].into_response())

@@ -3,6 +3,7 @@
 //! Each upload carries the CRC that its provider verifies, which is much cheaper to compute than MD5 or SHA-256.
 
 use std::str::FromStr;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use crc_fast::CrcAlgorithm;
@@ -16,14 +17,20 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, PutOptions, PutPay
 use url::Url;
 
 use super::{access::Access, failure::of_library, transport::Transport};
-use crate::Error;
-use crate::location::{Bucket, Provider};
+use crate::error::Recourse;
+use crate::location::{Bucket, Encryption, Provider};
+use crate::{Error, ErrorKind};
+
+/// After a server has rejected a conditional write, this many writes omit the condition before one tries it again.
+const UNCONDITIONAL_WRITES: u32 = 100;
 
 pub(super) struct Client {
     pub(super) library: Box<dyn ObjectStore>,
     dialect: Dialect,
     secrets: Vec<String>,
     reads_back: bool,
+    /// How many further calls of `create` omit the condition.
+    unconditional_left: AtomicU32,
 }
 
 enum Dialect {
@@ -49,10 +56,43 @@ impl Client {
         })?;
         let secrets = access.credentials.iter().filter(|(name, _)| !name.ends_with("_FILE"));
         let reads_back = bucket.reads_back(&access.endpoint);
-        Ok(Self { library, dialect, reads_back, secrets: secrets.map(|(_, value)| value.clone()).collect() })
+        let secrets = secrets.map(|(_, value)| value.clone()).collect();
+        Ok(Self { library, dialect, secrets, reads_back, unconditional_left: AtomicU32::new(0) })
     }
 
-    pub(super) async fn put(&self, path: &Path, payload: PutPayload, mode: PutMode) -> Result<(), Error> {
+    pub(super) async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
+        self.upload(path, payload, PutMode::Overwrite).await
+    }
+
+    /// See [`Store::create`](crate::Store::create).
+    pub(super) async fn create(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
+        let count_down = |left: u32| left.checked_sub(1);
+        if self.unconditional_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok() {
+            return self.put_if_free(path, payload).await;
+        }
+        let Err(error) = self.upload(path, payload.clone(), PutMode::Create).await else { return Ok(()) };
+        match error.recourse() {
+            Recourse::Compare if self.holds(path, &payload).await? => Ok(()),
+            Recourse::OmitCondition => {
+                self.put_if_free(path, payload).await?;
+                // The condition was the only difference between the two uploads.
+                self.unconditional_left.store(UNCONDITIONAL_WRITES, Ordering::Relaxed);
+                Ok(())
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Checks the name with a GET, because the response to a HEAD does not tell a missing object from a missing bucket.
+    async fn put_if_free(&self, path: &Path, payload: PutPayload) -> Result<(), Error> {
+        match self.library.get(path).await.map_err(of_library).err() {
+            None => Err(Error::exists()),
+            Some(error) if error.kind() == ErrorKind::NotFound => self.put(path, payload).await,
+            Some(error) => Err(error),
+        }
+    }
+
+    async fn upload(&self, path: &Path, payload: PutPayload, mode: PutMode) -> Result<(), Error> {
         let mut options = PutOptions::from(mode);
         match &self.dialect {
             Dialect::S3 => {}
@@ -60,7 +100,7 @@ impl Client {
                 let [_, _, _, _, checksum @ ..] = crc(CrcAlgorithm::Crc32Iscsi, &payload).to_be_bytes();
                 let value = format!("crc32c={}", BASE64_STANDARD.encode(checksum));
                 let mut headers = HeaderMap::new();
-                headers.insert("x-goog-hash", value.parse().map_err(Error::unavailable)?);
+                headers.insert("x-goog-hash", value.parse().map_err(Error::rejected)?);
                 options.extensions.insert(headers);
             }
             Dialect::Azure(container) => {
@@ -76,23 +116,22 @@ impl Client {
             }
         }
         self.library.put_opts(path, payload.clone(), options).await.map_err(of_library)?;
-        if self.reads_back
-            && self.stored_crc(path).await.map_err(of_library)? != crc(CrcAlgorithm::Crc64Nvme, &payload)
-        {
-            return Err(Error::unavailable(
+        if self.reads_back && !self.holds(path, &payload).await? {
+            return Err(Error::rejected(
                 "the stored object differs from the upload: check the network and the server",
             ));
         }
         Ok(())
     }
 
-    async fn stored_crc(&self, path: &Path) -> object_store::Result<u64> {
-        let mut parts = self.library.get(path).await?.into_stream();
+    /// Whether the stored object equals `payload`.
+    async fn holds(&self, path: &Path, payload: &PutPayload) -> Result<bool, Error> {
+        let mut parts = self.library.get(path).await.map_err(of_library)?.into_stream();
         let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
-        while let Some(part) = parts.try_next().await? {
+        while let Some(part) = parts.try_next().await.map_err(of_library)? {
             digest.update(&part);
         }
-        Ok(digest.finalize())
+        Ok(digest.finalize() == crc(CrcAlgorithm::Crc64Nvme, payload))
     }
 
     pub(super) async fn delete(&self, path: &Path) -> Result<(), Error> {
@@ -129,6 +168,16 @@ fn build(
                 .with_disable_bulk_delete(true);
             if !bucket.uses_sha256 {
                 builder = builder.with_unsigned_payload(true).with_checksum_algorithm(Checksum::CRC64NVME);
+            }
+            if let Some(encryption) = bucket.encryption {
+                let algorithm = match encryption {
+                    Encryption::Aes256 => "AES256",
+                    Encryption::Kms => "aws:kms",
+                };
+                builder = builder.with_config("aws_server_side_encryption".parse()?, algorithm);
+            }
+            if let Some(key) = &bucket.kms_key {
+                builder = builder.with_sse_kms_encryption(key);
             }
             (Box::new(builder.build()?), Dialect::S3)
         }
@@ -176,16 +225,16 @@ fn crc(algorithm: CrcAlgorithm, payload: &PutPayload) -> u64 {
 
 impl Container {
     fn url_of(&self, path: &Path) -> Result<String, Error> {
-        let mut url = Url::parse(&self.url).map_err(Error::unavailable)?;
+        let mut url = Url::parse(&self.url).map_err(Error::rejected)?;
         url.path_segments_mut()
-            .map_err(|()| Error::unavailable("the endpoint has no path"))?
+            .map_err(|()| Error::rejected("the endpoint has no path"))?
             .extend(path.parts());
         Ok(url.into())
     }
 
     async fn send(&self, request: request::Builder, payload: PutPayload) -> Result<(), Error> {
         let credential = self.credentials.get_credential().await.map_err(of_library)?;
-        let mut request = request.body(payload.into()).map_err(Error::unavailable)?;
+        let mut request = request.body(payload.into()).map_err(Error::rejected)?;
         AzureAuthorizer::new(&credential, &self.account).try_authorize(&mut request).map_err(of_library)?;
         self.transport.exchange(request).await.map(drop)
     }

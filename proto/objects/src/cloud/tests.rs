@@ -2,6 +2,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "a credentials file is not broker data")]
 
+mod writes;
+
 use std::time::Duration;
 
 use object_store::client::HttpRequestBody;
@@ -51,6 +53,27 @@ impl Fixture {
             format!("HTTP/1.1 {status}\r\nconnection: close\r\netag: 1\r\ncontent-length: {}", body.len());
         socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
         request
+    }
+
+    /// Runs `call` against these responses, each a status and a body. Returns its result and its requests.
+    async fn script<T>(
+        &self,
+        call: StoreFuture<'_, T>,
+        responses: &[(&str, &str)],
+    ) -> (Result<T, Error>, Vec<String>) {
+        let mut requests = Vec::new();
+        let server = async {
+            for (status, body) in responses {
+                requests.push(self.respond(status, body).await);
+            }
+            self.receive().await.0
+        };
+        let result = tokio::select! {
+            result = call => result,
+            request = server => panic!("unexpected request: {request}"),
+        };
+        assert_eq!(requests.len(), responses.len(), "{requests:?}");
+        (result, requests)
     }
 
     async fn upload(&self) -> String {
@@ -114,15 +137,16 @@ async fn rejections_are_classified_and_quote_no_credentials() {
             ("403", "SignatureDoesNotMatch", ErrorKind::Denied),
             ("403", "QuotaExceeded", ErrorKind::Full),
             ("507", "", ErrorKind::Full),
-            ("503", "SlowDown", ErrorKind::Unavailable),
+            ("400", "KMS.DisabledException", ErrorKind::Denied),
         ] {
             let body = format!("<Error><Code>{code}</Code><Message>hunter2</Message></Error>");
             let (store, respond) = (&fixture.store, || fixture.respond(status, &body));
             let errors = [
                 tokio::join!(store.get("a"), respond()).0.err(),
                 tokio::join!(store.put("a", Vec::new()), respond()).0.err(),
-                tokio::join!(store.list("a"), respond()).0.err(),
             ];
+            let listed = tokio::join!(store.list("a"), respond()).0.unwrap_err().kind();
+            assert_eq!(listed, if kind == ErrorKind::NotFound { ErrorKind::Rejected } else { kind });
             for error in errors.map(Option::unwrap) {
                 assert!(error.kind() == kind && !error.to_string().contains("hunter2"), "{code}: {error:?}");
             }
@@ -180,5 +204,53 @@ async fn stalled_response_times_out() {
             result = transport.exchange(request) => assert_eq!(result.unwrap_err().kind(), ErrorKind::Timeout),
             never = server => match never {},
         }
+    }
+}
+
+#[tokio::test]
+async fn listing_repeats_only_the_throttled_page() {
+    let fixture = Fixture::new(S3, "").await;
+    let page = |name: &str, next: &str| {
+        let time = "<LastModified>1970-01-01T00:00:00Z</LastModified>";
+        let object = format!("<Contents><Key>main/{name}</Key><Size>1</Size>{time}</Contents>");
+        format!("<ListBucketResult>{object}{next}</ListBucketResult>")
+    };
+    let first = page("a", "<NextContinuationToken>next</NextContinuationToken>");
+    let last = page("b", "");
+    let (objects, requests) =
+        fixture.script(fixture.store.list(""), &[("200", &first), ("503", ""), ("200", &last)]).await;
+    assert_eq!(objects.unwrap().len(), 2);
+    assert!(requests[2].contains("continuation-token=next"), "{}", requests[2]);
+}
+
+#[tokio::test]
+async fn lasting_throttling_is_an_outage() {
+    let fixture = Fixture::new(S3, "").await;
+    let (result, _) = fixture.script(fixture.store.get("a"), &[("503", ""); 5]).await;
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+#[tokio::test]
+async fn rejected_or_missing_token_is_denied() {
+    let entra = r#"{"error": "invalid_request", "error_description": "AADSTS700213: hunter2"}"#;
+    let sts = "<ErrorResponse><Error><Code>ExpiredTokenException</Code></Error></ErrorResponse>";
+    let azure = "AZURE_STORAGE_ACCOUNT=a\nAZURE_CLIENT_ID=b\nAZURE_TENANT_ID=c\n\
+                 AZURE_FEDERATED_TOKEN_FILE=TOKEN_PATH\nAZURE_AUTHORITY_HOST=ISSUER";
+    let aws = "AWS_ROLE_ARN=a\nAWS_WEB_IDENTITY_TOKEN_FILE=TOKEN_PATH\nAWS_ENDPOINT_URL_STS=ISSUER";
+    for (provider, variables, body, code) in
+        [(AZURE, azure, entra, "AADSTS700213"), (S3, aws, sts, "ExpiredTokenException")]
+    {
+        let fixture = Fixture::new(provider, "").await;
+        let token = NamedTempFile::new().unwrap();
+        let issuer = format!("http://{}", fixture.listener.local_addr().unwrap());
+        let variables = variables.replace("ISSUER", &issuer);
+        std::fs::write(&fixture.file, variables.replace("TOKEN_PATH", token.path().to_str().unwrap()))
+            .unwrap();
+        assert_eq!(fixture.backend.reload(), Ok(true));
+        let error = fixture.script(fixture.store.get("a"), &[("400", body)]).await.0.unwrap_err();
+        assert!(error.kind() == ErrorKind::Denied && error.to_string().contains(code), "{error:?}");
+        drop(token);
+        let error = fixture.script(fixture.store.get("a"), &[]).await.0.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
     }
 }

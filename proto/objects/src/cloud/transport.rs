@@ -23,7 +23,8 @@ use object_store::client::{
 };
 use tokio::sync::Notify;
 
-use super::failure;
+use super::failure::{self, Sent};
+use super::retry::retry;
 use crate::Error;
 use crate::limits::{self, Limit, within};
 
@@ -68,25 +69,27 @@ impl Transport {
 
     /// Returns a successful response with its whole body. Adds the headers in the request's extensions, after any signature.
     pub(super) async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, Error> {
-        let limit = if request.method() == Method::GET { &self.reads } else { &self.writes };
-        let _slot = limit.admit().await?;
         let unsigned = request.extensions_mut().remove::<HeaderMap>().unwrap_or_default();
         request.headers_mut().extend(unsigned);
         request
             .headers_mut()
             .insert(USER_AGENT, HeaderValue::from_static(concat!("cairn/", env!("CARGO_PKG_VERSION"))));
+        retry(|| self.attempt(request.clone())).await
+    }
+
+    async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, Error> {
+        let limit = if request.method() == Method::GET { &self.reads } else { &self.writes };
+        let _slot = limit.admit().await?;
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let response = match self.send(request.clone(), limit.timeout).await? {
-            // The server may have been closing an idle connection. All requests are idempotent.
-            Err(error) if !error.is_connect() => self.send(request, limit.timeout).await?,
-            response => response,
-        };
+        let sent = Sent::of(&request);
+        let response = self.send(request, limit.timeout).await?;
         let (head, body) = response.map_err(|error| failure::of_connection(&server, &error))?.into_parts();
         let body = receive(&server, body, limit.timeout).await;
-        if !head.status.is_success() {
-            return Err(failure::of_response(&server, &head, &body.unwrap_or_default()));
+        match body {
+            Ok(body) if head.status.is_success() => Ok(Response::from_parts(head, body.into())),
+            Err(error) if head.status.is_success() => Err(error),
+            body => Err(failure::of_response(&server, sent, &head, &body.unwrap_or_default())),
         }
-        Ok(Response::from_parts(head, body?.into()))
     }
 
     /// Waits for the head of the response. The outer error is a timeout.
@@ -124,7 +127,7 @@ async fn receive(server: &str, mut body: Incoming, timeout: Duration) -> Result<
         let frame = frame.map_err(|error| failure::of_connection(server, &error))?;
         bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
         if announced.max(bytes.len()) > RESPONSE_BYTES_MAX {
-            return Err(Error::unavailable(format!("the response of {server} is too large")));
+            return Err(Error::rejected(format!("the response of {server} is too large")));
         }
     }
     Ok(bytes.into())
@@ -145,7 +148,7 @@ impl HttpService for Transport {
         'a: 'future,
         Self: 'future,
     {
-        // `object_store` never retries an error of this kind.
+        // `object_store` never retries an error of this kind, so its own retries do not multiply those of `exchange`.
         Box::pin(async move {
             self.exchange(request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
         })

@@ -12,7 +12,11 @@ async fn folder_and_memory_keep_the_same_contract() {
         for (index, name) in names.into_iter().enumerate() {
             store.put(name, vec!["abc".into(), Bytes::new(), index.to_string().into()]).await.unwrap();
         }
+        assert_eq!(store.create("a/1/x", vec!["new".into()]).await.unwrap_err().kind(), ErrorKind::Exists);
         assert_eq!(store.get("a/1/x").await.unwrap(), "abc3");
+        store.create("c/x", vec!["new".into()]).await.unwrap();
+        assert_eq!(store.get("c/x").await.unwrap(), "new");
+        store.delete("c/x").await.unwrap();
         assert_eq!(store.get_range("top", 2..4).await.unwrap(), "c2");
         assert_eq!(store.get_range("top", 2..5).await.unwrap_err().kind(), ErrorKind::Corrupt);
         assert_eq!(store.get("a/2/x").await.unwrap_err().kind(), ErrorKind::NotFound);
@@ -32,7 +36,7 @@ async fn folder_and_memory_keep_the_same_contract() {
 }
 
 #[tokio::test]
-async fn missing_root_is_unavailable_and_is_not_created() {
+async fn missing_root_is_no_outage_and_is_not_created() {
     let parent = tempfile::tempdir().unwrap();
     let store = Folder::new(&parent.path().join("store"));
     let errors = [
@@ -76,4 +80,32 @@ async fn hung_call_times_out_and_keeps_its_slot() {
     let hung = store.request(&limit, "write", "a", move |_, _| Ok(released.recv().is_ok()));
     assert_eq!(hung.await.unwrap_err().kind(), ErrorKind::Timeout);
     assert_eq!(limit.admit().await.unwrap_err().kind(), ErrorKind::Timeout);
+}
+
+/// No file system links a directory, so one stands in for a file on a file system without hard links.
+#[test]
+fn create_without_hard_links_renames_only_to_a_free_name() {
+    let root = tempfile::tempdir().unwrap();
+    let [first, second, name] = ["first", "second", "name"].map(|name| root.path().join(name));
+    fs::create_dir(&first).unwrap();
+    link_new(&first, &name).unwrap();
+    assert_eq!((first.exists(), name.exists()), (false, true));
+    fs::create_dir(&second).unwrap();
+    assert_eq!(rename_if_free(&second, &name).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+}
+
+#[test]
+fn repeated_link_of_the_same_file_succeeds() {
+    let root = tempfile::tempdir().unwrap();
+    let [partial, name] = [".partial-1", "name"].map(|name| root.path().join(name));
+    fs::write(&partial, "x").unwrap();
+    fs::hard_link(&partial, &name).unwrap();
+    link_new(&partial, &name).unwrap();
+    assert_eq!((partial.exists(), name.exists()), (false, true));
+}
+
+#[test]
+fn stale_handle_is_no_outage() {
+    assert!(!classify(io::ErrorKind::StaleNetworkFileHandle.into()).kind().is_outage());
+    assert!(classify(io::ErrorKind::HostUnreachable.into()).kind().is_outage());
 }
