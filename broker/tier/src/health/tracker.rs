@@ -1,6 +1,7 @@
 //! Classifies the results of recent requests as a fault of the store. Does no I/O.
 //!
-//! Each operation has its own failure, because a full or read-only store still serves reads.
+//! Each operation has its own failure, because a full or read-only store still serves reads. A full one may also accept
+//! small writes.
 
 use cairn_base::clock::Monotonic;
 use cairn_objects::{Error, ErrorKind};
@@ -16,6 +17,8 @@ const HUNG_AFTER: Duration = Duration::from_secs(5);
 const DOWN_FAILURES: u32 = 2;
 /// Any success ends a failure of this age, whose request is evidently no longer retried.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(120);
+/// The same for a write that found the store full. It is longer, because a rate limit can delay a large upload's retry.
+const FULL_AGE_MAX: Duration = Duration::from_secs(300);
 /// How long an object counts as corrupt after its last failed read.
 const CORRUPT_AGE_MAX: Duration = Duration::from_secs(600);
 const CORRUPT_OBJECTS_MAX: usize = 16;
@@ -81,6 +84,7 @@ impl Fault {
 
 struct Request {
     operation: Operation,
+    bytes: u64,
     started: Monotonic,
     /// `None` for a listing, which may have any number of pages.
     slow_after: Option<Duration>,
@@ -100,6 +104,8 @@ pub(super) struct Tracker {
     has_succeeded: bool,
     in_flight: BTreeMap<u64, Request>,
     failures: BTreeMap<Operation, Failure>,
+    /// The size of the largest recent write that found the store full, and its failure.
+    full: Option<(u64, Failure)>,
     slow_in_a_row: u32,
     last_duration: Duration,
     corrupt: BTreeMap<String, (Monotonic, String)>,
@@ -111,7 +117,7 @@ impl Tracker {
         let slow_after = SLOW_LATENCY + Duration::from_millis(bytes / SLOW_BYTES_PER_MS);
         let slow_after = (operation != Operation::List).then_some(slow_after);
         self.last_id += 1;
-        self.in_flight.insert(self.last_id, Request { operation, started, slow_after });
+        self.in_flight.insert(self.last_id, Request { operation, bytes, started, slow_after });
         self.last_id
     }
 
@@ -120,16 +126,28 @@ impl Tracker {
     }
 
     pub(super) fn finish(&mut self, id: u64, error: Option<&Error>, now: Monotonic) {
-        let Some(Request { operation, started, slow_after }) = self.in_flight.remove(&id) else { return };
+        let Some(Request { operation, bytes, started, slow_after }) = self.in_flight.remove(&id) else {
+            return;
+        };
         let previous = self.failures.remove(&operation);
         if let Some((error, fault)) = error.zip(error.and_then(Fault::of)) {
             let count = previous.map_or(1, |failure| failure.count.saturating_add(1));
-            self.failures.insert(operation, Failure { fault, message: error.to_string(), at: now, count });
+            let failure = Failure { fault, message: error.to_string(), at: now, count };
+            if fault != Fault::Full {
+                self.failures.insert(operation, failure);
+            } else if self.outweighs_full(bytes, now) {
+                self.full = Some((bytes, failure));
+            }
             return;
+        }
+        let is_stored = operation == Operation::Put && error.is_none();
+        if self.outweighs_full(if is_stored { bytes } else { 0 }, now) {
+            self.full = None;
         }
         // A broker starts by writing the marker, and never repeats that write once another broker's has succeeded.
         if !std::mem::replace(&mut self.has_succeeded, true) {
             self.failures.clear();
+            self.full = None;
         }
         // The end of an outage also applies to the operations that are rarely used.
         let ended = previous.map(|failure| failure.fault);
@@ -140,6 +158,14 @@ impl Tracker {
             self.slow_in_a_row =
                 if self.last_duration > limit { self.slow_in_a_row.saturating_add(1) } else { 0 };
         }
+    }
+
+    /// Whether the result of a write of this size replaces what is known about a full store. A retry may be a little smaller
+    /// than the write that failed, so half of its size is enough.
+    fn outweighs_full(&self, bytes: u64, now: Monotonic) -> bool {
+        self.full
+            .as_ref()
+            .is_none_or(|(rejected, failure)| bytes > rejected / 2 || now.since(failure.at) >= FULL_AGE_MAX)
     }
 
     pub(super) fn mark_corrupt(&mut self, object: &str, detail: &str, now: Monotonic) {
@@ -165,6 +191,7 @@ impl Tracker {
         let count = self.failures.values().map(|failure| failure.count).fold(0, u32::saturating_add);
         let confirmed =
             self.failures.values().filter(|failure| failure.fault != Fault::Down || count >= DOWN_FAILURES);
+        let confirmed = self.full.iter().map(|(_, failure)| failure).chain(confirmed);
         let failed =
             confirmed.max_by_key(|failure| failure.at).map(|last| (last.fault, last.message.clone()));
         failed
@@ -222,8 +249,24 @@ mod tests {
         assert_eq!(tracker.run(Put, Some(ErrorKind::Denied), 0), Some(Fault::Denied));
         assert_eq!(tracker.run(Get, None, 0), None, "the first success ends the failures of startup");
         assert_eq!(tracker.run(Put, Some(ErrorKind::Full), 0), Some(Fault::Full));
-        assert_eq!(tracker.run(Get, None, 119), Some(Fault::Full));
-        assert_eq!(tracker.run(Get, None, 120), None);
+        assert_eq!(tracker.run(Get, None, 299), Some(Fault::Full));
+        assert_eq!(tracker.run(Get, None, 300), None);
+    }
+
+    #[test]
+    fn store_stays_full_until_a_write_of_the_rejected_size_succeeds() {
+        let mut tracker = Tracker::default();
+        tracker.run(Get, None, 0);
+        let mut write = |bytes, error: Option<ErrorKind>| {
+            let id = tracker.begin(Put, bytes, at(1));
+            tracker.finish(id, error.map(|kind| Error::new(kind, "")).as_ref(), at(1));
+            tracker.kind(1)
+        };
+        assert_eq!(write(1 << 20, Some(ErrorKind::Full)), Some(Fault::Full));
+        assert_eq!(write(100, Some(ErrorKind::Full)), Some(Fault::Full));
+        assert_eq!(write(100, None), Some(Fault::Full));
+        assert_eq!(write(1 << 20, Some(ErrorKind::Exists)), Some(Fault::Full));
+        assert_eq!(write(1_000_000, None), None);
     }
 
     #[test]
