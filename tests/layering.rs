@@ -94,7 +94,7 @@ const CRATES: &[Layers] = &[
         source_directory: "broker/tier/src/",
         layers: &[
             &["handle"],
-            &["marker", "reset", "restore", "upload"],
+            &["marker", "repair", "reset", "restore", "upload"],
             &["cleanup"],
             &["context"],
             &["options"],

@@ -57,6 +57,7 @@ pub mod stream {
 }
 
 pub use error::{DeleteRecordsError, FetchError, ProduceError, ReplicationError, SchemaViolation};
+pub use manager::remote_copy::{RemoteBatches, RemoteCopies, RemoteCopy, RemoteCopyError};
 pub use manager::repair::{RangeRequest, RangeSource};
 pub use manager::schemas::SchemaLookup;
 pub use manager::stats::{FetchMeter, Unread, UnreadQuery};

@@ -8,6 +8,7 @@ use crate::{
     marker,
     options::TierOptions,
     read::Reader,
+    repair::StoredCopies,
     reset,
     restore::{
         self, AdoptOptions, Adopted, BackupCheck, BackupStatus, BackupSummary, Backups, OnProgress,
@@ -95,6 +96,13 @@ impl Tier {
     /// Returns all of [`Tier::tasks`] as one future.
     pub fn run(&self) -> BoxFuture<'static, ()> {
         FuturesUnordered::from_iter(self.tasks()).collect::<()>().boxed()
+    }
+
+    /// Lets the replicas repair corrupt batches from the store. A repair blocks its thread until each task that it passes to
+    /// `spawn` has finished or was dropped.
+    pub fn supply_repairs(&self, spawn: impl Fn(BoxFuture<'static, ()>) + Send + Sync + 'static) {
+        let copies = StoredCopies { context: Arc::downgrade(&self.context), spawn: Arc::new(spawn) };
+        self.context.replicas.set_remote_copies(Box::new(copies));
     }
 
     /// The components that the tier's tasks share.

@@ -19,6 +19,7 @@ mod host;
 mod marker;
 mod options;
 pub mod read;
+mod repair;
 mod reset;
 pub mod restore;
 mod status;

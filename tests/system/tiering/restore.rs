@@ -3,8 +3,10 @@
 mod adoption;
 mod backups;
 mod damage;
+mod encryption;
 mod every_feature;
 mod expiry;
+mod repair;
 mod startup;
 mod tools;
 

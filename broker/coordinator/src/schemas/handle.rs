@@ -4,6 +4,7 @@
 //! with an unknown outcome need no special handling. Writers run one at a time, and plan only once the whole log is committed.
 
 mod repair;
+mod salvage;
 
 use super::{
     error::{Code, RegistryError},

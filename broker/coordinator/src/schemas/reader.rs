@@ -28,13 +28,22 @@ pub(super) struct Reader {
     pub(super) snapshot: Snapshot,
     /// The corrupt offsets that were skipped. Only a repair sets this: with `None`, they are an error.
     pub(super) skipped: Option<u64>,
+    /// A repair reads the offsets up to this one from the backup, which does not know where the log ends.
+    pub(super) backup_end: Offset,
     has_warned: bool,
 }
 
 impl Reader {
     pub(super) fn new(leadership: Leadership) -> Self {
         let snapshot = Snapshot { is_external: leadership.is_external, ..Snapshot::default() };
-        Self { leadership, offset: Offset::ZERO, snapshot, skipped: None, has_warned: false }
+        Self {
+            leadership,
+            offset: Offset::ZERO,
+            snapshot,
+            skipped: None,
+            backup_end: Offset::ZERO,
+            has_warned: false,
+        }
     }
 
     pub(super) fn request(&self, bytes_max: usize) -> ReadRequest {
@@ -63,7 +72,8 @@ impl Reader {
                     if read.batches.is_empty() {
                         read.next_offset = read.next_offset.max(read.last_stable_offset);
                     }
-                    let is_complete = read.next_offset >= read.last_stable_offset;
+                    let is_complete =
+                        read.next_offset >= read.last_stable_offset && self.offset >= self.backup_end;
                     (self.replay(read)?, is_complete)
                 }
                 Err(FetchError::OutOfRange { start, .. }) if self.offset < start => {

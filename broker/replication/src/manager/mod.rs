@@ -10,6 +10,7 @@ mod proofs;
 mod reads;
 pub(crate) mod receiver;
 pub(crate) mod reconciler;
+pub(crate) mod remote_copy;
 pub(crate) mod repair;
 mod schema_cache;
 pub(crate) mod schemas;
@@ -41,7 +42,7 @@ use reconciler::Reconciler;
 use schema_cache::SchemaCache;
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -72,6 +73,7 @@ pub(crate) struct Inner {
     clock: SharedClock,
     retention_interval: Duration,
     stopping: AtomicBool,
+    remote_copies: OnceLock<Box<dyn remote_copy::RemoteCopies>>,
 }
 
 impl std::fmt::Debug for Replicas {
@@ -136,6 +138,7 @@ impl Replicas {
             retention_due: Mutex::new(clock.now()),
             retention_interval: options.retention_interval,
             stopping: AtomicBool::new(false),
+            remote_copies: OnceLock::new(),
             stores,
             table,
             shared,

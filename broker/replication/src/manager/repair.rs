@@ -1,12 +1,13 @@
-//! Repairs corrupt replicas from other replicas.
+//! Repairs corrupt replicas from other replicas, and failing that from the remote store.
 //!
 //! Invariants: committed offsets may come from any in-sync replica, and uncommitted ones only from the leader. Every
-//! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks.
+//! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks. Only a leader repairs a
+//! compacted log from its backup, because a follower's image may predate the backup that let it drop a tombstone.
 
 use crate::{FetchError, Replicas, partition::ranges::Range, protocol::floor::RepairSources};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
-use cairn_metadata::{ClusterState, PartitionRecord};
-use cairn_storage::{Log, MissingRange, RepairError};
+use cairn_metadata::{ClusterState, PartitionRecord, TierKind};
+use cairn_storage::{Log, MissingRange, Repair, RepairError, Residency};
 use tokio::sync::watch;
 
 /// Bytes per range request.
@@ -56,15 +57,15 @@ impl Replicas {
         partition.read_range(leader_epoch, (from, to), bytes_max)
     }
 
-    /// Repairs every corrupt replica whose missing records another replica has. Returns whether any corruption remains.
-    /// Blocking.
+    /// Repairs every corrupt replica whose missing records another replica or the remote store has. Returns whether any
+    /// corruption remains. Blocking.
     pub fn repair(&self, image: &ClusterState, source: &dyn RangeSource) -> bool {
         let mut damage_remains = false;
         for partition in self.inner.table.all() {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
-            let job = RepairJob { partition: partition.id, record, broker: self.inner.shared.broker, source };
-            if let Err(error) = job.repair(log) {
+            let job = RepairJob { replicas: self, partition: partition.id, record, log, source };
+            if let Err(error) = job.run(image.tier_pointer(partition.id).map(|pointer| pointer.kind)) {
                 tracing::warn!(event = "repair_postponed", topic_id = %partition.id.topic,
                     partition = partition.id.partition.get(), %error, "cannot repair the corrupt replica yet");
                 damage_remains = true;
@@ -95,25 +96,49 @@ enum RepairJobError {
 
 /// One corrupt replica and the possible sources for its repair.
 struct RepairJob<'a> {
+    replicas: &'a Replicas,
     partition: TopicPartition,
     record: &'a PartitionRecord,
-    broker: BrokerId,
+    log: &'a Log,
     source: &'a dyn RangeSource,
 }
 
 impl RepairJob<'_> {
-    fn repair(&self, log: &Log) -> Result<(), RepairJobError> {
+    /// `uploaded` is the kind of the partition's objects, if it has any.
+    fn run(&self, uploaded: Option<TierKind>) -> Result<(), RepairJobError> {
+        let is_leader = self.record.leader == Some(self.broker());
+        let may_use_store = uploaded.is_some_and(|kind| kind == TierKind::Tier || is_leader);
+        if !may_use_store || !self.sources().is_empty() {
+            match self.repair(false) {
+                // Start again, because the store may be compacted further than the pieces that replicas have supplied.
+                Err(RepairJobError::NoSource { .. }) if may_use_store => {}
+                result => return result,
+            }
+        }
+        self.repair(true)
+    }
+
+    fn repair(&self, uses_store: bool) -> Result<(), RepairJobError> {
         for _ in 0..PARTS_MAX {
-            let Some(mut repair) = log.start_repair()? else { return Ok(()) };
+            let Some(mut repair) = self.log.start_repair()? else { return Ok(()) };
             let mut sources = RepairSources::default();
+            // The end of the last range that the store did not complete, and the reason.
+            let mut store_failure: Option<(Offset, String)> = None;
             while let Some(missing) = repair.next_missing() {
-                self.fetch_range(missing, &mut |range| {
+                if uses_store && store_failure.as_ref().is_none_or(|(failed_to, _)| *failed_to < missing.to) {
+                    // The store may not be compacted at all.
+                    sources.admit((missing.from, missing.to), Offset::ZERO);
+                    store_failure = self.copy_from_store(&mut repair, missing)?.map(|why| (missing.to, why));
+                    continue;
+                }
+                let accept = &mut |range: Range| {
                     if !sources.admit((missing.from, missing.to), range.compacted_to) {
                         let detail = "its log is compacted further than the offsets copied so far".into();
                         return Err(RepairError::Rejected { offset: missing.from, detail });
                     }
                     repair.supply(range.batches, range.next_offset)
-                })?;
+                };
+                self.fetch_range(missing, store_failure.as_ref().map(|(_, why)| why), accept)?;
             }
             match repair.finish() {
                 // If the repair was overtaken, the loop starts it again.
@@ -124,10 +149,47 @@ impl RepairJob<'_> {
         Ok(())
     }
 
+    /// Supplies `missing` from the store. Returns the reason if some of it is left for other replicas.
+    fn copy_from_store(
+        &self,
+        repair: &mut Repair,
+        missing: MissingRange,
+    ) -> Result<Option<String>, RepairError> {
+        let copy = match self.replicas.remote_copy(self.partition, self.record.leader_epoch) {
+            Ok(copy) => copy,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        let mut from = missing.from;
+        while from < missing.to {
+            let piece = if from < copy.end() {
+                let read = copy.read(from..missing.to).map_err(|error| error.to_string());
+                read.map(|read| (read.batches, read.next_offset))
+            } else {
+                // The range of a compacted log includes intact batches. Those after the backup still have their tombstones.
+                let read = self.log.read(from, missing.to, RANGE_BYTES, Residency::MayBlock).ok();
+                let read = read.filter(|run| run.next_offset > from).map(|run| (run.bytes, run.next_offset));
+                read.ok_or_else(|| format!("its records end at offset {}", copy.end()))
+            };
+            let (batches, next_offset) = match piece {
+                Ok(piece) => piece,
+                Err(failure) => return Ok(Some(failure)),
+            };
+            match repair.supply(batches, next_offset) {
+                Err(RepairError::Rejected { offset, detail }) => {
+                    return Ok(Some(format!("{detail} (at {offset})")));
+                }
+                supplied => supplied?,
+            }
+            from = next_offset;
+        }
+        Ok(None)
+    }
+
     /// Asks each source in turn, the leader first, until one supplies the range.
     fn fetch_range(
         &self,
         missing: MissingRange,
+        store_failure: Option<&String>,
         accept: &mut dyn FnMut(Range) -> Result<(), RepairError>,
     ) -> Result<(), RepairJobError> {
         let leader_epoch = self.record.leader_epoch;
@@ -149,12 +211,18 @@ impl RepairJob<'_> {
         if failures.is_empty() {
             failures.push("there is no other replica in sync".into());
         }
+        failures.extend(store_failure.map(|failure| format!("the remote store: {failure}")));
         Err(RepairJobError::NoSource { missing, failures: failures.join("; ") })
+    }
+
+    fn broker(&self) -> BrokerId {
+        self.replicas.inner.shared.broker
     }
 
     fn sources(&self) -> Vec<BrokerId> {
         let others = self.record.isr.iter().filter(|member| Some(*member) != self.record.leader);
-        let is_candidate = |member: &BrokerId| *member != self.broker && !self.record.unfit.contains(*member);
+        let is_candidate =
+            |member: &BrokerId| *member != self.broker() && !self.record.unfit.contains(*member);
         self.record.leader.into_iter().chain(others).filter(is_candidate).collect()
     }
 }

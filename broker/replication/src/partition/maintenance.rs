@@ -74,7 +74,7 @@ impl Partition {
         drop(state);
         for range in log.map(Log::damaged_ranges).unwrap_or_default() {
             problems.push(format!(
-                "offsets {} to {} (exclusive) cannot be read: {} in {} at byte {}. With one replica they are lost; everything else is served",
+                "offsets {} to {} (exclusive) cannot be read: {} in {} at byte {}. Unless another replica or the remote store has them, they are lost; everything else is served",
                 range.from, range.to, range.detail, range.file.display(), range.position
             ));
         }

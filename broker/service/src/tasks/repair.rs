@@ -1,5 +1,5 @@
-//! Repairs corrupt replicas by fetching the damaged ranges from other replicas. `replication` chooses the ranges and
-//! their sources.
+//! Repairs corrupt replicas by fetching the damaged ranges from other replicas or the remote store. `replication` chooses the
+//! ranges and their sources.
 
 use cairn_metadata::ClusterState;
 use cairn_replication::{RangeSource, Replicas};
@@ -31,15 +31,15 @@ impl Repair {
         Self { replicas, source }
     }
 
-    /// Runs until `stop` is cancelled. Sleeps while there is no corruption or no other broker.
+    /// Runs until `stop` is cancelled. Sleeps while there is no corruption, or neither another broker nor a store.
     pub async fn run(self, mut images: watch::Receiver<Arc<ClusterState>>, stop: CancellationToken) {
         let mut damage_events = self.replicas.damage_events();
         let mut backoff = BACKOFF_MIN;
         loop {
             let image = Arc::clone(&images.borrow_and_update());
-            let is_alone = image.brokers.len() < 2;
             // Corruption found from here on triggers another round. The first round covers any known at startup.
             damage_events.mark_unchanged();
+            let is_alone = image.brokers.len() < 2 && !self.replicas.has_remote_copies();
             let has_damage = !is_alone && self.repair(Arc::clone(&image)).await;
             let should_retry = |latest: &Arc<ClusterState>| {
                 if is_alone { latest.brokers.len() > 1 } else { self.replicas.may_repair(&image, latest) }

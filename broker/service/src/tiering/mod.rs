@@ -34,7 +34,11 @@ impl Broker {
         let host = Arc::new(BrokerHost { metadata: self.metadata().clone(), runtime: runtime.clone() });
         let (replicas, clock) = (self.replicas().clone(), self.clock().clone());
         let setup = TierSetup { broker: self.id(), store, url, host, replicas, clock, options };
-        self.inner.tiering.get_or_init(|| Tiering { tier: Tier::new(setup), runtime }).tier.clone()
+        let executor = runtime.clone();
+        let tier =
+            self.inner.tiering.get_or_init(|| Tiering { tier: Tier::new(setup), runtime }).tier.clone();
+        tier.supply_repairs(move |download| drop(executor.spawn(download)));
+        tier
     }
 
     /// The tier, if this broker has a store.

@@ -183,6 +183,39 @@ impl Node {
         node
     }
 
+    /// Stops the broker, passes its data directory to `change`, and starts it in a new leader epoch.
+    pub(super) fn restart(&mut self, change: impl FnOnce(&std::path::Path)) {
+        let context = Arc::clone(self.tier.context());
+        context.replicas.close().unwrap();
+        let path = self._directory.path().join("data");
+        change(&path);
+        let setup = ReplicasSetup {
+            disk: OsDisk::shared(),
+            path,
+            broker: BROKER,
+            options: ReplicasOptions::default(),
+            clock: context.clock.clone(),
+            driver: CommitDriver::Stepped,
+            workers: AppendWorkers::Inline,
+        };
+        let replicas = Replicas::open(setup).unwrap().0;
+        let mut cluster = self.world.cluster.lock();
+        cluster.fence(1);
+        cluster.unfence(1);
+        replicas.set_epoch(cluster.epoch(1));
+        drop(cluster);
+        self.tier = Tier::new(TierSetup {
+            broker: BROKER,
+            store: self.store.clone(),
+            url: "memory".to_string(),
+            host: context.host.clone(),
+            replicas,
+            clock: context.clock.clone(),
+            options: context.options.clone(),
+        });
+        self.tasks = self.tier.run();
+    }
+
     pub(super) fn run(&mut self, seconds: u32) {
         let replicas = self.tier.context().replicas.clone();
         for _ in 0..seconds {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use cairn_base::ids::Offset;
 use cairn_metadata::SCHEMAS_TOPIC;
 use cairn_record::{BatchError, BatchOptions};
-use cairn_replication::{Acks, DeleteRecordsError, ProduceError, ProduceRequest, Residency};
+use cairn_replication::{Acks, DeleteRecordsError, ProduceError, ProduceRequest};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -26,7 +26,7 @@ const BATCH_BYTES: usize = 32 << 10;
 
 impl SchemaRegistry {
     /// Returns the number of lost offsets, or `None` if nothing is corrupt. Nothing is lost if this broker loaded the records
-    /// before they became corrupt.
+    /// before they became corrupt, or if the remote store has them.
     ///
     /// # Errors
     /// The repair would lose records without `accepts_loss`, the topic is not adopted, or see [`RegistryError`].
@@ -39,10 +39,8 @@ impl SchemaRegistry {
             )));
         }
         let scan = self.blocking(move |inner| {
-            let (replicas, mut reader) = (&inner.host.replicas, Reader::new(leadership));
-            reader.skipped = Some(0);
-            let scanned = reader.catch_up(&|request| replicas.read(request, Residency::MayBlock));
-            (scanned, replicas.describe(leadership.partition).map(|status| status.log_end), slot)
+            let scanned = inner.scan_log(leadership);
+            (scanned, inner.host.replicas.describe(leadership.partition).map(|status| status.log_end), slot)
         });
         let (scanned, log_end, slot) = scan.await?;
         let scanned = scanned?;
@@ -58,16 +56,18 @@ impl SchemaRegistry {
                 "the last records of {SCHEMAS_TOPIC} are not committed yet: retry, or run cairn doctor"
             )));
         }
-        let (reader, lost) = match self.catch_up(leadership).await {
-            Ok(loaded) => (loaded, 0),
-            Err(_) if accepts_loss => (Arc::new(scanned), corrupt),
-            Err(_) => {
-                return Err(Code::NotPermitted.error(format!(
-                    "a repair would permanently lose {corrupt} of the offsets in {SCHEMAS_TOPIC}: start any stopped replica, \
-                     or repeat with --accept-data-loss"
-                )));
-            }
+        let reader = match self.catch_up(leadership).await {
+            Ok(loaded) => loaded,
+            // This reads the log again, because the replica may have repaired itself since the first scan.
+            Err(_) => Arc::new(self.blocking(move |inner| inner.scan_backup(leadership)).await??),
         };
+        let lost = reader.skipped.unwrap_or(0);
+        if lost > 0 && !accepts_loss {
+            return Err(Code::NotPermitted.error(format!(
+                "a repair would permanently lose {lost} of the offsets in {SCHEMAS_TOPIC}: start any stopped replica, \
+                 or repeat with --accept-data-loss"
+            )));
+        }
         self.rewrite(reader, Arc::new(slot)).await?;
         tracing::info!(topic = SCHEMAS_TOPIC, lost_offsets = lost, "repaired the schema registry");
         Ok(Some(lost))
