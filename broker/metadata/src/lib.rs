@@ -30,6 +30,7 @@ pub use model::broker_set::BrokerSet;
 pub use model::command::{Command, CommandDecodeError, Rules};
 pub use model::leaderless::{Leaderless, LogEnd, ReplicaHealth, ReportedLogEnd};
 pub use model::outcome::Outcome;
+pub use model::ownership::{Claim, OwnershipChange};
 #[cfg(feature = "planted-bugs")]
 pub use model::plant::MetadataPlant;
 pub use model::proposal::{Committed, MetadataFailure, ProposeError};

@@ -5,6 +5,7 @@ pub(crate) mod broker;
 pub(crate) mod election;
 mod group_config;
 pub(crate) mod leaderless;
+mod ownership;
 pub(crate) mod partition;
 pub(crate) mod partition_changes;
 pub(crate) mod placement;

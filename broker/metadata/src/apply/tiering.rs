@@ -108,9 +108,11 @@ impl ClusterState {
             TieringChange::AdoptPointers(entries) => {
                 entries.iter().for_each(|entry| self.adopt_pointer(entry))
             }
+            TieringChange::Ownership(change) => self.alter_ownership(*change)?,
             TieringChange::Adopt => {
                 self.check_not_restoring()?;
                 let tiering = self.tiering_mut();
+                tiering.was_deposed &= !tiering.is_recovered;
                 tiering.is_recovered = false;
                 tiering.adopted.append(&mut tiering.borrowed);
             }
@@ -217,7 +219,7 @@ impl ClusterState {
 }
 
 /// Raises the leader epoch without changing the leader or any set of replicas.
-fn move_to_epoch(record: &mut PartitionRecord, leader_epoch: LeaderEpoch) {
+pub(super) fn move_to_epoch(record: &mut PartitionRecord, leader_epoch: LeaderEpoch) {
     (record.leader_epoch, record.partition_epoch) = (leader_epoch, record.partition_epoch.next());
 }
 

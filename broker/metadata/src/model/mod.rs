@@ -10,6 +10,7 @@ pub mod group_config;
 pub(crate) mod leaderless;
 pub mod log_deletion;
 pub(crate) mod outcome;
+pub(crate) mod ownership;
 mod pairs;
 pub(crate) mod plant;
 pub(crate) mod proposal;

@@ -7,7 +7,7 @@
 //! * A topic that loses its pointers moves to a new leader epoch. That fences commits in flight, and separates the names
 //!   of its old objects from those of any later ones.
 
-use crate::Restore;
+use crate::{Claim, OwnershipChange, Restore};
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
 use imbl::{OrdMap, ordmap::DiffItem, ordset};
 use serde::{Deserialize, Serialize};
@@ -175,6 +175,12 @@ pub struct TieringState {
     pub cleanups: OrdMap<TopicId, TierCleanup>,
     /// Whether a quorum recovery may have moved pointers back. Brokers do not change the store until an adoption.
     pub is_recovered: bool,
+    /// The newest claim to the store, from feature level 4 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claim: Option<Claim>,
+    /// Whether the cluster has run while another one owned its objects, so that an adoption must keep its logs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_deposed: bool,
     /// Other clusters whose objects this one uses since a restore, but must not delete.
     pub borrowed: BTreeSet<ClusterId>,
     /// Other clusters whose objects this one has adopted.
@@ -244,6 +250,8 @@ pub enum TieringChange {
     },
     /// After a quorum recovery, moves pointers to manifests that were found in the store. Stale entries are ignored.
     AdoptPointers(Vec<AdoptedPointer>),
+    /// Changes which copy of the cluster owns the objects.
+    Ownership(OwnershipChange),
     /// Takes ownership of the objects that the cluster uses, after a quorum recovery or a restore.
     Adopt,
 }

@@ -6,6 +6,7 @@
 
 use crate::{
     ClusterState, Command, ConfigError, Outcome, Registration, Rejection, SCHEMAS_TOPIC,
+    TieringChange::Ownership,
     model::{plant::is_planted, topic_config},
 };
 use cairn_base::{
@@ -88,6 +89,7 @@ impl ClusterState {
                 Err(ConfigError::NeedsLevel { subject: "controller_mutation_rate".into(), needed, level }
                     .into())
             }
+            Command::AlterTiering(Ownership(_)) => self.require(Feature::StoreOwnership, "a claim"),
             Command::CommitTiers { .. }
             | Command::RaiseTierStarts { .. }
             | Command::AlterTiering(_)
