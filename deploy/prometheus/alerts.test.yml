@@ -371,6 +371,7 @@ tests:
       - {series: 'cairn_tier_store_condition{cairn_cluster="c", instance="b1", condition="denied"}', values: 1x30}
       - {series: 'cairn_tier_store_condition{cairn_cluster="d", instance="b1", condition="slow"}', values: 1x30}
       - {series: 'cairn_tier_store_condition{cairn_cluster="e", instance="b1", condition="wrong-store"}', values: 1x30}
+      - {series: 'cairn_tier_store_condition{cairn_cluster="o", instance="b1", condition="not-owner"}', values: 1x30}
       - {series: 'cairn_tier_corrupt_reads_total{cairn_cluster="f", instance="b1"}', values: 0x10 1x20}
       - {series: 'cairn_tier_store_condition{cairn_cluster="g", instance="b1", condition="down"}', values: _x21 1x3 stale}
     promql_expr_test:
@@ -385,6 +386,7 @@ tests:
           - {labels: '{alertname="CairnTierStoreFailing", cairn_cluster="c", condition="denied"}', value: 1}
           - {labels: '{alertname="CairnTierSlow", cairn_cluster="d"}', value: 1}
           - {labels: '{alertname="CairnTierWrongStore", cairn_cluster="e", instance="b1", condition="wrong-store"}', value: 1}
+          - {labels: '{alertname="CairnTierNotOwner", cairn_cluster="o"}', value: 1}
           - {labels: '{alertname="CairnTierCorrupt", cairn_cluster="f"}', value: 1}
 
   - name: late uploads, a late backup and a forgotten adoption

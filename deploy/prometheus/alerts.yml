@@ -251,6 +251,15 @@ groups:
           summary: "{{ $labels.instance }} does not use the remote store of its cluster"
           runbook: docs/operate/runbook.md#tier-wrong-store
 
+      - alert: CairnTierNotOwner
+        expr: count by (cairn_cluster) (cairn_tier_store_condition{condition="not-owner"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.cairn_cluster }} does not own its objects in the remote store, and uploads nothing"
+          runbook: docs/operate/runbook.md#tier-not-owner
+
       - alert: CairnTierCorrupt
         expr: sum by (cairn_cluster) (increase(cairn_tier_corrupt_reads_total[30m])) > 0
         labels:

@@ -31,7 +31,7 @@ names! {
     StoreCondition {
         Unchecked "unchecked", NoStore "no-store", Ok "ok", Slow "slow", Down "down", Full "full", Denied "denied",
         Corrupt "corrupt", WrongStore "wrong-store",
-        StaleBackup "stale-backup"
+        NotOwner "not-owner", StaleBackup "stale-backup"
     }
     PendingAdoption { None "none", Restored "restored", Recovered "recovered", Restoring "restoring" }
     TierMode { Local "local", Tiered "tiered", Backup "backup", Paused "paused" }

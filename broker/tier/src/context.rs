@@ -2,19 +2,19 @@
 
 use crate::{
     error::TierError,
-    format::{
-        Entry, FormatError, Index, Kind, Manifest, ObjectId, ObjectName, Page, marker_content, marker_name,
-    },
+    format::{Entry, FormatError, Index, Kind, Manifest, ObjectId, ObjectName, Page},
+    gate::Gate,
     health::Health,
     host::Host,
     options::TierOptions,
-    status::{MarkerState, TierStatus},
+    status::{MarkerState, Ownership, TierStatus},
 };
 use bytes::Bytes;
 use cairn_base::{
     clock::SharedClock,
     ids::{BrokerId, TopicPartition},
 };
+use cairn_metadata::Claim;
 use cairn_objects::{ErrorKind, Store};
 use cairn_replication::Replicas;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ const READ_BACK_BYTES: usize = 16 << 10;
 pub struct Context {
     /// This broker.
     pub broker: BrokerId,
-    /// The store. `health` observes every request.
+    /// The store, which rejects changes unless this cluster owns the objects. `health` observes every request.
     pub store: Arc<dyn Store>,
     /// Timers, metadata and threads.
     pub host: Arc<dyn Host>,
@@ -39,6 +39,7 @@ pub struct Context {
     pub options: TierOptions,
     /// The store's condition.
     pub health: Arc<Health>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) status: Mutex<TierStatus>,
 }
 
@@ -56,25 +57,32 @@ impl Context {
         self.host.blocking(work).await
     }
 
-    /// Whether the last periodic check found the marker.
+    /// Whether the last periodic checks found the marker, and that this cluster owns the objects.
     pub fn is_store_usable(&self) -> bool {
+        let is_owner = self.gate.ownership() == Ownership::Owner;
         let status = self.status.lock();
-        status.marker == MarkerState::Matches && status.marker_error.is_none()
+        is_owner && status.marker == MarkerState::Matches && status.marker_error.is_none()
     }
 
     /// Reads the marker. Without it, a missing object proves nothing, and an upload may land in the wrong place.
     pub async fn check_marker(&self) -> Result<(), TierError> {
-        let image = self.host.image();
-        let (cluster, marker) = image.cluster.zip(image.tiering.store).ok_or(TierError::NoStore)?;
-        let name = marker_name(cluster, marker);
-        match self.store.get(&name).await {
-            Ok(content) if content == marker_content(marker) => {
-                self.health.record_intact(&name);
-                Ok(())
-            }
-            Ok(_) => Err(TierError::corrupt(&name, "the marker has the wrong content")),
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(TierError::MarkerMissing(name)),
-            Err(error) => Err(error.into()),
+        self.health.record_intact(&self.gate.read_marker().await?);
+        Ok(())
+    }
+
+    /// Writes a marker or a fence and reads it back. Neither needs the proof of ownership, which builds on them.
+    pub(crate) async fn put_marker(&self, name: &str, content: &str) -> Result<(), TierError> {
+        let tail = Bytes::from(content.to_owned());
+        self.gate.ungated.put(name, vec![tail.clone()]).await?;
+        self.verify(Receipt { name: name.to_owned(), size: tail.len() as u64, tail }).await
+    }
+
+    pub(crate) fn new_claim(&self, previous: Option<Claim>, number: u64) -> Claim {
+        Claim {
+            number,
+            nonce: self.host.random_id().as_u64_pair().1,
+            follows: previous.map(|claim| claim.nonce),
+            interval_ms: u64::try_from(self.options.claim_interval.as_millis()).unwrap_or(u64::MAX),
         }
     }
 
@@ -85,12 +93,9 @@ impl Context {
         }
     }
 
+    /// Uploads a new object. It never replaces one, and succeeds if an earlier attempt has stored the same bytes.
     pub(crate) async fn put(&self, name: String, parts: Vec<Bytes>) -> Result<Receipt, TierError> {
-        let size = parts.iter().map(|part| part.len() as u64).sum();
-        let last = parts.iter().rfind(|part| !part.is_empty()).cloned().unwrap_or_default();
-        let tail = last.slice(last.len().saturating_sub(READ_BACK_BYTES)..);
-        self.store.put(&name, parts).await?;
-        Ok(Receipt { name, size, tail })
+        create(&*self.store, name, parts).await
     }
 
     /// Reads back the end of an object, which exposes a store that dropped or truncated it.
@@ -111,8 +116,25 @@ impl Context {
 
     /// Uploads an object and reads back its end.
     pub async fn put_verified(&self, name: &str, parts: Vec<Bytes>) -> Result<(), TierError> {
-        let receipt = self.put(name.to_string(), parts).await?;
-        self.verify(receipt).await
+        self.create_verified_in(&*self.store, name, parts).await
+    }
+
+    pub(crate) async fn create_verified_in(
+        &self,
+        store: &dyn Store,
+        name: &str,
+        parts: Vec<Bytes>,
+    ) -> Result<(), TierError> {
+        self.verify(create(store, name.to_string(), parts).await?).await
+    }
+
+    /// Like [`Self::put_verified`], for a name that nothing refers to yet. Deletes what an interrupted call left there.
+    pub(crate) async fn put_over_leftover(&self, name: &str, parts: Vec<Bytes>) -> Result<(), TierError> {
+        match self.put_verified(name, parts.clone()).await {
+            Err(TierError::NameTaken(_)) => self.store.delete(name).await?,
+            result => return result,
+        }
+        self.put_verified(name, parts).await
     }
 
     /// Downloads a manifest.
@@ -180,4 +202,21 @@ impl Context {
         self.health.record_intact(&name);
         Ok(value)
     }
+}
+
+async fn create(store: &dyn Store, name: String, parts: Vec<Bytes>) -> Result<Receipt, TierError> {
+    let size = parts.iter().map(|part| part.len() as u64).sum();
+    let last = parts.iter().rfind(|part| !part.is_empty()).cloned().unwrap_or_default();
+    let tail = last.slice(last.len().saturating_sub(READ_BACK_BYTES)..);
+    match store.create(&name, parts.clone()).await {
+        Err(error) if error.kind() == ErrorKind::Exists => {
+            let stored = store.get(&name).await?;
+            let rest = parts.iter().try_fold(&stored[..], |rest, part| rest.strip_prefix(&part[..]));
+            if rest.is_none_or(|rest| !rest.is_empty()) {
+                return Err(TierError::NameTaken(name));
+            }
+        }
+        result => result?,
+    }
+    Ok(Receipt { name, size, tail })
 }

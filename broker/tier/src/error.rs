@@ -1,6 +1,6 @@
 //! The error of the tier's background work.
 
-use crate::format::FormatError;
+use crate::{format::FormatError, status::Ownership};
 use cairn_base::ids::Offset;
 use cairn_objects::ErrorKind;
 use cairn_replication::FetchError;
@@ -36,6 +36,14 @@ pub enum TierError {
         "the store lacks the marker {0}: check that it is mounted, and that `remote-store` is the same on all brokers"
     )]
     MarkerMissing(String),
+    /// The cluster cannot prove that it owns the objects.
+    #[error("the store is read-only for this cluster, because {0}: `cairn doctor` shows how to continue")]
+    NotOwner(String),
+    /// The name of a new object is taken.
+    #[error(
+        "the store already has another {0}: stop any copy of this cluster's directories that uses the same store"
+    )]
+    NameTaken(String),
     /// The local log cannot be used.
     #[error("cannot use the local log: {0}")]
     Log(#[from] FetchError),
@@ -48,6 +56,18 @@ pub enum TierError {
     /// The data to upload breaks an invariant of the formats.
     #[error("cannot upload inconsistent data ({0}): run `cairn doctor`")]
     Inconsistent(String),
+}
+
+impl From<Ownership> for TierError {
+    fn from(ownership: Ownership) -> Self {
+        Self::NotOwner(match ownership {
+            Ownership::NotOwner(reason) => reason,
+            Ownership::Recovered => "its metadata was recovered".into(),
+            Ownership::Unproven | Ownership::Owner => {
+                "this broker is still checking who owns the objects".into()
+            }
+        })
+    }
 }
 
 impl TierError {

@@ -3,10 +3,12 @@
 use crate::{
     cleanup::{self, Deletions},
     context::Context,
+    gate::Gate,
     health::Health,
     host::Host,
     marker,
     options::TierOptions,
+    owner,
     read::Reader,
     repair::StoredCopies,
     reset,
@@ -63,7 +65,8 @@ impl Tier {
     pub fn new(setup: TierSetup) -> Self {
         let TierSetup { broker, store, url, host, replicas, clock, options } = setup;
         let health = Health::new(clock.clone());
-        let store = health.observe(store);
+        let gate = Arc::new(Gate::new(health.observe(store), host.clone(), clock.clone(), options.clone()));
+        let store: Arc<dyn Store> = gate.clone();
         let reader = Reader::new(
             store.clone(),
             health.clone(),
@@ -74,7 +77,8 @@ impl Tier {
         );
         let status =
             TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
-        let context = Arc::new(Context { broker, store, host, replicas, clock, options, health, status });
+        let context =
+            Arc::new(Context { broker, store, host, replicas, clock, options, health, gate, status });
         Self { context, reader, backups: Arc::default() }
     }
 
@@ -85,6 +89,7 @@ impl Tier {
         vec![
             self.reader.run(),
             marker::run(context()).boxed(),
+            owner::run(context()).boxed(),
             reset::run(context()).boxed(),
             Arc::clone(&self.backups).run(context()).boxed(),
             restore::run_downloads(context()).boxed(),
@@ -153,7 +158,7 @@ impl Tier {
         restore::watch_other_backups(Arc::clone(&self.context), ignored).boxed()
     }
 
-    /// Makes this cluster the owner of its objects, after a restore or a quorum recovery.
+    /// Makes this cluster the owner of its objects, after a restore, a quorum recovery or the loss of their owner.
     pub fn adopt<'a>(
         &'a self,
         options: AdoptOptions,
@@ -193,6 +198,7 @@ impl Tier {
 
     /// Returns what the background tasks last reported.
     pub fn status(&self) -> TierStatus {
-        self.context.status.lock().clone()
+        let ownership = self.context.gate.ownership();
+        TierStatus { ownership, ..self.context.status.lock().clone() }
     }
 }

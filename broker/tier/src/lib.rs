@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! * No name is written twice: each attempt takes a new sequence number, and each restart raises the leader epoch.
+//! * A broker changes the store only while it can prove that its cluster owns the objects, and replaces none with records.
 //! * A leader proposes a manifest only after it has found the marker and read back the end of each new object.
 //! * A broker deletes only objects that neither the committed manifest nor any later one can use.
 
@@ -13,11 +14,13 @@ mod cleanup;
 mod context;
 mod error;
 pub mod format;
+mod gate;
 mod handle;
 pub mod health;
 mod host;
 mod marker;
 mod options;
+mod owner;
 pub mod read;
 mod repair;
 mod reset;
@@ -34,4 +37,4 @@ pub use host::Host;
 pub use options::TierOptions;
 #[cfg(feature = "planted-bugs")]
 pub use options::TierPlant;
-pub use status::{MarkerState, PendingUpload, TierStatus};
+pub use status::{MarkerState, Ownership, PendingUpload, TierStatus};

@@ -5,7 +5,8 @@ use crate::{
     context::Context,
     error::TierError,
     format::{marker_content, marker_name},
-    status::MarkerState,
+    owner,
+    status::{MarkerState, Ownership},
 };
 use cairn_base::{ids::StoreId, levels::Feature};
 use cairn_metadata::{Command, TieringChange};
@@ -16,7 +17,11 @@ pub(crate) async fn run(context: Arc<Context>) {
     create(&context).await;
     let mut failures = 0;
     loop {
-        let result = context.check_marker().await;
+        // The owner may delete any object, so another cluster keeps its local copies.
+        let result = context.check_marker().await.and_then(|()| match context.gate.ownership() {
+            ownership @ Ownership::NotOwner(_) => Err(ownership.into()),
+            _ => Ok(()),
+        });
         failures = if result.is_ok() { 0 } else { failures + 1 };
         record(&context, result);
         let options = &context.options;
@@ -46,7 +51,11 @@ async fn create(context: &Context) {
         };
         if written.is_none() {
             let name = marker_name(cluster, id);
-            let result = context.put_verified(&name, vec![marker_content(id).into()]).await;
+            let result = match owner::may_create_marker(context, cluster).await {
+                Ok(true) => context.put_marker(&name, &marker_content(id)).await.map_err(Into::into),
+                Ok(false) => Err(TierError::from(context.gate.ownership()).into()),
+                Err(error) => Err(error),
+            };
             written = result.is_ok().then_some(name);
             context.status.lock().marker_error = result.err().map(|error| error.to_string());
         }
@@ -61,7 +70,7 @@ async fn create(context: &Context) {
         }
     };
     if let Some(name) = written.filter(|_| recorded != id)
-        && let Err(error) = context.store.delete(&name).await
+        && let Err(error) = context.gate.ungated.delete(&name).await
     {
         tracing::debug!("cannot delete an unused marker: {error}");
     }

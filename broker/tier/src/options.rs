@@ -5,6 +5,8 @@ use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
+/// An owner counts as stopped once it has missed this many claims.
+const CLAIMS_WATCHED: u32 = 4;
 
 /// A deliberate bug that the simulator must find.
 #[cfg(feature = "planted-bugs")]
@@ -12,6 +14,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 pub enum TierPlant {
     /// The sweep also deletes unused objects that are newer than the committed manifest.
     SweepWithoutNameRule,
+    /// A broker that has just started claims the store without watching for a running owner.
+    ClaimWithoutWatch,
+    /// A source ignores that another cluster has adopted its objects.
+    FenceIgnored,
     /// The leader deletes what a new manifest drops before that manifest is committed.
     DeletionBeforeCommit,
 }
@@ -33,6 +39,8 @@ pub struct TierOptions {
     pub upload_bytes_per_second: Option<u64>,
     /// How long a record waits for its object to fill.
     pub upload_interval: Duration,
+    /// How often the owner extends its chain of claims, and each broker reads it.
+    pub claim_interval: Duration,
     /// How often the broker checks its partitions for work.
     pub poll_interval: Duration,
     /// The shortest time between two commits, unless the first was full.
@@ -75,6 +83,7 @@ impl TierOptions {
             objects_in_flight: 4,
             upload_bytes_per_second: None,
             upload_interval,
+            claim_interval: (upload_interval.min(MINUTE) / CLAIMS_WATCHED).max(Duration::from_secs(1)),
             poll_interval: (upload_interval / 2).clamp(Duration::from_millis(10), Duration::from_secs(1)),
             commit_interval: upload_interval.min(Duration::from_secs(10)),
             commit_partitions_max: 1000,
@@ -98,6 +107,16 @@ impl TierOptions {
     pub fn with_backup_age(upload_interval: Duration, backup_age_max: Option<Duration>) -> Self {
         let in_time = backup_age_max.map_or(upload_interval, |age| (age / 4).max(Duration::from_millis(10)));
         Self { backup_age_max, ..Self::with_interval(upload_interval.min(in_time)) }
+    }
+
+    /// How long a cluster that has just started watches for a running owner before it claims the store.
+    pub fn claim_watch(&self) -> Duration {
+        self.claim_watch_for(0)
+    }
+
+    /// Like [`Self::claim_watch`], for an owner whose interval may be longer than this broker's.
+    pub(crate) fn claim_watch_for(&self, interval_ms: u64) -> Duration {
+        self.claim_interval.max(Duration::from_millis(interval_ms)).saturating_mul(CLAIMS_WATCHED)
     }
 
     /// Returns the delay after this many consecutive failures.

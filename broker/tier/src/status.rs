@@ -15,6 +15,20 @@ pub enum MarkerState {
     Mismatch,
 }
 
+/// Whether this broker may change the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Ownership {
+    /// The broker has no proof yet that its cluster owns the objects, so its writes wait.
+    #[default]
+    Unproven,
+    /// The cluster owns the objects.
+    Owner,
+    /// Another cluster owns them, or may do so, for this reason.
+    NotOwner(String),
+    /// The cluster waits for an adoption after a quorum recovery.
+    Recovered,
+}
+
 /// A partition that this broker leads, and that waits for the store or for a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingUpload {
@@ -35,6 +49,8 @@ pub struct TierStatus {
     pub url: String,
     /// How long a record waits for its object to fill.
     pub upload_interval: Duration,
+    /// Whether this broker may change the store.
+    pub ownership: Ownership,
     /// Whether the store is the cluster's.
     pub marker: MarkerState,
     /// Why the last attempt to create or read the marker failed.

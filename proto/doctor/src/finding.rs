@@ -80,6 +80,7 @@ finding_ids! {
     PartitionsOffline "partitions-offline" Critical,
     RegistryUnavailable "registry-unavailable" Critical,
     TierWrongStore "tier-wrong-store" Critical,
+    TierNotOwner "tier-not-owner" Critical,
     TierCorrupt "tier-corrupt" Critical,
     TierStalled "tier-stalled" Warning,
     TierBackupStale "tier-backup-stale" Warning,

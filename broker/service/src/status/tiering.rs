@@ -15,7 +15,7 @@ use cairn_objects::ErrorKind;
 use cairn_proto::v1::{self, PendingAdoption, StoreCondition, TierMode};
 use cairn_replication::OffsetQuery;
 use cairn_telemetry::metrics::TierValues;
-use cairn_tier::{MarkerState, PendingUpload, TierStatus, health::Fault, restore::BackupStatus};
+use cairn_tier::{MarkerState, Ownership, PendingUpload, TierStatus, health::Fault, restore::BackupStatus};
 use std::{collections::HashMap, ops::Bound, time::Duration};
 
 /// An upload is stalled this long after it became due, or `FAILING_MAX` after that if its last attempt failed.
@@ -251,6 +251,9 @@ pub(crate) fn local_retention(image: &ClusterState) -> HashMap<String, v1::Local
 
 fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondition, String) {
     let marker_error = || status.marker_error.clone().unwrap_or_default();
+    if let Ownership::NotOwner(reason) = &status.ownership {
+        return (StoreCondition::NotOwner, reason.clone());
+    }
     match (fault, status.marker) {
         (Some((Fault::Down, detail)), _) => (StoreCondition::Down, detail),
         (Some((Fault::Denied, detail)), _) => (StoreCondition::Denied, detail),
@@ -259,6 +262,10 @@ fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondi
         (Some((Fault::Corrupt, detail)), _) => (StoreCondition::Corrupt, detail),
         (Some((Fault::Slow, detail)), _) => (StoreCondition::Slow, detail),
         (None, MarkerState::Unchecked) => (StoreCondition::Unchecked, marker_error()),
+        (None, MarkerState::Matches) if status.ownership == Ownership::Unproven => (
+            StoreCondition::Unchecked,
+            "uploads wait until the broker has checked who owns the objects".into(),
+        ),
         (None, MarkerState::Matches) => (StoreCondition::Ok, String::new()),
     }
 }

@@ -153,7 +153,7 @@ fn tier(out: &mut Writer<'_>, tier: &TierValues) -> fmt::Result {
     out.section("Tiered storage", "These have samples only with a [remote store](../operate/tiering.md). Only a partition's leader counts it.")?;
     let used = tier.condition.map(|_| tier);
     let condition = tier.condition.map(|condition| ([Text(condition)], flag(true)));
-    out.family("cairn_tier_store_condition", "Always 1. The label is ok, unchecked, slow, down, full, denied, corrupt, stale-backup, wrong-store or no-store", ["condition"], condition)?;
+    out.family("cairn_tier_store_condition", "Always 1. The label is ok, unchecked, slow, down, full, denied, corrupt, stale-backup, not-owner, wrong-store or no-store", ["condition"], condition)?;
     out.optional("cairn_tier_adoption_pending", "1 while a restored or recovered cluster has not adopted its objects", used.map(|tier| flag(tier.needs_adoption)))?;
     out.optional("cairn_tier_upload_lag_seconds", "How long the oldest unfinished upload has been due", used.map(|tier| Gauge(tier.upload_lag.as_secs_f64())))?;
     out.optional("cairn_tier_backup_lag_seconds", "How long attempts to back up changed metadata have failed. Only the controller reports it", tier.backup_lag.map(|lag| Gauge(lag.as_secs_f64())))?;

@@ -104,6 +104,9 @@ async fn delete_at_once(context: &Context, garbage: &[ObjectName]) -> Result<(),
             });
         }
     }
+    if !requests.is_empty() {
+        context.gate.admit_deletion().await?;
+    }
     Ok(join_all(requests).await.into_iter().collect::<Result<(), _>>()?)
 }
 

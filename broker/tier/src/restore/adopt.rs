@@ -1,33 +1,43 @@
-//! Makes a restored or recovered cluster the owner of its objects. A recovery may have moved pointers back, so they first
-//! move to the newest manifests. Otherwise the sweep would delete records that no broker has any more.
+//! Makes a restored, recovered or deposed cluster the owner of its objects. It accounts for all uploads, fences every
+//! other cluster that could change the objects, and only then commits the adoption.
+//!
+//! A recovery may have moved pointers back, so they first move to the newest manifests. Otherwise the sweep would delete
+//! records that no broker has any more.
+
+mod accounting;
+mod ancestors;
+mod takeover;
 
 use super::{
     call::{
         ATTEMPTS, Counter, OnProgress, PARTITIONS_IN_FLIGHT, PARTITIONS_PER_COMMAND, PartitionRange,
         RestoreError, check_store, commit,
     },
-    catalog::{self, Version},
     heartbeat,
-    rebuild::partitions_of,
     search::Search,
 };
 use crate::{
     context::Context,
+    error::TierError,
     format::{Kind, ObjectName},
+    status::Ownership,
 };
+use accounting::Abandoned;
+use ancestors::Ancestors;
 use cairn_base::ids::{ClusterId, LeaderEpoch, TopicPartition};
 use cairn_metadata::{
     AdoptedPointer, ClusterState, Command, LossEvent, TierCommit, TierKind, TierPointer, TieringChange,
     TieringState,
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
+use std::cmp::Reverse;
 
 /// How to adopt.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AdoptOptions {
     /// Only report what would change.
     pub dry_run: bool,
-    /// Skip the checks that no other cluster needs the objects.
+    /// Skip the checks that no other cluster needs the objects, and give up the later uploads of ancestors.
     pub force: bool,
     /// Replace the logs in [`Adopted::replaced`], give up [`Adopted::abandoned`], and adopt although objects are missing.
     pub accept_data_loss: bool,
@@ -42,8 +52,8 @@ pub struct Adopted {
     pub partitions: u64,
     /// The tiered ranges that replace recovered logs, together with what was written to those since the recovery.
     pub replaced: Vec<PartitionRange>,
-    /// The uploads that only a restore can bring back, with their topics' names: later backups of compacted logs, and
-    /// partitions that the recovered metadata does not know.
+    /// The uploads that only a restore can bring back, with their topics' names: those of partitions that this cluster lacks
+    /// or does not tier, later backups of compacted logs, and later uploads of an ancestor or of the previous owner.
     pub abandoned: Vec<(String, PartitionRange)>,
 }
 
@@ -55,17 +65,39 @@ impl Adopted {
         self.replaced.extend(replaces_log.then_some(range));
     }
 
-    fn add_later_backups(&mut self, image: &ClusterState, pointers: &[AdoptedPointer]) {
-        for &TierCommit { partition, pointer, .. } in pointers.iter().map(|entry| &entry.commit) {
-            let is_lost = pointer.kind == TierKind::Backup && is_ahead_of_log(image, partition, &pointer);
-            if let Some(topic) = image.topic(partition.topic).filter(|_| is_lost) {
-                let range = PartitionRange { partition, offsets: pointer.start..pointer.end };
-                self.abandoned.push((topic.name.clone(), range));
-            }
-        }
+    /// Adds uploads, and keeps the one with the highest end for each partition.
+    fn abandon(&mut self, uploads: Abandoned) {
+        self.abandoned.extend(uploads);
+        self.abandoned.sort_by_key(|(_, range)| (range.partition, Reverse(range.offsets.end)));
+        self.abandoned.dedup_by_key(|(_, range)| range.partition);
         self.abandoned.sort_by_cached_key(|(name, range)| (name.clone(), range.partition));
-        self.abandoned.dedup();
     }
+}
+
+/// Returns the backups of compacted logs that have records which the recovered logs lack.
+fn later_backups(image: &ClusterState, pointers: &[AdoptedPointer]) -> Abandoned {
+    let mut later = Vec::new();
+    for &TierCommit { partition, pointer, .. } in pointers.iter().map(|entry| &entry.commit) {
+        let is_lost = pointer.kind == TierKind::Backup && is_ahead_of_log(image, partition, &pointer);
+        if let Some(topic) = image.topic(partition.topic).filter(|_| is_lost) {
+            later.push((
+                topic.name.clone(),
+                PartitionRange { partition, offsets: pointer.start..pointer.end },
+            ));
+        }
+    }
+    later
+}
+
+/// One call, after its checks.
+struct Adoption<'a> {
+    context: &'a Context,
+    cluster: ClusterId,
+    options: AdoptOptions,
+    on_progress: OnProgress<'a>,
+    ancestors: Ancestors,
+    /// Whether another cluster owns the objects under this cluster's id, and the metadata was not recovered.
+    is_deposed: bool,
 }
 
 pub(crate) async fn adopt(
@@ -73,104 +105,168 @@ pub(crate) async fn adopt(
     options: AdoptOptions,
     on_progress: OnProgress<'_>,
 ) -> Result<Adopted, RestoreError> {
-    let cluster = check_store(context).await?;
+    let (cluster, is_deposed) = check_ownership(context, options).await?;
     let tiering = context.host.image().tiering.clone();
-    let mut adopted = Adopted::default();
-    if !tiering.needs_adoption() {
-        return Ok(Adopted { applied: true, ..adopted });
-    }
-    if let Some(restore) =
-        tiering.restore.as_ref().filter(|restore| !restore.is_created || !restore.pending.is_empty())
-    {
+    if let Some(restore) = tiering.restore.as_ref().filter(|restore| !restore.is_finished()) {
         return Err(RestoreError::Rejected(format!(
             "the restore has not finished: resume it with cairn cluster restore --from {}",
             restore.source
         )));
     }
+    // A cluster that has adopted before repeats its fences, which a release without them has not written.
+    let is_repeated = !tiering.needs_adoption() && !is_deposed;
+    if is_repeated && tiering.adopted.is_empty() {
+        return Ok(Adopted { applied: true, ..Adopted::default() });
+    }
+    let takes_own_prefix = is_deposed || tiering.is_recovered;
+    if takes_own_prefix {
+        takeover::check_level(context, cluster, is_deposed).await?;
+    }
+    let ancestors = Ancestors::find(context, cluster, &tiering).boxed().await?;
     if !options.force {
-        check_sole_user(context, cluster, &tiering, on_progress).await?;
+        check_none_running(context, cluster, takes_own_prefix, &tiering, on_progress).await?;
+        ancestors.check_unchanged(context, &tiering).await?;
     }
-    if tiering.is_recovered {
-        adopted.abandoned = forgotten_partitions(context, cluster).await?;
+    let mut adopted = Adopted::default();
+    for &ancestor in &ancestors.owners {
+        adopted.abandon(accounting::of_ancestor(context, ancestor).boxed().await?);
     }
-    // The state machine skips an entry whose partition has changed meanwhile, so search until nothing is left.
-    for _ in 0..ATTEMPTS {
-        let pointers = newer_pointers(context, cluster, options, on_progress).await?;
-        adopted.add_later_backups(&context.host.image(), &pointers);
-        let loses_records = !adopted.abandoned.is_empty() || pointers.iter().any(|entry| entry.replaces_log);
-        if options.dry_run || (loses_records && !options.accept_data_loss) {
-            pointers.iter().for_each(|entry| adopted.add(entry));
-            return Ok(adopted);
-        }
-        if pointers.is_empty() {
-            // An empty listing proves nothing if the store was unmounted meanwhile.
-            check_store(context).await?;
-            commit(context, Command::AlterTiering(TieringChange::Adopt)).await?;
-            return Ok(Adopted { applied: true, ..adopted });
-        }
-        for entries in pointers.chunks(PARTITIONS_PER_COMMAND) {
-            commit(context, Command::AlterTiering(TieringChange::AdoptPointers(entries.to_vec()))).await?;
-        }
-        let image = context.host.image();
-        let has_applied = |commit: &TierCommit| {
-            image.tier_pointer(commit.partition).is_some_and(|now| now.manifest == commit.pointer.manifest)
-        };
-        pointers.iter().filter(|entry| has_applied(&entry.commit)).for_each(|entry| adopted.add(entry));
+    let has_consent = adopted.abandoned.is_empty() || options.force || options.accept_data_loss;
+    let may_apply = has_consent && !options.dry_run;
+    if takes_own_prefix {
+        let adoption = Adoption { context, cluster, options, on_progress, ancestors, is_deposed };
+        return adoption.take_own_prefix(adopted, may_apply).boxed().await;
     }
-    Err(RestoreError::Rejected(
-        "some pointers cannot be moved: retry once the leaders are stable. If this cluster was recovered before, \
-         recover it again with a higher --generation"
-            .into(),
-    ))
+    if may_apply {
+        ancestors.fence(context, cluster).await?;
+        finish(context).await?;
+    }
+    Ok(Adopted { applied: may_apply || is_repeated, ..adopted })
 }
 
-async fn check_sole_user(
+/// Returns the cluster's id, and whether it is deposed.
+async fn check_ownership(
+    context: &Context,
+    options: AdoptOptions,
+) -> Result<(ClusterId, bool), RestoreError> {
+    // A copy from before the cluster had a store knows no marker.
+    let lacks_marker = context.host.image().tiering.store.is_none()
+        && matches!(context.gate.ownership(), Ownership::NotOwner(_));
+    if !lacks_marker {
+        check_store(context).await?;
+    }
+    let ownership = context.gate.wait().await;
+    let image = context.host.image();
+    let cluster = image.cluster.ok_or(TierError::NoStore)?;
+    match ownership {
+        _ if image.tiering.is_recovered => Ok((cluster, false)),
+        Ownership::Owner => Ok((cluster, false)),
+        Ownership::NotOwner(_) if options.force => Ok((cluster, true)),
+        Ownership::NotOwner(reason) => Err(RestoreError::Rejected(format!(
+            "{reason}. If the owner is permanently gone and this cluster replaces it, list what it would lose with \
+             --force --dry-run, and take the objects with --force. A test copy needs no adoption"
+        ))),
+        other => Err(TierError::from(other).into()),
+    }
+}
+
+async fn check_none_running(
     context: &Context,
     cluster: ClusterId,
+    takes_own_prefix: bool,
     tiering: &TieringState,
     on_progress: OnProgress<'_>,
 ) -> Result<(), RestoreError> {
     // A recovered cluster writes no heartbeat, so one under its id comes from the cluster that it is a copy of.
-    let (mut writers, except) = (tiering.borrowed.clone(), (!tiering.is_recovered).then_some(cluster));
-    writers.extend(tiering.is_recovered.then_some(cluster));
-    if let Some(running) = heartbeat::find_running(context, &writers, except, on_progress).await? {
-        return Err(RestoreError::Rejected(format!(
+    let mut writers = tiering.borrowed.clone();
+    writers.extend(takes_own_prefix.then_some(cluster));
+    let except = (!takes_own_prefix).then_some(cluster);
+    match heartbeat::find_running(context, &writers, except, on_progress).await? {
+        Some(running) => Err(RestoreError::Rejected(format!(
             "another cluster, with the id {running}, is still running and uses these objects: stop it permanently first. \
              A rehearsal needs no adoption"
-        )));
+        ))),
+        None => Ok(()),
     }
-    let Some(restore) = tiering.restore.as_ref().filter(|_| !tiering.borrowed.is_empty()) else {
-        return Ok(());
-    };
-    let newest = catalog::newest(context, restore.source).await?.0.map(|stored| stored.version);
-    if newest > Version::parse(&restore.backup) {
-        return Err(RestoreError::Rejected(format!(
-            "cluster {} has changed since this restore, and adoption would delete its later records: \
-             restore it into a new cluster, or give them up with --force",
-            restore.source
-        )));
-    }
-    Ok(())
 }
 
-/// Returns the partitions that have records according to the last backup, and that the recovered metadata lacks.
-async fn forgotten_partitions(
-    context: &Context,
-    cluster: ClusterId,
-) -> Result<Vec<(String, PartitionRange)>, RestoreError> {
-    let Some(stored) = catalog::newest(context, cluster).await?.0 else { return Ok(Vec::new()) };
-    let (image, mut forgotten) = (context.host.image(), Vec::new());
-    let is_deleted = |id| image.topic(id).is_none() && image.tiering.cleanups.contains_key(&id);
-    for topic in stored.backup.topics.iter().filter(|topic| !is_deleted(topic.id)) {
-        for (partition, saved) in partitions_of(topic).into_iter().zip(&topic.partitions) {
-            let pointer =
-                saved.pointer.filter(|pointer| !pointer.is_empty() && image.partition(partition).is_none());
-            let range =
-                pointer.map(|pointer| PartitionRange { partition, offsets: pointer.start..pointer.end });
-            forgotten.extend(range.map(|range| (topic.name.clone(), range)));
+async fn finish(context: &Context) -> Result<(), RestoreError> {
+    // An empty listing proves nothing if the store was unmounted meanwhile.
+    check_store(context).await?;
+    Ok(commit(context, Command::AlterTiering(TieringChange::Adopt)).await?)
+}
+
+impl Adoption<'_> {
+    /// Adopts after a recovery or a deposition. The previous owner may upload until it is fenced, and the state machine
+    /// skips an entry whose partition has changed meanwhile, so this searches until nothing is left.
+    async fn take_own_prefix(&self, mut adopted: Adopted, may_apply: bool) -> Result<Adopted, RestoreError> {
+        let Self { context, cluster, options, on_progress, .. } = *self;
+        let keeps_logs = self.is_deposed || context.host.image().tiering.was_deposed;
+        let mut donors = self.ancestors.rivals.clone();
+        donors.insert(cluster);
+        for attempt in 0..ATTEMPTS {
+            let mut lost = accounting::of_own_prefix(context, cluster, keeps_logs).boxed().await?;
+            let mut pointers = Vec::new();
+            let mut substitutes = Vec::new();
+            if keeps_logs {
+                substitutes = takeover::lost_manifests(context, &donors, options.accept_data_loss).await?;
+            } else {
+                pointers = newer_pointers(context, cluster, options, on_progress).await?;
+            }
+            lost.extend(later_backups(&context.host.image(), &pointers));
+            let loses_records = !lost.is_empty() || pointers.iter().any(|entry| entry.replaces_log);
+            adopted.abandon(lost);
+            if !may_apply || (loses_records && !options.accept_data_loss) {
+                pointers.iter().for_each(|entry| adopted.add(entry));
+                return Ok(adopted);
+            }
+            if attempt == 0 {
+                self.fence(keeps_logs).await?;
+            } else if pointers.is_empty() {
+                if keeps_logs {
+                    takeover::discard_later_history(context, cluster, &substitutes).await?;
+                }
+                finish(context).await?;
+                return Ok(Adopted { applied: true, ..adopted });
+            }
+            move_pointers(context, &pointers, &mut adopted).await?;
         }
+        Err(RestoreError::Rejected(
+            "some pointers cannot be moved: retry once the leaders are stable. If this cluster was recovered before, \
+             recover it again with a higher --generation"
+                .into(),
+        ))
     }
-    Ok(forgotten)
+
+    async fn fence(&self, keeps_logs: bool) -> Result<(), RestoreError> {
+        let Self { context, cluster, .. } = *self;
+        if self.is_deposed {
+            takeover::begin(context, cluster).await?;
+        }
+        takeover::claim(context, cluster).await?;
+        self.ancestors.fence(context, cluster).await?;
+        if keeps_logs {
+            // A running owner reads the claim within one interval, and its later history must be complete by then.
+            context.host.sleep(2 * context.options.claim_interval).await;
+        }
+        Ok(())
+    }
+}
+
+async fn move_pointers(
+    context: &Context,
+    pointers: &[AdoptedPointer],
+    adopted: &mut Adopted,
+) -> Result<(), RestoreError> {
+    for entries in pointers.chunks(PARTITIONS_PER_COMMAND) {
+        commit(context, Command::AlterTiering(TieringChange::AdoptPointers(entries.to_vec()))).await?;
+    }
+    let image = context.host.image();
+    let has_applied = |commit: &TierCommit| {
+        image.tier_pointer(commit.partition).is_some_and(|now| now.manifest == commit.pointer.manifest)
+    };
+    pointers.iter().filter(|entry| has_applied(&entry.commit)).for_each(|entry| adopted.add(entry));
+    Ok(())
 }
 
 async fn newer_pointers(

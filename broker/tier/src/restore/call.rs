@@ -130,7 +130,7 @@ pub(super) async fn check_store(context: &Context) -> Result<ClusterId, TierErro
 }
 
 /// Proposes a command that may apply twice, and waits until this broker's image has it.
-pub(super) async fn commit(context: &Context, command: Command) -> Result<(), ProposeError> {
+pub(crate) async fn commit(context: &Context, command: Command) -> Result<(), ProposeError> {
     let mut failures = 0;
     let index = loop {
         failures += 1;

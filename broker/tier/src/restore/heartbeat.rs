@@ -1,12 +1,13 @@
 //! Detects other running clusters through the store, since clusters do not know each other's addresses. Each controller
-//! rewrites `CLUSTER/metadata/heartbeat`, the only object that changes.
+//! rewrites `CLUSTER/metadata/heartbeat`.
 
 use super::{
     call::{OnProgress, Progress, get},
     catalog,
 };
 use crate::{context::Context, error::TierError};
-use cairn_base::ids::ClusterId;
+use bytes::Bytes;
+use cairn_base::ids::{ClusterId, StoreId};
 use serde::Deserialize;
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,11 +21,21 @@ const STALE_MS: i64 = 3_600_000;
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
-struct Heartbeat {
+pub(super) struct Heartbeat {
     written_ms: i64,
     interval_ms: u64,
     /// Other clusters whose objects the writer uses.
     ancestors: BTreeSet<ClusterId>,
+    /// The writer's marker, which an adoption fences.
+    #[serde(default)]
+    pub(super) marker: Option<StoreId>,
+}
+
+impl Heartbeat {
+    /// The time within which a running writer replaces it.
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.interval_ms).min(INTERVAL_MAX) * MISSED_MAX + GRACE
+    }
 }
 
 fn name(cluster: ClusterId) -> String {
@@ -37,8 +48,22 @@ pub(super) async fn write(context: &Context, cluster: ClusterId) -> Result<(), T
         "written_ms": context.clock.wall_ms(),
         "interval_ms": u64::try_from(context.options.backup_interval.as_millis()).unwrap_or(u64::MAX),
         "ancestors": &image.tiering.borrowed | &image.tiering.adopted,
+        "marker": image.tiering.store,
     });
     Ok(context.store.put(&name(cluster), vec![heartbeat.to_string().into()]).await?)
+}
+
+/// Returns a cluster's heartbeat with its bytes. An unreadable one counts as new, with the longest interval.
+pub(super) async fn read(
+    context: &Context,
+    cluster: ClusterId,
+) -> Result<Option<(Bytes, Heartbeat)>, TierError> {
+    let Some(content) = get(context, &name(cluster)).await? else { return Ok(None) };
+    let written_ms = context.clock.wall_ms();
+    let unreadable =
+        Heartbeat { written_ms, interval_ms: u64::MAX, ancestors: BTreeSet::new(), marker: None };
+    let heartbeat = serde_json::from_slice(&content).unwrap_or(unreadable);
+    Ok(Some((content, heartbeat)))
 }
 
 /// Returns a running cluster, other than `except`, that uses objects of one of `writers`.
@@ -50,14 +75,11 @@ pub(super) async fn find_running(
 ) -> Result<Option<ClusterId>, TierError> {
     let (mut watched, mut timeout) = (Vec::new(), Duration::ZERO);
     for cluster in catalog::clusters(context).await? {
-        let Some(content) = get(context, &name(cluster)).await? else { continue };
+        let Some((content, heartbeat)) = read(context, cluster).await? else { continue };
         let now_ms = context.clock.wall_ms();
-        let unreadable = Heartbeat { written_ms: now_ms, interval_ms: u64::MAX, ancestors: BTreeSet::new() };
-        let heartbeat = serde_json::from_slice(&content).unwrap_or(unreadable);
         let is_related = writers.contains(&cluster) || !writers.is_disjoint(&heartbeat.ancestors);
         if is_related && Some(cluster) != except && now_ms.saturating_sub(heartbeat.written_ms) < STALE_MS {
-            timeout = timeout
-                .max(Duration::from_millis(heartbeat.interval_ms).min(INTERVAL_MAX) * MISSED_MAX + GRACE);
+            timeout = timeout.max(heartbeat.timeout());
             watched.push((cluster, content));
         }
     }

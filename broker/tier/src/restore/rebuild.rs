@@ -86,7 +86,7 @@ pub(crate) async fn restore(
     let applied = !options.dry_run && (damaged.is_empty() || options.accept_data_loss);
     if applied {
         if context.host.image().tiering.restore.is_none() {
-            retry(context, || context.put_verified(&copy, vec![backup.encode().into()])).await?;
+            retry(context, || context.put_over_leftover(&copy, vec![backup.encode().into()])).await?;
         }
         commit(context, begin).await?;
         let begun = context.host.image().tiering.restore.clone().filter(|restore| restore.backup == copy);

@@ -65,7 +65,10 @@ impl Job {
         let result = self.execute(step).await;
         if let Err(error) = &result {
             self.context().report(error);
-            self.shared.deletions.schedule(self.attempted.into_inner());
+            // The objects with these names may be those of another copy of the cluster.
+            if !matches!(error, TierError::NameTaken(_)) {
+                self.shared.deletions.schedule(self.attempted.into_inner());
+            }
         }
         result
     }

@@ -25,6 +25,16 @@ struct Cause {
 /// Only the first cause that applies to a broker is reported for it.
 const CAUSES: &[Cause] = &[
     Cause {
+        applies: |store| store.condition() == StoreCondition::NotOwner,
+        id: FindingId::TierNotOwner,
+        severity: Severity::Critical,
+        summary: "another cluster owns the objects, so the remote store is read-only for",
+        impact: "nothing is uploaded, backed up or deleted, so the disks fill; the owner may delete objects that this \
+            cluster reads; producers continue",
+        advice: "If this is a test copy or a replaced cluster, leave it read-only or stop it. If it must replace the owner, \
+            stop the owner permanently, preview with `cairn tier adopt --force --dry-run`, and repeat without --dry-run.",
+    },
+    Cause {
         applies: |store| store.condition() == StoreCondition::Down,
         id: FindingId::TierStalled,
         severity: Severity::Critical,

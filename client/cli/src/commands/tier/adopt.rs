@@ -1,4 +1,4 @@
-//! `cairn tier adopt`: makes a restored or recovered cluster the owner of its objects in the remote store.
+//! `cairn tier adopt`: makes a restored, recovered or copied cluster the owner of its objects in the remote store.
 
 use crate::support::{
     backups::show_progress,
@@ -15,10 +15,10 @@ pub(crate) struct Args {
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Skip the check that no other running cluster uses the objects
+    /// Take the objects although another cluster runs, has changed since the restore, or owns them
     #[arg(long)]
     force: bool,
-    /// After a recovery: adopt although objects are missing, uploads are abandoned, or the store's copy replaces a log and any new records in it
+    /// Adopt although objects are missing, uploads are abandoned, or the store's copy replaces a log and any new records in it
     #[arg(long)]
     accept_data_loss: bool,
 }
@@ -50,9 +50,12 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         (!abandoned.is_empty()).then_some(
             "adoption cannot bring an abandoned upload back: to get its records, first run cairn cluster restore on a new cluster",
         ),
-        Some("then run: cairn tier adopt --accept-data-loss"),
+        Some(match args.force {
+            true => "then run: cairn tier adopt --force --accept-data-loss",
+            false => "then run: cairn tier adopt --accept-data-loss",
+        }),
     ];
-    Err(Failure::failed("the store has records that the recovered logs of the listed partitions lack")
+    Err(Failure::failed("the store has records that this cluster's logs of the listed partitions lack")
         .advise(advice.into_iter().flatten().collect::<Vec<_>>().join("\n")))
 }
 

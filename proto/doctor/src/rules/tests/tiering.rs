@@ -18,6 +18,7 @@ fn store_fault_is_one_finding_that_includes_the_upload_lag() {
         (StoreCondition::Ok, "tier-stalled", "overdue"),
         (StoreCondition::Slow, "tier-slow", "slow"),
         (StoreCondition::WrongStore, "tier-wrong-store", "marker"),
+        (StoreCondition::NotOwner, "tier-not-owner", "read-only"),
     ] {
         let findings = check(&[&format!("{id} 1 3")], |cluster| {
             for broker in [1, 3] {

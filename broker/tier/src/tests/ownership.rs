@@ -1,0 +1,61 @@
+//! The gate and the chain of claims on one broker. The simulator covers copies, restarts and a faulty store.
+
+use super::fixture::{Node, ready};
+use crate::{Host, Ownership, TierError, gate::claims};
+use cairn_base::levels::FeatureLevel;
+use cairn_objects::Store;
+use futures_util::FutureExt;
+
+fn owner() -> Node {
+    let mut node = Node::start(&[("local.retention.ms", "30000")]);
+    node.world.cluster.lock().state.feature_level = FeatureLevel::LATEST;
+    node.run_until(|node| claim_names(node).len() > 1);
+    node
+}
+
+fn claim_names(node: &Node) -> Vec<String> {
+    node.store.memory.objects().into_keys().filter(|name| name.contains("/claims/")).collect()
+}
+
+#[test]
+fn object_is_never_replaced_but_its_upload_can_be_repeated() {
+    let node = owner();
+    let put = |content: &'static str| {
+        node.tier.context().put_verified("name", vec![content.into()]).now_or_never().unwrap()
+    };
+    put("first").unwrap();
+    put("first").unwrap();
+    for other in ["other", "firs", "first and more"] {
+        assert!(matches!(put(other), Err(TierError::NameTaken(_))));
+    }
+    assert_eq!(ready(node.store.get("name")), "first");
+}
+
+#[test]
+fn foreign_claim_stops_every_change_and_local_deletion() {
+    let mut node = owner();
+    node.upload(10);
+    let foreign = claims::name(node.world.image().cluster.unwrap(), 1 << 40);
+    ready(node.store.put(&foreign, vec![]));
+    node.run(2);
+    let before = node.store.memory.objects();
+    node.produce(10);
+    node.run(90);
+    assert!(matches!(node.tier.status().ownership, Ownership::NotOwner(_)));
+    assert!(node.tier.context().store.delete(&foreign).now_or_never().unwrap().is_err());
+    assert!(node.store.memory.objects() == before && node.local_start() == 0);
+    ready(node.store.delete(&foreign));
+    node.upload(0);
+}
+
+#[test]
+fn owner_continues_in_an_older_copy_of_its_store_and_keeps_few_claims() {
+    let mut node = owner();
+    let old = node.store.memory.objects();
+    node.run(30);
+    assert_eq!(claim_names(&node).len(), 3);
+    claim_names(&node).iter().for_each(|name| ready(node.store.delete(name)));
+    old.into_iter().for_each(|(name, bytes)| ready(node.store.put(&name, vec![bytes])));
+    node.upload(10);
+    assert_eq!(node.tier.status().ownership, Ownership::Owner);
+}
