@@ -141,6 +141,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("tiering-full-disks", tiered(full_disks)),
         ("tiering-directories", tiered(directories)),
         ("tiering-unclean", tiered(Scenario { unclean_election: true, ..plain })),
+        ("tiering-copies", tiered(Scenario { copies: true, ..plain })),
         ("tiering-recovery", tiered(recovery)),
         ("tiering-sole-survivor", tiered(Scenario { unclean_election: true, ..recovery })),
     ];

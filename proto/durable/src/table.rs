@@ -192,7 +192,13 @@ pub const STATES: &[State] = &[
         export: NotNeeded,
         apply: NotNeeded,
         mirror: NotNeeded,
-        code: &["TieringState.store", "TieringState.is_recovered", "TieringState.restore"],
+        code: &[
+            "TieringState.store",
+            "TieringState.is_recovered",
+            "TieringState.claim",
+            "TieringState.was_deposed",
+            "TieringState.restore",
+        ],
     },
     State {
         name: "brokers and the placement of replicas",

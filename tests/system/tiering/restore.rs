@@ -6,6 +6,7 @@ mod damage;
 mod encryption;
 mod every_feature;
 mod expiry;
+mod ownership;
 mod repair;
 mod startup;
 mod tools;

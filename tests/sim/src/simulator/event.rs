@@ -144,6 +144,8 @@ pub(super) enum Event {
     Administration,
     /// The nemesis injects the next fault.
     Fault,
+    /// The operator copies a broker's directory, or the copy takes its next step.
+    Copy,
     /// A request reaches the object store.
     Store(Box<StoreRequest>),
     /// The condition of the object store changes.

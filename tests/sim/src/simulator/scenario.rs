@@ -53,6 +53,8 @@ pub struct Scenario {
     pub lasting_fault: Option<super::LastingFault>,
     /// Whether every topic is compacted, instead of one in five.
     pub only_compacted: bool,
+    /// Whether copies of a broker run with the same store, and the cluster is finally replaced and returns. Requires `tiering`.
+    pub copies: bool,
     /// Whether the clients are transactional group members, instead of plain producers and consumers.
     pub transactions: bool,
     /// Whether the clients are the producers and workers of a share group instead. Requires `transactions`, and does not

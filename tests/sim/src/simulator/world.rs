@@ -18,7 +18,7 @@ use super::{
     queues,
     quorum::Quorum,
     settings::Settings,
-    tiering::{DataLoss, Tiering},
+    tiering::{Copies, DataLoss, Tiering},
     trace::Trace,
     transactions::{self, check_partition},
     view::View,
@@ -86,6 +86,9 @@ impl World {
             env.settings.enable_tiering(scenario, &mut env.random);
             env.schedule_between(1_000, 4_000, Event::StoreFault);
         }
+        if scenario.copies {
+            Copies::enable(&mut env);
+        }
         let cluster = ClusterId(Uuid::from_u128(env.random.random()));
         env.quorum.commit(&Command::FormCluster { cluster })?;
         let mut machines = BTreeMap::new();
@@ -127,7 +130,7 @@ impl World {
             self.check_uploads(affected)?;
             self.machines.values().for_each(|machine| machine.disk.set_passthrough(false));
             if self.has_recovered()? {
-                return Ok(());
+                return self.replace_cluster();
             }
         }
         bail!("the event queue is empty")
@@ -194,6 +197,7 @@ impl World {
             Event::Fault if self.data_loss.is_some() => self.continue_data_loss()?,
             Event::Fault if self.is_scripted() => self.continue_script()?,
             Event::Fault => self.inject_fault()?,
+            Event::Copy => self.run_copy()?,
             Event::Store(request) => return self.serve_store_request(*request),
             Event::StoreFault => self.change_store_condition()?,
         }

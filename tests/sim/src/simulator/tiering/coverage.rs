@@ -43,6 +43,10 @@ paths! {
     Reset,
     /// An adoption moves a pointer.
     Adoption,
+    /// A copy of a broker's directory finds that it does not own the store.
+    CopyDeposed,
+    /// A broker of a cluster whose objects were adopted runs again.
+    SourceReturned,
     /// A fetch gets records from the store.
     RemoteRead,
     /// Such a fetch lists an aborted transaction.

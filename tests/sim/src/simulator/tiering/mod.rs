@@ -11,6 +11,8 @@ mod host;
 mod liveness;
 mod objects;
 mod operator;
+mod outsider;
+mod ownership;
 mod pointers;
 mod settings;
 mod store;
@@ -19,6 +21,7 @@ pub(super) use broker::{BrokerTier, TierService};
 pub use coverage::{Coverage, Path};
 pub(super) use data_loss::{DataLoss, apply_loss};
 pub(super) use operator::configure_topic;
+pub(super) use ownership::Copies;
 pub(super) use pointers::TierOracle;
 pub(super) use store::StoreRequest;
 
@@ -37,6 +40,7 @@ pub(super) struct Tiering {
     /// When the store became healthy permanently.
     pub(super) healed_at: Option<Duration>,
     bucket: store::Bucket,
+    copies: Copies,
     /// The image whose pointers were checked last.
     checked: Arc<ClusterState>,
     /// When the rest of the cluster had recovered, and the clients had finished.

@@ -46,6 +46,7 @@ fn options(random: &mut ChaCha8Rng) -> TierOptions {
     options.commit_interval = ms(random.random_range(100..1_000));
     (options.retry_min, options.retry_max) = (ms(100), ms(600));
     (options.probe_interval, options.backup_interval) = (ms(1_000), ms(1_500));
+    options.claim_interval = ms(600);
     // Safety must not depend on this delay.
     options.deletion_delay = ms(random.random_range(0..1_000));
     (options.sweep_interval, options.empty_prefix_gap) = (ms(1_500), ms(2_000));

@@ -186,13 +186,14 @@ impl World {
     }
 }
 
-/// The outer error is a violation of R4.
-fn execute(
+/// The outer error is a violation of R4 or R8.
+pub(super) fn execute(
     broker: BrokerId,
     operation: Operation,
     fault: Option<StoreFault>,
     env: &mut Env,
 ) -> Result<Result<Reply, Error>> {
+    super::ownership::check_is_conditional(broker, &operation)?;
     let mut reply = Reply::default();
     match operation {
         Operation::Create(name, _) if env.tiering.bucket.objects.contains_key(&name) => {

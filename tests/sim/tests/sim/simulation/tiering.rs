@@ -99,6 +99,26 @@ fn sole_survivor_regains_the_tiered_records() {
 }
 
 #[test]
+fn copies_and_returning_sources_change_nothing() {
+    run_through(Scenario { copies: true, ..tiering() }, 4, &[Path::CopyDeposed, Path::SourceReturned]);
+    run_through(Scenario { copies: true, ..recovery() }, 1, &[Path::CopyDeposed, Path::SourceReturned]);
+}
+
+#[test]
+fn finds_a_second_owner() {
+    let without_watch = in_tier(|options| options.plant = Some(TierPlant::ClaimWithoutWatch));
+    let without_fence = in_tier(|options| options.plant = Some(TierPlant::FenceIgnored));
+    let correct = Scenario { copies: true, ..tiering() };
+    for (plants, finding) in [(without_watch, "R8: a copy"), (without_fence, "R8: an adopted source")] {
+        let mut failures =
+            (1..SEEDS_MAX).filter_map(|seed| simulate(seed, &Scenario { plants, ..correct }).err());
+        let found = failures.next().unwrap_or_else(|| panic!("no seed finds {finding:?}"));
+        assert!(found.finding.contains(finding) && found.finding.contains("it changes"), "{found}");
+        simulate(found.seed, &correct).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for (seed, scenario) in [(1, tiering()), (2, tiering()), (3, transactions()), (4, recovery())] {
         let run = || simulate(seed, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
