@@ -70,7 +70,7 @@ pub enum Feature {
     StoreOwnership,
     /// The state of Cairn's own features is backed up by default, and a setting backs up every topic.
     BackupPolicies,
-    /// Turning tiering off records where each log starts.
+    /// Turning tiering off takes each follower out of the ISR until it has compared its log start with the leader's.
     TieringOffKeepsStart,
 }
 

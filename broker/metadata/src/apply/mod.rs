@@ -19,6 +19,7 @@ pub(crate) mod state;
 mod throttles;
 mod tier_policy;
 pub(crate) mod tiering;
+mod tiering_off;
 pub(crate) mod topic;
 pub(crate) mod topic_defaults;
 pub(crate) mod unclean_stop;

@@ -87,6 +87,8 @@ pub(crate) fn reconcile(
         elect_from_log_ends(&mut after, context);
     }
     clear_elr_at_min_isr(&mut after, context);
+    after.unaligned =
+        after.unaligned.filter(|broker| after.replicas.contains(broker) && !after.isr.contains(broker));
     raise_epochs(before, &mut after, change);
     assert_invariants(before, &after, context);
     after

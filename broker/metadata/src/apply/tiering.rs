@@ -184,6 +184,7 @@ impl ClusterState {
         let epoch =
             topic.partitions.iter().map(|record| record.leader_epoch).max().unwrap_or_default().next();
         topic.partitions.iter_mut().for_each(|record| move_to_epoch(Arc::make_mut(record), epoch));
+        self.keep_log_starts(topic);
         self.drop_pointers(topic.id, TierCleanup { below_epoch: Some(epoch) });
         Ok(())
     }

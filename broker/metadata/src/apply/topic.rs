@@ -303,6 +303,7 @@ fn new_partition(
         last_elr: BrokerSet::default(),
         suspects: BrokerSet::default(),
         unfit: BrokerSet::default(),
+        unaligned: BrokerSet::default(),
         last_known_leader: leader,
         leader,
         leader_epoch: LeaderEpoch(0),

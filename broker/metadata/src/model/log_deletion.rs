@@ -2,7 +2,8 @@
 //!
 //! A broker deletes a log only if the metadata records that its topic was deleted, or if all of these hold:
 //! * Another broker leads the partition, and this one is in neither the ISR nor the ELR.
-//! * The partition is assigned to other brokers, or the log must be replicated again after a recorded loss.
+//! * The partition is assigned to other brokers, or the log must be replicated again, after a recorded loss or because it
+//!   starts after the leader's once tiering is off.
 //! * No quorum recovery elected a leader in ignorance of the log's records.
 //!
 //! An unassigned log that never held a record needs no leader. A log that the metadata does not mention is never deleted.
@@ -36,6 +37,8 @@ pub enum Evidence<'a> {
     Moved(&'a PartitionRecord),
     /// After a recorded loss, the log shares no record with the leader's.
     Diverged(&'a PartitionRecord),
+    /// Tiering was turned off, and the log starts after the leader's.
+    Unaligned(&'a PartitionRecord),
 }
 
 /// Why a log must be kept.
@@ -62,6 +65,9 @@ impl LocalLog {
             }
             Evidence::Moved(record) => (record, !record.replicas.contains(self.broker)),
             Evidence::Diverged(record) => (record, !record.loss_events.is_empty()),
+            Evidence::Unaligned(record) => {
+                (record, !record.leader.is_some_and(|id| record.unfit.contains(id)))
+            }
         };
         let is_relied_on = record.isr.contains(self.broker) || record.elr.contains(self.broker);
         let is_known = self.was_assigned || record.replicas.contains(self.broker);

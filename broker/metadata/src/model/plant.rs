@@ -28,6 +28,8 @@ pub enum MetadataPlant {
     DirectoryMarkedLate,
     /// A tier pointer moves although the proposer no longer leads in that epoch.
     TierEpochUnchecked,
+    /// Followers stay electable when tiering is turned off, wherever their logs start.
+    StartsNotCompared,
 }
 
 /// Whether `$holder.plant` enables this variant of `MetadataPlant`. Constant `false` without the feature

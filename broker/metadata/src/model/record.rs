@@ -218,6 +218,9 @@ pub struct PartitionRecord {
     /// Replicas that reported damage.
     #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
     pub unfit: BrokerSet,
+    /// Replicas that have not rejoined the ISR since tiering was turned off. Their logs may start after the leader's.
+    #[serde(default, skip_serializing_if = "BrokerSet::is_empty")]
+    pub unaligned: BrokerSet,
     /// The most recent leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_known_leader: Option<BrokerId>,

@@ -207,6 +207,7 @@ impl Reconciler {
         };
         replica.configure(settings);
         replica.update_tier(image);
+        replica.update_alignment(image);
         if partition.log >= record.logs_created_below {
             self.unconfirmed.insert(id);
         } else {

@@ -133,6 +133,7 @@ impl Partition {
     pub(crate) fn position(&self, queue: &Arc<ReceiverQueue>) -> Option<Position> {
         let log = self.log.as_ref()?;
         let mut state = self.state.lock();
+        let is_aligned = state.alignment.counts();
         let Role::Follower(followed) = &mut state.role else { return None };
         if !followed.queue.as_ref().is_some_and(|known| Arc::ptr_eq(known, queue)) {
             return None;
@@ -143,6 +144,7 @@ impl Partition {
         // Unreadable records must not count as replicated.
         let replicated = log.first_damaged().map_or(replicated, |first| replicated.min(first));
         let replicated = if is_planted!(self.shared, AckBeforeDurable) { next_offset } else { replicated };
+        let replicated = if is_aligned { replicated } else { Offset::ZERO };
         Some(Position {
             stream_id: StreamId { partition: self.id, leader_epoch, number },
             next_offset,
@@ -169,6 +171,7 @@ impl Partition {
             _ => return false,
         };
         match push {
+            Push::Records(pushed) if !self.align(start, &pushed, effects) => {}
             Push::Records(pushed) => {
                 if !follower.may_miss_tombstones(self.shared.broker, &pushed) {
                     log.set_cleaning(pushed.cleaning);
@@ -254,7 +257,7 @@ impl Partition {
     }
 
     /// Schedules a retry and reports the pause. Otherwise the leader would keep sending its whole log.
-    fn pause(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
+    pub(super) fn pause(self: &Arc<Self>, followed: &mut FollowerRole, effects: &mut Effects) {
         self.retry_later(followed);
         self.queue_report(followed, effects);
     }

@@ -107,6 +107,10 @@ impl Partition {
         let ends = LeaderOffsets { log: log.end(), own };
         if let Role::Leader(leading) = &mut state.role {
             leading.state.update_metadata(metadata, ends, now);
+            if update == MetadataUpdate::NewEpoch && !record.unaligned.is_empty() {
+                // Tiering is off, so a follower that starts earlier would bring records back.
+                leading.state.on_deleted(log.start());
+            }
             self.watch_for_joiners(leading);
         } else {
             self.become_leader(&mut state, &mut effects, metadata, ends, log.start(), now);

@@ -2,6 +2,7 @@
 //! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
 //! briefly, so that the journal thread can always take it.
 
+mod alignment;
 mod append;
 mod conditional;
 mod deletion;
@@ -28,6 +29,7 @@ use crate::{
     stream::{handles::PartitionHandle, receiver, registry, sender},
     traffic::PartitionTraffic,
 };
+use alignment::Alignment;
 use cairn_base::ids::{BrokerId, LogId, Offset, ProducerId, TopicPartition};
 use cairn_metadata::PartitionRecord;
 use cairn_storage::{Cleaning, Log, LogOptions, StoreFailure};
@@ -73,6 +75,7 @@ struct State {
     settings: Arc<Settings>,
     /// `None` unless the topic is tiered or backed up.
     tier: Option<Box<TierState>>,
+    alignment: Alignment,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
@@ -174,7 +177,9 @@ impl Partition {
     ) -> Self {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
-        let state = State { role, last_high_watermark, settings, tier: None, acks, outbox, fetches };
+        let alignment = Alignment::default();
+        let state =
+            State { role, last_high_watermark, settings, tier: None, alignment, acks, outbox, fetches };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);

@@ -34,6 +34,9 @@ pub(super) async fn run(context: &Context) {
             topics.entry(topic).or_insert(Progress { cleanup, next_at, was_empty: false });
         }
         for (&topic, progress) in &mut topics {
+            if image.awaits_alignment(topic) {
+                continue;
+            }
             if clock.now() >= progress.next_at && context.is_store_usable() && !image.tiering.is_recovered {
                 let delay = clean(context, &image, topic, progress).await.unwrap_or_else(|error| {
                     tracing::debug!(%topic, "cannot delete the topic's objects: {error}");

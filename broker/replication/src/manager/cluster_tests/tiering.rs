@@ -1,6 +1,7 @@
 //! Tiered partitions. The test plays the uploader, and commits pointers without storing any object.
 
 mod rebuilding;
+mod turning_off;
 
 use super::*;
 use crate::{LocalDeletion, UploadRange};

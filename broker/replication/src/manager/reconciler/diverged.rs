@@ -1,8 +1,10 @@
 //! Handles replicas that may have diverged completely from their leader after a recorded loss. Logs cannot be compared
 //! at deleted offsets, so such a replica is removed and replicated again from the leader's log start. This applies only
-//! to replicas that the cluster does not rely on.
+//! to replicas that the cluster does not rely on. A log that starts after its leader's once tiering is off is replaced in
+//! the same way.
 
 use super::{Reconciler, removal::Removal};
+use crate::partition::Partition;
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::{BrokerRecord, ClusterState, PartitionRecord, log_deletion::Evidence};
 use cairn_storage::Log;
@@ -13,10 +15,34 @@ impl Reconciler {
         for log in self.shared.take_diverged() {
             let Some(replica) = self.table.by_log(log) else { continue };
             // If the log cannot be recreated now, its receiver detects the divergence again.
-            if let Some(partition) = image.partition(replica.id).filter(|one| self.may_start_empty(one)) {
+            if replica.lacks_oldest_records() {
+                self.realign(image, &replica, record);
+            } else if let Some(partition) =
+                image.partition(replica.id).filter(|one| self.may_start_empty(one))
+            {
                 self.remove_diverged(replica.id, partition);
                 self.reconcile_partition(image, replica.id, partition, &replica.settings(), record);
             }
+        }
+    }
+
+    /// Recreates a log that starts after its leader's.
+    fn realign(&mut self, image: &ClusterState, replica: &Partition, record: &BrokerRecord) {
+        let id = replica.id;
+        let Some(partition) = image.partition(id) else { return };
+        if !self.may_start_empty(partition) {
+            // Below feature level 4, the replica is still in the ISR or the ELR.
+            self.fitness_unreported.insert(id);
+        } else if image.may_realign(id, self.broker)
+            && self.delete(partition.log, Evidence::Unaligned(partition)) == Removal::Deleted
+        {
+            tracing::info!(
+                event = "log_recreated",
+                topic_id = %id.topic,
+                partition = id.partition.get(),
+                "tiering was turned off and the log starts after the leader's, replicating it again"
+            );
+            self.reconcile_partition(image, id, partition, &replica.settings(), record);
         }
     }
 

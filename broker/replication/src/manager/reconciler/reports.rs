@@ -19,7 +19,7 @@ pub(super) fn is_switched(partition: &PartitionRecord, replica: BrokerId) -> boo
     partition.durability_of(replica) != partition.durability
 }
 
-/// Whether other replicas must take over from this one: it is corrupt or missing, or it is in a failed directory. A broker with
+/// Whether other replicas must take over from this one: it is corrupt, missing or incomplete, or it is in a failed directory. A broker with
 /// one directory reports that failure for all its replicas at once, in its heartbeats. A replica that no other one can replace
 /// keeps serving reads.
 pub(super) fn is_unfit(
@@ -30,7 +30,10 @@ pub(super) fn is_unfit(
 ) -> bool {
     let is_replaceable =
         || record.unfit.contains(broker) || record.isr.union(&record.elr).iter().any(|other| other != broker);
-    replica.is_damaged() || (table.has_several_stores && replica.failure().is_some() && is_replaceable())
+    let is_incomplete = record.isr.union(&record.elr).contains(broker) && replica.lacks_oldest_records();
+    replica.is_damaged()
+        || is_incomplete
+        || (table.has_several_stores && replica.failure().is_some() && is_replaceable())
 }
 
 impl Reconciler {
