@@ -139,6 +139,7 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("tiering-transactions", tiered(transactions)),
         ("tiering-cut-off", tiered(cut_off)),
         ("tiering-full-disks", tiered(full_disks)),
+        ("tiering-switches", tiered(Scenario { tiering_switches: true, ..plain })),
         ("tiering-directories", tiered(directories)),
         ("tiering-unclean", tiered(Scenario { unclean_election: true, ..plain })),
         ("tiering-copies", tiered(Scenario { copies: true, ..plain })),

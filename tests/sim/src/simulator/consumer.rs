@@ -76,6 +76,7 @@ impl Consumer {
             _ if deletes => {
                 let oracle = env.oracle.partition(partition);
                 oracle.delete_requested_to = oracle.delete_requested_to.max(self.position);
+                oracle.tier.requested_to = oracle.tier.requested_to.max(self.position);
                 Request::DeleteRecords(partition, Some(self.position))
             }
             1..=4 => Request::Latest(partition),

@@ -65,6 +65,9 @@ pub struct Scenario {
     pub stale_resolvers: bool,
     /// Whether topics use a faulty object store. Does not combine with `lasting_fault`.
     pub tiering: bool,
+    /// Whether followers' disks often fill, so that they free segments, and the operator then turns tiering off and on
+    /// again. Requires `tiering`.
+    pub tiering_switches: bool,
     /// Whether the run starts with elections that lose committed records. Requires `tiering`. With `after_rebuild`, they
     /// follow a quorum recovery from the only broker that is left.
     pub unclean_election: bool,

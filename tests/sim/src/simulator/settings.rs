@@ -35,6 +35,8 @@ pub(super) struct Settings {
     pub(super) full_disks: bool,
     /// See [`Scenario::lasting_fault`].
     pub(super) lasting_fault: Option<super::LastingFault>,
+    /// See [`Scenario::tiering_switches`].
+    pub(super) tiering_switches: bool,
     /// The maximum duration of a sync. Syncs are faster once all faults are repaired.
     pub(super) sync_ms_max: u64,
     /// The duration of the fault phase.
@@ -106,6 +108,7 @@ impl Settings {
             faults: *faults,
             full_disks: scenario.full_disks,
             lasting_fault: None,
+            tiering_switches: scenario.tiering_switches,
             // A transaction takes many syncs in sequence, so slow disks leave time for only a few.
             sync_ms_max: if scenario.transactions && random.random_bool(0.7) { 20 } else { 250 },
             fault_phase: Duration::from_secs(random.random_range(10..=if scenario.queues { 16 } else { 25 })),

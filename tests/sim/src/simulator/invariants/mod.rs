@@ -37,6 +37,7 @@ const CHECKS: &[Check] = &[
     ("I2 candidate completeness", candidate_completeness::check),
     ("I39 log start", log_start::check),
     ("R1 local start", local_start::check),
+    ("R7 kept start", super::tiering::check_kept_start),
     ("deleted keys stay deleted", deleted_keys::check),
 ];
 

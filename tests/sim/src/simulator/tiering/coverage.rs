@@ -39,6 +39,8 @@ paths! {
     Reassignment,
     /// A topic with a pointer is deleted, or stops using the store.
     PointerDropped,
+    /// Tiering is turned off while an in-sync follower's log starts after the leader's.
+    TurnedOffUnaligned,
     /// A new leader's log does not continue the tiered prefix.
     Reset,
     /// An adoption moves a pointer.

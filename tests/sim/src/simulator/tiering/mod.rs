@@ -16,6 +16,7 @@ mod ownership;
 mod pointers;
 mod settings;
 mod store;
+mod switches;
 
 pub(super) use broker::{BrokerTier, TierService};
 pub use coverage::{Coverage, Path};
@@ -24,6 +25,7 @@ pub(super) use operator::configure_topic;
 pub(super) use ownership::Copies;
 pub(super) use pointers::TierOracle;
 pub(super) use store::StoreRequest;
+pub(super) use switches::check_kept_start;
 
 use cairn_base::ids::BrokerId;
 use cairn_metadata::{ClusterState, Command};

@@ -14,7 +14,7 @@ use rand::{
 };
 use std::collections::BTreeMap;
 
-const ENABLE: &str = "remote.storage.enable";
+pub(super) const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
@@ -28,7 +28,8 @@ pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, Strin
     let mut set = |name: &str, value: &dyn ToString| configs.insert(name.into(), value.to_string());
     set(ENABLE, &is_enabled);
     // The checks know the start that retention has chosen only from the pointer, so such a topic stays tiered.
-    let expires = is_enabled && !is_compacted && !env.settings.transactions && random.random_bool(0.35);
+    let may_expire = !env.settings.transactions && !env.settings.tiering_switches;
+    let expires = is_enabled && !is_compacted && may_expire && random.random_bool(0.35);
     set(DELETE_ON_DISABLE, &!expires);
     if is_compacted {
         return;
@@ -39,7 +40,7 @@ pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, Strin
     } else if expires {
         set("retention.ms", &random.random_range(4_000..12_000_u32));
     }
-    if random.random_bool(if env.settings.full_disks { 0.6 } else { 0.15 }) {
+    if random.random_bool(if env.settings.full_disks || env.settings.tiering_switches { 0.6 } else { 0.15 }) {
         return;
     }
     if random.random_bool(0.6) {
@@ -58,6 +59,7 @@ impl World {
         if self.env.settings.tier.is_none() {
             return;
         }
+        self.switch_tiering();
         let latest = self.env.quorum.latest();
         if self.script.is_some() && !latest.tiering.is_recovered {
             self.repeat_lost_deletions(&latest);
@@ -115,7 +117,8 @@ impl World {
         let changes: &[(&str, &str)] = match random.random_range(0..200_u8) {
             0..100 if !is_set(ENABLE) => &[(ENABLE, "true")],
             0..100 if is_set(COPY_DISABLE) => &[(COPY_DISABLE, "false"), ("local.retention.bytes", "1")],
-            0..3 if is_set(DELETE_ON_DISABLE) => &[(ENABLE, "false")],
+            // The change leaves only the leader in the ISR, so that replica must be intact.
+            0..3 if is_set(DELETE_ON_DISABLE) && may_reassign => &[(ENABLE, "false")],
             3..5 => &[(COPY_DISABLE, "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")],
             5 if is_last && self.script.is_none() => return Some(Command::DeleteTopic { topic: topic.id }),
             6..30 if may_reassign && !settings.several_directories => {

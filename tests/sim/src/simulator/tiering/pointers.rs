@@ -1,7 +1,7 @@
 //! Checks each change of a pointer: it moves only forward and only for the current leader (R3), and its start passes only
 //! records that were deleted on request or have expired (R1).
 
-use super::{Path, objects};
+use super::{Path, objects, switches::TurnedOff};
 use crate::simulator::{
     clock::WALL_START_MS,
     env::Env,
@@ -26,7 +26,11 @@ pub(in crate::simulator) struct TierOracle {
     /// Whether the partition has been tiered since its creation, so that every deletion has raised its pointer's start.
     pub(in crate::simulator) is_always_tiered: Option<bool>,
     /// The highest start that a tier's pointer has had.
-    start_max: Offset,
+    pub(super) start_max: Offset,
+    /// The highest offset of a client's DeleteRecords request.
+    pub(in crate::simulator) requested_to: Offset,
+    /// Set once tiering has been turned off.
+    pub(super) turned_off: Option<TurnedOff>,
     /// The highest local start of any replica.
     pub(in crate::simulator) local_start_max: Offset,
     /// The replicas that may still have records which an unclean election has lost.
@@ -104,6 +108,9 @@ fn check_partition(
     if kind_in(after).is_none() {
         ensure!(new.is_none(), "R3: the topic does not use the store");
         coverage.record(Path::PointerDropped, old.is_some());
+        if kind_in(before) == Some(TierKind::Tier) {
+            oracle.tier.turned_off = after.partition(id).map(TurnedOff::at);
+        }
         oracle.delete_requested_to = oracle.delete_requested_to.max(oracle.tier.end());
         oracle.tier.dropped_at = kind_in(before).map(|_| now).or(oracle.tier.dropped_at);
         (oracle.tier.prefix, oracle.tier.used) = (None, BTreeSet::new());

@@ -22,6 +22,9 @@ impl Settings {
         if !self.several_directories {
             self.topics = random.random_range(1..=2);
         }
+        if scenario.tiering_switches {
+            self.prepare_switches();
+        }
         if scenario.after_rebuild.is_some() || scenario.unclean_election {
             (self.level_held_until, self.batches) = (Duration::ZERO, 60);
         }

@@ -155,6 +155,7 @@ impl World {
 
     fn request_deletion(&mut self, partition: TopicPartition) {
         self.env.oracle.partition(partition).delete_requested_to = Offset(i64::MAX);
+        self.env.oracle.partition(partition).tier.requested_to = Offset(i64::MAX);
         let Some(leader) = self.env.quorum.latest().partition(partition).and_then(|record| record.leader)
         else {
             return;

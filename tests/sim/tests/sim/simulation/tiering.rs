@@ -71,6 +71,21 @@ fn full_disks_free_uploaded_segments() {
 }
 
 #[test]
+fn turning_tiering_off_keeps_each_log_start() {
+    let paths = [Path::TurnedOffUnaligned, Path::PointerDropped];
+    run_through(Scenario { tiering_switches: true, ..tiering() }, 8, &paths);
+}
+
+#[test]
+fn finds_an_electable_follower_that_lacks_the_oldest_records() {
+    let plant = |state: &mut ClusterState| state.plant = Some(MetadataPlant::StartsNotCompared);
+    let plants = Plants { metadata: Some(plant), ..Plants::default() };
+    let scenario = Scenario { tiering_switches: true, plants, ..tiering() };
+    let failure = (1..SEEDS_MAX).find_map(|seed| simulate(seed, &scenario).err()).expect("a seed that fails");
+    assert!(failure.finding.contains("R7 kept start"), "{failure}");
+}
+
+#[test]
 fn missing_directories_lose_no_record() {
     run_through(Scenario { several_directories: true, ..tiering() }, 3, &[Path::RemoteRead]);
 }
