@@ -1,4 +1,4 @@
-//! One partition on this broker: its log, its role and the requests that wait on it. There are two locks. `appending`
+//! One partition on this broker: its log, its role and the requests that wait on it. There are two main locks. `appending`
 //! orders appends and leadership changes, and may be held while waiting for journal space. `state` is held only
 //! briefly, so that the journal thread can always take it.
 
@@ -117,6 +117,8 @@ pub(crate) struct Partition {
     /// Whether the high watermark has advanced since it was last passed to the log.
     advanced: AtomicBool,
     appending: Mutex<Grants>,
+    /// Held while tiered records are deleted locally, so that no such deletion outlasts the tiering (R7).
+    freeing: Mutex<()>,
     state: Mutex<State>,
     marker_watcher: Mutex<Option<MarkerWatcher>>,
 }
@@ -183,7 +185,20 @@ impl Partition {
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);
-        Self { id, log_id, log, traffic, shared, in_retention, advanced, appending, state, marker_watcher }
+        let freeing = Mutex::default();
+        Self {
+            id,
+            log_id,
+            log,
+            traffic,
+            shared,
+            in_retention,
+            advanced,
+            appending,
+            freeing,
+            state,
+            marker_watcher,
+        }
     }
 
     /// Returns the topic's current settings.

@@ -73,6 +73,7 @@ impl Partition {
     pub(crate) fn update_tier(self: &Arc<Self>, image: &ClusterState) {
         let Some(log) = &self.log else { return };
         let Some(policy) = self.settings().tier else {
+            let _freeing = self.freeing.lock();
             if self.state.lock().tier.take().is_some() {
                 self.shared.tiers.remove(self.log_id);
             }

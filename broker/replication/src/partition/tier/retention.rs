@@ -108,7 +108,12 @@ impl Partition {
     }
 
     fn raise_local_start(self: &Arc<Self>, log: &Log, start: Offset) -> bool {
+        let freeing = self.freeing.lock();
+        if !self.is_tiered() {
+            return false;
+        }
         let raised = log.advance_start(start, DeletionCause::Retention);
+        drop(freeing);
         match &raised {
             Ok(()) => self.notify_followers(),
             Err(error) => {
