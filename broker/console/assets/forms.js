@@ -87,9 +87,10 @@ export function toast(message) {
 
 /**
  * @param {HTMLFormElement} form
+ * @param {boolean} allowsDataLoss Whether the user has confirmed the deletion that the broker reported.
  * @returns {Promise<void>}
  */
-async function send(form) {
+async function send(form, allowsDataLoss = false) {
   const { api = "", method, body, builder, next, done = "" } = form.dataset;
   const data = new FormData(form);
   /** @type {Field} */
@@ -101,12 +102,15 @@ async function send(form) {
   if (confirmation instanceof HTMLInputElement && confirmation.value !== confirmation.dataset.confirm?.replace(/[\r\n]/g, "")) {
     throw new Error("The text does not match.");
   }
-  const json = body ?? (form.querySelector("[name]") && (builder ? builders[builder](field) : JSON.stringify(collect(form, field))));
+  let json = body ?? (form.querySelector("[name]") && (builder ? builders[builder](field) : JSON.stringify(collect(form, field))));
+  if (json && allowsDataLoss) json = JSON.stringify({ ...JSON.parse(json), allow_data_loss: true });
   const request = fetch(expand(api), { method, body: json, headers: json ? { "content-type": "application/json" } : {} });
   const response = await request.catch(() => {
     throw new Error("The broker did not respond. The change may or may not have been made.");
   });
   const result = await response.json().catch(() => null);
+  const deletion = response.ok ? undefined : result?.detail?.match(/^the change would delete (.*)\. Nothing was changed/)?.[1];
+  if (deletion && !allowsDataLoss && confirm(`Permanently delete ${deletion}?`)) return send(form, true);
   // The schema registry's errors have a `message`.
   if (!response.ok) throw new Error(result?.detail ?? result?.message ?? `The request failed with status ${response.status}.`);
   // A drain that cannot work does not start, but its status is 200.

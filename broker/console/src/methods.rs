@@ -31,7 +31,7 @@ methods!({
     STATUS "v1.Cluster/Status" v1::StatusRequest => v1::StatusResponse;
     CREATE_TOPIC "v1.Admin/CreateTopic" v1::CreateTopicRequest => v1::CreateTopicResponse;
     DELETE_TOPIC "v1.Admin/DeleteTopic" v1::DeleteTopicRequest => v1::DeleteTopicResponse;
-    ALTER_TOPIC "v1.Admin/AlterTopic" v1::AlterTopicRequest => v1::AlterTopicResponse;
+    CHANGE_SETTINGS "v1.Settings/ChangeSettings" v1::ChangeSettingsRequest => v1::ChangeSettingsResponse;
     DESCRIBE_TOPIC "v1.Admin/DescribeTopic" v1::DescribeTopicRequest => v1::DescribeTopicResponse;
     DELETE_RECORDS "v1.Admin/DeleteRecords" v1::DeleteRecordsRequest => v1::DeleteRecordsResponse;
     ALTER_REASSIGNMENTS "v1.Admin/AlterReassignments" v1::AlterReassignmentsRequest => v1::AlterReassignmentsResponse;
@@ -46,7 +46,6 @@ methods!({
     ALTER_BALANCER "v1.Balancer/AlterBalancer" v1::AlterBalancerRequest => v1::BalancerChangeResponse;
     REBALANCE "v1.Balancer/Rebalance" v1::RebalanceRequest => v1::BalancerChangeResponse;
     DESCRIBE_DEFAULTS "v1.TopicDefaults/DescribeTopicDefaults" v1::DescribeTopicDefaultsRequest => v1::DescribeTopicDefaultsResponse;
-    ALTER_DEFAULTS "v1.TopicDefaults/AlterTopicDefaults" v1::AlterTopicDefaultsRequest => v1::AlterTopicDefaultsResponse;
     FIND_GROUP "v1.Groups/FindCoordinator" v1::FindCoordinatorRequest => v1::FindCoordinatorResponse;
     LIST_GROUPS "v1.Groups/ListGroups" v1::ListGroupsRequest => v1::ListGroupsResponse;
     DESCRIBE_GROUP "v1.Groups/DescribeGroup" v1::DescribeGroupRequest => v1::DescribeGroupResponse;

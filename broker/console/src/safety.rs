@@ -57,7 +57,7 @@ fn without_port(address: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// The response header with a note on a change of users or ACLs.
+/// The response header with a note on a change, such as one of users, ACLs or retention.
 pub(crate) const NOTE_HEADER: &str = "cairn-note";
 
 /// The response to a CORS preflight request from an allowed origin. It does not allow cookies.

@@ -15,6 +15,7 @@ pub mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+pub use apply::deletions::{DeletionRisk, DeletionRule};
 pub use apply::state::ClusterState;
 pub use backup::{Backup, BackupDecodeError};
 pub use controller::explain::{Reason, explain};

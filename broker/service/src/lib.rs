@@ -39,6 +39,7 @@ mod view;
 pub use admin::broker_configs::{BrokerConfigError, KAFKA_NAMES};
 pub use admin::config_changes::{ConfigChange, ConfigChanges};
 pub use admin::configs::{BrokerSetting, ConfigSource, ConfigSynonym, ConfigType, DescribedConfig};
+pub use admin::consent::{Consent, RecordDeletion};
 pub use admin::elections::{ElectionError, NamedPartition, UncleanElection};
 pub use admin::log_dirs::LogDirError;
 pub use admin::partitions::{DeleteError, Deletion, DirectorySize, NewPartitions};

@@ -39,3 +39,16 @@ pub fn with_exact_unit(key: &str, value: &str) -> String {
         .find(|form| plain_value(key, form).is_ok_and(|plain| plain == value))
         .unwrap_or_else(|| value.to_owned())
 }
+
+/// Describes the records that a change of `settings` deletes from a topic. `records` omits the uncounted partitions.
+pub fn describe_deletion(topic: &str, records: u64, uncounted_partitions: u32, settings: &[&str]) -> String {
+    let plural = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    let uncounted = plural(uncounted_partitions.into(), "partition");
+    let amount = match (records, uncounted_partitions) {
+        (_, 0) => format!("up to {}", plural(records, "record")),
+        (0, _) => format!("an unknown number of records in {uncounted}"),
+        _ => format!("up to {}, and an unknown number in {uncounted},", plural(records, "record")),
+    };
+    let cause = if settings.is_empty() { String::new() } else { format!(" ({})", settings.join(", ")) };
+    format!("{amount} of topic '{topic}'{cause}")
+}

@@ -3,13 +3,13 @@
 use super::{
     history::float,
     present,
-    settings::{Setting, plain_values},
+    settings::{RecordDeletion, Setting, change_settings, plain_values},
     usage::Usage,
 };
 use crate::{
     body::JsonBody,
     caller::{Caller, MissingBroker},
-    methods::{ALTER_TOPIC, CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, LIST_TOPICS},
+    methods::{CREATE_TOPIC, DELETE_RECORDS, DELETE_TOPIC, DESCRIBE_TOPIC, LIST_TOPICS},
     paging::{ListQuery, Page, SortKey, sort, sorts_by},
     problem::{Problem, Result},
     reader::leader,
@@ -18,8 +18,9 @@ use axum::{
     Json,
     extract::{Path, Query},
     http::StatusCode,
+    response::Response,
 };
-use cairn_proto::v1;
+use cairn_proto::v1::{self, change_settings_request::Change};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use utoipa::{IntoParams, ToSchema};
@@ -111,6 +112,12 @@ pub(super) struct TopicChange {
     /// Settings that return to their defaults.
     #[serde(default)]
     reset: Vec<String>,
+    /// Also allows the deletion of records as a side effect of a reset or a default.
+    #[serde(default)]
+    allow_data_loss: bool,
+    /// Checks the change and counts the records that it would delete, but changes nothing.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -257,24 +264,18 @@ pub(crate) async fn describe_topic(caller: Caller, Path(name): Path<String>) -> 
 
 /// Add partitions or change settings
 #[utoipa::path(patch, path = "/topics/{topic}", request_body = TopicChange,
-    responses((status = 204, description = "All of the changes were made.")))]
+    responses(
+        (status = 200, description = "What a dry run would delete.", body = Vec<RecordDeletion>),
+        (status = 204, description = "All of the changes were made. The header `cairn-note` counts any records that they delete.")))]
 pub(super) async fn alter_topic(
     caller: Caller,
     Path(name): Path<String>,
-    JsonBody(TopicChange { partitions, set, reset }, _memory): JsonBody<TopicChange>,
-) -> Result<StatusCode> {
-    caller
-        .call(
-            ALTER_TOPIC,
-            v1::AlterTopicRequest {
-                name,
-                partitions: count("partitions", partitions)?,
-                set: plain_values(set)?,
-                reset,
-            },
-        )
-        .await?;
-    Ok(StatusCode::NO_CONTENT)
+    JsonBody(change, _memory): JsonBody<TopicChange>,
+) -> Result<Response> {
+    let TopicChange { partitions, set, reset, allow_data_loss, dry_run } = change;
+    let partitions = count("partitions", partitions)?;
+    let request = v1::AlterTopicRequest { name, partitions, set: plain_values(set)?, reset };
+    change_settings(&caller, Change::Topic(request), allow_data_loss, dry_run).await
 }
 
 /// Delete a topic and its records

@@ -62,14 +62,12 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
     let offsets =
         |partition: &Partition| Some(i128::from(partition.high_watermark? - partition.log_start_offset?));
     let size: Option<u64> = topic.partitions.iter().map(|partition| partition.size_bytes).sum();
+    let retained = topic.partitions.iter().map(offsets).sum::<Option<i128>>();
+    let count = retained.map(|count| format!(": up to {count}")).unwrap_or_default();
     let totals = figures(&[
         ("Partitions", number(topic.partitions.len()), Tone::Neutral),
         ("Replication factor", number(topic.replication_factor), Tone::Neutral),
-        (
-            "Offsets retained",
-            known(topic.partitions.iter().map(offsets).sum::<Option<i128>>(), number),
-            Tone::Neutral,
-        ),
+        ("Offsets retained", known(retained, number), Tone::Neutral),
         ("Size of one replica", known(size, bytes), Tone::Neutral),
         ("Records/s", known(usage.records_per_second, rounded), Tone::Neutral),
         ("Retention", retention(usage.retention), Tone::Neutral),
@@ -83,7 +81,7 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
             (field("New total", "partitions", Kind::Number, ""))
         }))
         (Action::new("DELETE", &path).next("/console/topics").done("The topic was deleted.").confirmed(
-            "Delete topic", "Delete this topic", &name, "All of its records are deleted permanently.",
+            "Delete topic", "Delete this topic", &name, &format!("All of its records are deleted permanently{count}."),
         ))
     };
     let columns = [

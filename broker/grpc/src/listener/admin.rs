@@ -219,13 +219,13 @@ impl Services {
     }
 
     /// The index of this broker's published image, which includes the change that it has just made.
-    fn applied_index(&self, context: &Context) -> u64 {
+    pub(super) fn applied_index(&self, context: &Context) -> u64 {
         self.broker.view(context).map_or(0, |view| view.index().get())
     }
 
     async fn alter(&self, context: &Context, request: v1::AlterTopicRequest) -> Result<(), CodeAndMessage> {
         let change = topic_change(request)?;
-        self.broker.alter_topic(context, change).await.map_err(|error| error.code_and_message())
+        self.broker.alter_topic(context, change).await.map(drop).map_err(|error| error.code_and_message())
     }
 
     async fn delete(
@@ -278,7 +278,8 @@ pub(super) fn topic_change(request: v1::AlterTopicRequest) -> Result<TopicChange
     };
     let set = request.set.into_iter().collect();
     let v1::AlterTopicRequest { name, reset, .. } = request;
-    Ok(TopicChange { name, partitions, assignment: Vec::new(), set, reset, validate_only: false })
+    let consent = cairn_service::Consent::Explicit;
+    Ok(TopicChange { name, partitions, assignment: Vec::new(), set, reset, consent, validate_only: false })
 }
 
 fn summary(topic: &Topic) -> v1::TopicSummary {

@@ -31,6 +31,7 @@ mod schemas;
 mod security;
 mod server;
 mod service_macro;
+mod settings;
 mod silence;
 mod streams;
 mod tiering;
@@ -45,7 +46,7 @@ pub use waiting::serve_waiting;
 use cairn_proto::v1::{
     admin_server::AdminServer, balancer_server::BalancerServer, cluster_server::ClusterServer,
     configuration_server::ConfigurationServer, groups_server::GroupsServer, log_server::LogServer,
-    security_server::SecurityServer, telemetry_server::TelemetryServer,
+    security_server::SecurityServer, settings_server::SettingsServer, telemetry_server::TelemetryServer,
     topic_defaults_server::TopicDefaultsServer, transactions_server::TransactionsServer,
 };
 use cairn_service::{
@@ -141,6 +142,9 @@ impl ClientServices {
             .add_service(
                 ConfigurationServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
             )
+            .add_service(
+                SettingsServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
+            )
             .add_service(queues::QueuesService::new(services.clone()))
             .add_service(schemas::server(&services))
             .add_service(group_settings::server(&services))
@@ -217,6 +221,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         TransactionsServer::<Services>::NAME,
         TopicDefaultsServer::<Services>::NAME,
         SecurityServer::<Services>::NAME,
+        SettingsServer::<Services>::NAME,
         TelemetryServer::<Services>::NAME,
         cairn_proto::v1::diagnostics_server::SERVICE_NAME,
         cairn_proto::v1::observed_health_server::SERVICE_NAME,

@@ -6,7 +6,7 @@ use super::{
     service_macro::grpc_service,
 };
 use cairn_proto::v1::{self, TopicDefaultSource, topic_defaults_server::TopicDefaults};
-use cairn_service::{ConfigChange, ConfigChanges, ConfigSource, DescribedConfig};
+use cairn_service::{ConfigChange, ConfigChanges, ConfigSource, Consent, DescribedConfig};
 use tonic::{Request, Response, Status};
 
 grpc_service! {
@@ -38,14 +38,17 @@ impl Services {
         request: Request<v1::AlterTopicDefaultsRequest>,
     ) -> Result<Response<v1::AlterTopicDefaultsResponse>, Status> {
         let context = self.call_context(&request);
-        let v1::AlterTopicDefaultsRequest { set, reset } = request.into_inner();
-        let set = set.into_iter().map(|(name, value)| (name, ConfigChange::Set(value)));
-        let changes = set.chain(reset.into_iter().map(|name| (name, ConfigChange::Reset))).collect();
-        let altered =
-            self.broker.alter_topic_defaults(&context, ConfigChanges::Incremental(changes), false).await;
-        let (error, message) = altered.map_or_else(|error| error.code_and_message(), |()| success());
+        let changes = default_changes(request.into_inner());
+        let altered = self.broker.alter_topic_defaults(&context, changes, Consent::Explicit, false).await;
+        let (error, message) = altered.map_or_else(|error| error.code_and_message(), |_| success());
         Ok(Response::new(v1::AlterTopicDefaultsResponse { error, message }))
     }
+}
+
+pub(super) fn default_changes(request: v1::AlterTopicDefaultsRequest) -> ConfigChanges {
+    let set = request.set.into_iter().map(|(name, value)| (name, ConfigChange::Set(value)));
+    let reset = request.reset.into_iter().map(|name| (name, ConfigChange::Reset));
+    ConfigChanges::Incremental(set.chain(reset).collect())
 }
 
 fn topic_default((setting, described): &(&'static str, DescribedConfig)) -> v1::TopicDefault {

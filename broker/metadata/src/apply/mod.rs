@@ -2,6 +2,7 @@
 
 mod balancer;
 pub(crate) mod broker;
+pub(crate) mod deletions;
 pub(crate) mod election;
 mod group_config;
 pub(crate) mod leaderless;

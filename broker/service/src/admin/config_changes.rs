@@ -2,7 +2,7 @@
 //! an exclusive lock and no update is lost.
 
 use super::configs::{ConfigType, config_type};
-use crate::{Access, Broker, ConfigChangeError, Context, TopicChange, TopicError, with_timeout};
+use crate::{Access, Broker, ConfigChangeError, Consent, Context, TopicChange, TopicError, with_timeout};
 use cairn_access::Operation;
 use cairn_metadata::{
     throttles::only_selects_replicas,
@@ -130,7 +130,8 @@ fn list_items(list: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Broker {
-    /// Changes a topic's settings atomically. With `validate_only`, only checks the changes. An empty change succeeds.
+    /// Changes a topic's settings atomically, for Kafka's APIs.
+    /// With `validate_only`, only checks the changes. An empty change succeeds.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -161,9 +162,10 @@ impl Broker {
                 assignment: Vec::new(),
                 set,
                 reset,
+                consent: Consent::SideEffects,
                 validate_only,
             };
-            self.alter(change).await
+            self.alter(change).await.map(drop)
         };
         with_timeout(timeout, alter).await.ok_or(TopicError::TimedOut)?
     }

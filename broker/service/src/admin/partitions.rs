@@ -116,8 +116,10 @@ impl Broker {
             }
         };
         let (set, reset) = (BTreeMap::new(), Vec::new());
-        let change = TopicChange { name, partitions: Some(total), assignment, set, reset, validate_only };
-        self.alter_topic(context, change).await
+        let consent = crate::Consent::Explicit;
+        let change =
+            TopicChange { name, partitions: Some(total), assignment, set, reset, consent, validate_only };
+        self.alter_topic(context, change).await.map(drop)
     }
 
     /// Advances each partition's log start offset to the given offset or the high watermark. Returns the results in

@@ -3,13 +3,13 @@
 
 use super::configs::{DescribedConfig, describe_setting};
 use crate::{
-    Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, Context, TopicError,
-    with_timeout,
+    Access, AdmissionError, Broker, ConfigChange, ConfigChangeError, ConfigChanges, Consent, Context,
+    RecordDeletion, TopicError, with_timeout,
 };
 use cairn_access::Operation;
 use cairn_base::levels::Feature;
 use cairn_metadata::{
-    ClusterState, Command, ConfigError, ProposeError,
+    ClusterState, Command, ConfigError,
     topic_config::{self, Values},
 };
 
@@ -68,7 +68,8 @@ impl Broker {
         Ok(DescribedDefaults { defaults, pending })
     }
 
-    /// Changes the defaults that are set at run time, atomically. With `validate_only`, only checks the changes.
+    /// Changes the defaults that are set at run time, atomically. With `validate_only`, only checks the changes. Returns
+    /// the records that they delete.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -76,8 +77,9 @@ impl Broker {
         &self,
         context: &Context,
         changes: ConfigChanges,
+        consent: Consent,
         validate_only: bool,
-    ) -> Result<(), TopicError> {
+    ) -> Result<Vec<RecordDeletion>, TopicError> {
         let timeout = self.admission().admit(context, Access::cluster(Operation::AlterConfigs))?;
         let changes = with_topic_names(changes).map_err(ConfigChangeError::Config)?;
         let alter = async {
@@ -89,14 +91,12 @@ impl Broker {
                 topic_config::find(name).is_none_or(|setting| setting.exists_at(image.feature_level))
             });
             if set.is_empty() && (reset.is_empty() || !image.feature_level.allows(Feature::TopicDefaults)) {
-                return Ok(());
+                return Ok(Vec::new());
             }
             let command = Command::AlterTopicDefaults { set, reset };
-            match validate_only {
-                true => image.check(&command).map_err(ProposeError::Rejected)?,
-                false => self.commit(command).await?,
-            };
-            Ok(())
+            let is_visible =
+                |topic: &str| self.security().permissions(&context.principal).may_describe_topic(topic);
+            self.commit_settings(command, consent, validate_only, &is_visible).await
         };
         let altered = with_timeout(timeout, alter).await.unwrap_or(Err(TopicError::TimedOut));
         altered.map_err(|error| error.redacted(&self.security().permissions(&context.principal)))

@@ -7,7 +7,9 @@ mod error;
 pub use error::{ConfigChangeError, TopicError};
 
 use super::audit::Audit;
-use crate::{Access, AdmissionError, Broker, Context, TopicAccessError, with_timeout};
+use crate::{
+    Access, AdmissionError, Broker, Consent, Context, RecordDeletion, TopicAccessError, with_timeout,
+};
 use cairn_access::Operation;
 use cairn_base::ids::{MetadataIndex, TopicId, TopicPartition};
 use cairn_coordinator::{OFFSETS_TOPIC, transaction::TRANSACTION_TOPIC};
@@ -56,6 +58,8 @@ pub struct TopicChange {
     pub set: BTreeMap<String, String>,
     /// Settings to reset to their defaults.
     pub reset: Vec<String>,
+    /// The deletions of records that the request allows.
+    pub consent: Consent,
     /// Validates the change without applying it.
     pub validate_only: bool,
 }
@@ -171,11 +175,15 @@ impl Broker {
         Ok(())
     }
 
-    /// Changes a topic.
+    /// Changes a topic. Returns the records that the change deletes.
     ///
     /// # Errors
     /// See [`TopicError`].
-    pub async fn alter_topic(&self, context: &Context, change: TopicChange) -> Result<(), TopicError> {
+    pub async fn alter_topic(
+        &self,
+        context: &Context,
+        change: TopicChange,
+    ) -> Result<Vec<RecordDeletion>, TopicError> {
         let admit = |operation| self.admission().admit(context, Access::topic(operation, &change.name));
         if change.partitions.is_some() && !(change.set.is_empty() && change.reset.is_empty()) {
             admit(Operation::AlterConfigs)?;
@@ -197,7 +205,7 @@ impl Broker {
     }
 
     /// Alters a topic without a timeout. Unless it only validates, the caller must hold the `config_changes` lock.
-    pub(crate) async fn alter(&self, change: TopicChange) -> Result<(), TopicError> {
+    pub(crate) async fn alter(&self, change: TopicChange) -> Result<Vec<RecordDeletion>, TopicError> {
         let TopicChange { name, partitions, set, reset, .. } = &change;
         if partitions.is_none() && set.is_empty() && reset.is_empty() {
             return Err(TopicError::NothingToChange);
@@ -206,13 +214,9 @@ impl Broker {
             true => self.await_topic(name).await?,
             false => self.await_user_topic(name).await?,
         };
-        let validate_only = change.validate_only;
+        let TopicChange { consent, validate_only, .. } = change;
         let command = self.alteration_command(&self.image(), &topic, change)?;
-        match validate_only {
-            true => self.image().check(&command).map_err(ProposeError::Rejected)?,
-            false => self.commit(command).await?,
-        };
-        Ok(())
+        self.commit_settings(command, consent, validate_only, &|_| true).await
     }
 
     /// Returns the named topic, creating it with the broker's defaults if it does not exist.

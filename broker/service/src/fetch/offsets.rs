@@ -115,6 +115,16 @@ impl Broker {
         Ok(results)
     }
 
+    /// Runs lookups that the broker needs itself, without a time limit.
+    pub(crate) async fn look_up_offsets(
+        &self,
+        requests: Vec<OffsetRequest>,
+    ) -> Vec<Result<OffsetLookup, FetchError>> {
+        let mut results = self.list_blocking(requests.clone()).await;
+        self.list_remote(requests, &mut results).await;
+        results
+    }
+
     /// Extends the local results to the tiered records. If cancelled, it leaves an error for each unfinished lookup.
     async fn list_remote(
         &self,

@@ -12,6 +12,7 @@ use crate::{Broker, with_timeout};
 use cairn_base::{ids::BrokerId, levels::Feature};
 use cairn_coordinator::groups::GroupSummary;
 use cairn_metadata::ClusterState;
+use cairn_proto::internal_v1::{DeletionCounts, DeletionQueries};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
 use futures_util::future::{BoxFuture, join_all};
@@ -34,6 +35,13 @@ pub type UnreadResults = BoxFuture<'static, Option<Vec<Option<Unread>>>>;
 pub trait LagSource: Send + Sync {
     /// Queries another broker. The future must end within a timeout.
     fn unread(&self, peer: &PeerAddress, queries: &[UnreadQuery]) -> UnreadResults;
+
+    /// Has another broker count records in the partitions that it leads. The caller applies the timeout.
+    fn count_deletions(
+        &self,
+        peer: &PeerAddress,
+        queries: DeletionQueries,
+    ) -> BoxFuture<'static, Option<DeletionCounts>>;
 }
 
 /// The latest measurements, and the requests that will update them.

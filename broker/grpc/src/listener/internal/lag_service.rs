@@ -1,4 +1,4 @@
-//! Serves the lag queries of group coordinators, for the partitions that this broker leads.
+//! Serves the lag queries of group coordinators and the counts of deletions, for the partitions that this broker leads.
 
 use super::InternalServices;
 use crate::listener::service_macro::grpc_service;
@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 grpc_service! {
     impl Lag for InternalServices {
         fn get_unread(UnreadRequest) -> UnreadResponse;
+        fn count_deletions(wire::DeletionQueries) -> wire::DeletionCounts;
     }
 }
 
@@ -21,6 +22,15 @@ impl InternalServices {
         let results =
             self.forwarded.broker().ok_or_else(unavailable)?.unread(queries).await.ok_or_else(unavailable)?;
         Ok(Response::new(UnreadResponse { results: results.into_iter().map(encode_unread).collect() }))
+    }
+
+    async fn count_deletions(
+        &self,
+        request: Request<wire::DeletionQueries>,
+    ) -> Result<Response<wire::DeletionCounts>, Status> {
+        let unavailable = || Status::unavailable("this broker is starting or stopping");
+        let broker = self.forwarded.broker().ok_or_else(unavailable)?;
+        Ok(Response::new(broker.serve_deletion_counts(request.into_inner()).await))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends a group coordinator's lag queries to partition leaders.
+//! Sends a group coordinator's lag queries, and the queries for a count of deletions, to partition leaders.
 
 use super::{GrpcTransport, Purpose};
 use bytes::Bytes;
@@ -7,6 +7,7 @@ use cairn_proto::internal_v1::{self as wire, lag_client::LagClient};
 use cairn_quorum::PeerAddress;
 use cairn_replication::{Unread, UnreadQuery};
 use cairn_service::{LagSource, UnreadResults};
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +36,17 @@ impl LagSource for GrpcTransport {
                 }
             }
         })
+    }
+
+    fn count_deletions(
+        &self,
+        peer: &PeerAddress,
+        queries: wire::DeletionQueries,
+    ) -> BoxFuture<'static, Option<wire::DeletionCounts>> {
+        let channel = self.channels.get(peer, Purpose::BulkMetadata).ok();
+        Box::pin(
+            async move { Some(LagClient::new(channel?).count_deletions(queries).await.ok()?.into_inner()) },
+        )
     }
 }
 

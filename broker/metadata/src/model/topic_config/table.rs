@@ -8,8 +8,8 @@ use super::setting::{
 use crate::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use cairn_base::levels::Feature::{self, BackupPolicies, Kafka44Settings, Schemas, TopicSettings};
 
-pub(super) const RETENTION_MS: &str = "retention.ms";
-pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(crate) const RETENTION_MS: &str = "retention.ms";
+pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const SEGMENT_BYTES: &str = "segment.bytes";
 pub(super) const SEGMENT_MS: &str = "segment.ms";
 pub(super) const SEGMENT_JITTER_MS: &str = "segment.jitter.ms";
@@ -23,9 +23,9 @@ pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.m
 pub(super) const TIMESTAMP_DIFFERENCE_MAX_MS: &str = "message.timestamp.difference.max.ms";
 /// The cleanup policy. Public because the broker sets it on internal topics.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
-pub(super) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
+pub(crate) const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub(super) const MIN_CLEANABLE_DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
-pub(super) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
+pub(crate) const MIN_COMPACTION_LAG_MS: &str = "min.compaction.lag.ms";
 pub(super) const MAX_COMPACTION_LAG_MS: &str = "max.compaction.lag.ms";
 pub(super) const FLUSH_MESSAGES: &str = "flush.messages";
 pub(super) const FLUSH_MS: &str = "flush.ms";

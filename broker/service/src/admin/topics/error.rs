@@ -92,7 +92,7 @@ impl TopicError {
     }
 }
 
-/// Why a change to a topic's settings was rejected before its values were validated.
+/// Why a change to a topic's settings was rejected before it was proposed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigChangeError {
     /// The request names a setting twice.
@@ -106,6 +106,14 @@ pub enum ConfigChangeError {
     NotAList {
         /// The setting's name.
         name: &'static str,
+    },
+    /// A reset or a default would delete records, and the request does not allow that.
+    #[error(
+        "the change would delete {deletions}. Nothing was changed: give each topic the value that it should have, or confirm with --allow-data-loss (allow_data_loss in the APIs)"
+    )]
+    NeedsConsent {
+        /// A description of the records.
+        deletions: String,
     },
     /// No such setting.
     #[error(transparent)]
