@@ -86,6 +86,7 @@ pub use admin::{
     ThrottleRates, Validation,
 };
 pub use admin::{QueueDescription, QueuePartition, QueueSetting, QueueSummary};
+pub use admin::{RecordDeletion, SettingsChange};
 pub use admin::{
     RegisterOptions, Registration, ResolvedSchema, Schema, SchemaError, SchemaReference, SchemaRegistry,
     SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,

@@ -27,6 +27,7 @@ answers!(
     AlterTopicDefaultsResponse,
     AlterTopicResponse,
     BalancerChangeResponse,
+    ChangeSettingsResponse,
     ChangeVotersResponse,
     CommitOffsetsResponse,
     CreateTopicResponse,

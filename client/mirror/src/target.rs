@@ -226,7 +226,9 @@ pub(crate) async fn change_settings(
             None => alteration.reset_config(key),
         };
     }
-    context.target.admin().alter_topic(alteration).await.on(Target)?;
+    // The copy follows its source, also where a reset shortens the retention.
+    let change = cairn_client::SettingsChange::topic(alteration).allow_data_loss(true);
+    Box::pin(context.target.admin().change_settings(change)).await.on(Target)?;
     context.report(Event::SettingsChanged { topic: topic.to_owned(), settings });
     Ok(())
 }

@@ -18,6 +18,7 @@ mod reassignments;
 mod routes;
 mod schemas;
 mod security;
+mod settings;
 mod telemetry;
 mod tiering;
 mod topic_defaults;
@@ -45,6 +46,7 @@ pub use schemas::{
     SchemaSetting, SchemaSettings, SchemaVersion, SubjectSummary,
 };
 pub use security::{AccessChange, AccessOutcome, AclList, Quota, User};
+pub use settings::{RecordDeletion, SettingsChange};
 pub use telemetry::{ClusterEvent, EventBatch, EventReader, LogLevel, LogLevels};
 pub use topic_defaults::{TopicDefault, TopicDefaultSource, TopicDefaults};
 pub use transactions::{AbortOutcome, OpenTransaction, TransactionDescription};
@@ -163,7 +165,7 @@ impl Admin {
     /// Alters a topic atomically. New partitions are ready for use when this returns.
     ///
     /// # Errors
-    /// See [`AdminError`].
+    /// A reset would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
     pub async fn alter_topic(&self, alteration: TopicAlteration) -> Result<(), AdminError> {
         let name = alteration.name.clone();
         let request = alteration_request(alteration)?;

@@ -90,6 +90,8 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
     let subscribe = m!(Subscribe { topic_id: id.clone(), leader_epoch: -1, last_epoch: -1 });
     let query =
         m!(OffsetQuery { topic_id: id.clone(), leader_epoch: -1, at: v1::offset_query::At::Latest(true) });
+    let reset = m!(AlterTopicRequest { name: TOPIC, reset: ["segment.ms".to_owned()] });
+    let settings = v1::change_settings_request::Change::Topic(reset);
     let deletion = v1::proposed_change::Kind::DeleteTopic(m!(DeleteTopicRequest { name: TOPIC }));
     let group_change = m!(GroupOrOtherChange { group: m!(AlterQueueSettingsRequest { group: GROUP }) });
     let retention = [("retention.ms".to_owned(), "86400000".to_owned())];
@@ -150,6 +152,11 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
         ),
         // The list is filtered.
         rule("GroupSettings/ListGroupSettings", (), []),
+        rule(
+            "Settings/ChangeSettings",
+            m!(ChangeSettingsRequest { change: settings, dry_run: true }),
+            [(AlterConfigs, topic)],
+        ),
         rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
         rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
         rule("Lineage/GetLineage", m!(LineageRequest { topic: TOPIC }), [(Describe, topic)]),

@@ -1,5 +1,6 @@
 //! Tiered storage with real brokers, and a folder as their store.
 
+mod consent;
 mod elastic;
 mod faults;
 mod queues;

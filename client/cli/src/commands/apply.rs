@@ -1,6 +1,7 @@
 //! `cairn apply` makes topics, schemas, functions, users, ACLs and quotas match a declaration file, and `cairn export` prints one.
 
 mod current;
+mod data_loss;
 mod difference;
 mod document;
 mod export;
@@ -15,10 +16,11 @@ mod unique_keys;
 mod value;
 
 use crate::support::{
-    credentials, exit::Exit, failure::Failure, output::print_text, prompt, session::Session, table::counted,
+    credentials, deletions, exit::Exit, failure::Failure, output::print_text, session::Session,
+    table::counted,
 };
-use cairn_client::Change;
-use cairn_values::text::{printable, shell_word};
+use cairn_client::{Change, SettingsChange};
+use cairn_values::text::printable;
 use clap::{Args, ValueEnum as _};
 use functions::FunctionPlan;
 use plan::{Options, Plan, Step};
@@ -54,7 +56,7 @@ pub(crate) struct ApplyArgs {
     /// Also set the passwords of users that exist
     #[arg(long)]
     update_passwords: bool,
-    /// Comma-separated topics that --prune may delete, or whose retention it may reset, without a prompt
+    /// Comma-separated topics that --prune may delete, or whose retention or tiering it may reset, without a prompt
     #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "prune")]
     allow_data_loss: Vec<String>,
 }
@@ -109,24 +111,26 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
 
 /// Plans the changes, has the broker validate all of them, and then makes them.
 pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failure> {
-    let plan = Box::pin(prepare(args, session)).await?;
+    let mut plan = Box::pin(prepare(args, session)).await?;
     validate(&plan, session).await?;
+    let deletions = Box::pin(data_loss::count(&mut plan, session)).await;
+    let is_confirmed = plan.data_loss.iter().all(|topic| args.allow_data_loss.contains(topic));
     let differences = plan.differences();
     if !session.output.is_json() {
         print_text(&differences.iter().map(ToString::to_string).collect::<String>())?;
+        print_text(&deletions::lines(&deletions, args.dry_run || !is_confirmed))?;
     }
-    let is_confirmed = plan.data_loss.iter().all(|topic| args.allow_data_loss.contains(topic));
     let mut notes = if args.dry_run {
-        let note = || format!("{}; {}", loss_warning(&plan), loss_advice(&plan));
+        let note = || format!("{}; {}", data_loss::warning(&plan), data_loss::advice(&plan));
         BTreeSet::from_iter((!is_confirmed).then(note))
     } else {
         if !is_confirmed {
-            confirm_data_loss(&plan).await?;
+            data_loss::confirm(&plan, &deletions).await?;
         }
         Box::pin(execute(&plan, session)).await?
     };
     notes.extend(plan.schemas.notes.iter().cloned());
-    let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept, "data_loss": plan.data_loss });
+    let value = json!({ "dry_run": args.dry_run, "changes": differences, "kept": plan.kept, "data_loss": plan.data_loss, "deletions": deletions });
     session.output.print_with_notes(value, &notes, || {
         let changes = counted(differences.len() as u64, "change");
         let summary = match (differences.is_empty(), args.dry_run) {
@@ -142,30 +146,6 @@ pub(crate) async fn run(args: &ApplyArgs, session: &Session) -> Result<(), Failu
             ),
         }
     })
-}
-
-fn loss_warning(plan: &Plan) -> String {
-    format!("pruning can permanently delete the records of {}", counted(plan.data_loss.len() as u64, "topic"))
-}
-
-fn loss_advice(plan: &Plan) -> String {
-    format!(
-        "if the file is complete and meant for this cluster, add --allow-data-loss={}",
-        shell_word(plan.data_loss.join(","))
-    )
-}
-
-/// No option confirms for all topics, because a script would keep it and one day apply a wrong or truncated file.
-async fn confirm_data_loss(plan: &Plan) -> Result<(), Failure> {
-    let (warning, names) = (loss_warning(plan), printable(&plan.data_loss.join(", ")));
-    if prompt::is_interactive()
-        && prompt::confirm(format!("warning: {warning}: {names}\nContinue? [y/N] ")).await
-    {
-        return Ok(());
-    }
-    Err(Failure::failed(format!("{warning}; nothing was changed"))
-        .advise(loss_advice(plan))
-        .detail("data_loss", plan.data_loss.clone()))
 }
 
 async fn prepare(args: &ApplyArgs, session: &Session) -> Result<Plan, Failure> {
@@ -262,14 +242,14 @@ fn subject(step: &Step) -> String {
 /// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
 async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Failure> {
     let ([grants, changes, deletions], mut made) = (plan.stages(), 0);
-    let mut notes = execute_steps(grants, &mut made, session).await?;
+    let mut notes = execute_steps(grants, plan, &mut made, session).await?;
     let (registry, mut registered) = (session.client.schemas(), BTreeMap::new());
     for step in &plan.schemas.steps {
         let result = step.execute(&registry, &mut registered).await;
         result.map_err(|error| stopped(&format!("schema {}", step.difference.name), &error.into(), made))?;
         made += 1;
     }
-    notes.extend(execute_steps(changes, &mut made, session).await?);
+    notes.extend(execute_steps(changes, plan, &mut made, session).await?);
     for step in &plan.functions.steps {
         let result = Box::pin(step.execute(session)).await;
         notes.extend(
@@ -277,18 +257,27 @@ async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Fai
         );
         made += 1;
     }
-    notes.extend(execute_steps(deletions, &mut made, session).await?);
+    notes.extend(execute_steps(deletions, plan, &mut made, session).await?);
     Ok(notes)
 }
 
 async fn execute_steps(
     steps: &[Step],
+    plan: &Plan,
     made: &mut u64,
     session: &Session,
 ) -> Result<BTreeSet<String>, Failure> {
     let (admin, mut notes) = (session.client.admin(), BTreeSet::new());
     for step in steps {
-        let result = Box::pin(admin.make_change(&step.change)).await;
+        let is_confirmed =
+            step.differences.iter().any(|difference| plan.data_loss.contains(&difference.name));
+        let result = match &step.change {
+            Change::AlterTopic(alteration) if is_confirmed => {
+                let change = SettingsChange::topic(alteration.clone()).allow_data_loss(true);
+                Box::pin(admin.change_settings(change)).await.map(|_| BTreeSet::new())
+            }
+            change => Box::pin(admin.make_change(change)).await,
+        };
         notes.extend(result.map_err(|error| stopped(&subject(step), &error.into(), *made))?);
         *made += step.differences.len() as u64;
     }

@@ -9,6 +9,7 @@ mod reassign;
 pub(crate) mod throttles;
 
 use crate::support::{
+    deletions::{self, ConsentArgs, Deletion},
     exit::Exit,
     failure::Failure,
     prompt,
@@ -16,7 +17,7 @@ use crate::support::{
     table::{self, Align, Table},
     values::key_value,
 };
-use cairn_client::{AdminError, NewTopic, TopicAlteration, TopicSummary};
+use cairn_client::{AdminError, NewTopic, SettingsChange, TopicAlteration, TopicSummary};
 use cairn_values::text::operand;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use serde_json::json;
@@ -56,12 +57,18 @@ pub(crate) enum TopicCommand {
         /// Do not ask for confirmation; otherwise the command asks in a terminal if a topic has active producers or consumers
         #[arg(short, long)]
         yes: bool,
+        /// Count the records that would be deleted, but delete nothing
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Permanently delete all records of topics; the topics, their settings and their end offsets remain
     Purge {
         /// Topic names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
+        /// Count the records that would be deleted, but delete nothing
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Permanently delete a partition's records before an offset
     DeleteRecords(DeleteRecordsArgs),
@@ -103,6 +110,8 @@ pub(crate) struct AlterArgs {
     /// Set a topic configuration key; an empty value restores the default; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
+    #[command(flatten)]
+    consent: ConsentArgs,
 }
 
 /// Arguments of `topic delete-records`.
@@ -116,6 +125,9 @@ pub(crate) struct DeleteRecordsArgs {
     /// First offset to keep; -1 deletes all records up to the high watermark
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = value_parser!(i64).range(-1..))]
     before: i64,
+    /// Count the records that would be deleted, but delete nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Runs the subcommand.
@@ -147,11 +159,14 @@ pub(crate) async fn run(command: &TopicCommand, session: &Session) -> Result<(),
             Ok(())
         }
         TopicCommand::Alter(args) => alter(args, session).await,
-        TopicCommand::Delete { names, if_exists, yes } => {
+        TopicCommand::Delete { names, if_exists, dry_run: true, .. } => {
+            Box::pin(preview_deletion(names, *if_exists, session)).await
+        }
+        TopicCommand::Delete { names, if_exists, yes, .. } => {
             Box::pin(delete(names, *if_exists, *yes, session)).await
         }
-        TopicCommand::Purge { names } => purge(names, session).await,
-        TopicCommand::DeleteRecords(args) => delete_records(args, session).await,
+        TopicCommand::Purge { names, dry_run } => Box::pin(purge(names, *dry_run, session)).await,
+        TopicCommand::DeleteRecords(args) => Box::pin(delete_records(args, session)).await,
         TopicCommand::Reassign(args) => reassign::run(args, session).await,
         TopicCommand::ElectLeaders(args) => elect::run(args, session).await,
     }
@@ -194,6 +209,15 @@ async fn create(name: &str, topic: NewTopic, args: &CreateArgs, session: &Sessio
     })
 }
 
+async fn preview_deletion(names: &[String], if_exists: bool, session: &Session) -> Result<(), Failure> {
+    checks::deletion(names, if_exists, session).await?;
+    for name in names {
+        let deletions = Vec::from_iter(Deletion::of_topic(name, session).await);
+        deletions::print(session, json!({ "topic": name, "deleted": false }), &deletions, true, String::new)?;
+    }
+    Ok(())
+}
+
 async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session) -> Result<(), Failure> {
     if names.len() > 1 {
         checks::deletion(names, if_exists, session).await?;
@@ -202,6 +226,7 @@ async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session)
         Box::pin(confirm::deletion(names, session)).await?;
     }
     for name in names {
+        let deletions = Vec::from_iter(Deletion::of_topic(name, session).await);
         let (deleted, text) = match session.client.admin().delete_topic(name).await {
             Ok(()) => (true, format!("deleted topic '{name}'\n")),
             Err(AdminError::UnknownTopic { .. }) if if_exists => {
@@ -209,19 +234,22 @@ async fn delete(names: &[String], if_exists: bool, yes: bool, session: &Session)
             }
             Err(error) => return Err(error.into()),
         };
-        session.output.print(&json!({ "topic": name, "deleted": deleted }), || text)?;
+        deletions::print(session, json!({ "topic": name, "deleted": deleted }), &deletions, false, || text)?;
     }
     Ok(())
 }
 
-async fn purge(names: &[String], session: &Session) -> Result<(), Failure> {
+async fn purge(names: &[String], dry_run: bool, session: &Session) -> Result<(), Failure> {
     for TopicSummary { name, partitions, .. } in checks::purge(names, session).await? {
+        let deletions = Vec::from_iter(Deletion::of_topic(&name, session).await);
         let mut starts = Vec::new();
-        for partition in 0..partitions {
+        for partition in (0..partitions).filter(|_| !dry_run) {
             starts.push(session.client.admin().delete_records(&name, partition, None).await?);
         }
-        let value = json!({ "topic": name, "purged": true, "log_start_offsets": starts });
-        session.output.print(&value, || format!("deleted all records of topic '{name}'\n"))?;
+        let value = json!({ "topic": name, "purged": !dry_run, "log_start_offsets": starts });
+        deletions::print(session, value, &deletions, dry_run, || {
+            format!("deleted all records of topic '{name}'\n")
+        })?;
     }
     Ok(())
 }
@@ -282,9 +310,10 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
             alteration.config(key, config::plain_value(key, value)?)
         };
     }
-    session.client.admin().alter_topic(alteration).await?;
-    let value = json!({ "topic": name, "altered": true });
-    session.output.print(&value, || {
+    let dry_run = args.consent.dry_run;
+    let deletions = args.consent.run(SettingsChange::topic(alteration), session).await?;
+    let value = json!({ "topic": name, "altered": !dry_run });
+    deletions::print(session, value, &deletions, dry_run, || {
         format!("altered topic '{name}'; inspect it with: cairn topic describe {}\n", operand(name))
     })
 }
@@ -292,6 +321,12 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {
     let (name, partition) = (&args.name, args.partition);
     let before = (args.before >= 0).then_some(args.before);
+    let deletions = Vec::from_iter(Deletion::of_records(name, Some(partition), before, session).await);
+    if args.dry_run {
+        session.describe(name, Some(partition)).await?;
+        let value = json!({ "topic": name, "partition": partition });
+        return deletions::print(session, value, &deletions, true, String::new);
+    }
     let start = session.client.admin().delete_records(name, partition, before).await?;
     let value = json!({ "topic": name, "partition": partition, "log_start_offset": start });
     if start < args.before {
@@ -300,7 +335,7 @@ async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(
             format!("partition {partition} of '{name}' now begins at {start}, not at {}", args.before);
         return Err(Failure::new(Exit::Failed, message).detail("log_start_offset", start));
     }
-    session
-        .output
-        .print(&value, || format!("partition {partition} of '{name}' now begins at offset {start}\n"))
+    deletions::print(session, value, &deletions, false, || {
+        format!("partition {partition} of '{name}' now begins at offset {start}\n")
+    })
 }

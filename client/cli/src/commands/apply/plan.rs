@@ -16,12 +16,14 @@ use cairn_client::{Acl, Change, NewTopic, Permission, ResourceType, TopicAlterat
 use cairn_values::text::operand_with;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The settings whose defaults may keep fewer records than a topic's own values do.
-const RETENTION_SETTINGS: [&str; 6] = [
+/// The settings whose defaults may keep fewer records than a topic's own values do. Pruning one needs a confirmation even
+/// if the broker finds no record to delete today, or is too old to count.
+const RETENTION_SETTINGS: [&str; 7] = [
     "cleanup.policy",
     "delete.retention.ms",
     "deletion.protection",
     "min.compaction.lag.ms",
+    "remote.storage.enable",
     "retention.bytes",
     "retention.ms",
 ];
@@ -46,7 +48,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// What the file lacks, and only pruning would delete.
     pub(super) kept: Vec<String>,
-    /// The topics that pruning deletes, or whose retention it resets.
+    /// The topics that pruning deletes, or whose retention or tiering it resets.
     pub(super) data_loss: Vec<String>,
     /// Why the cluster cannot match the file.
     pub(super) problems: Vec<String>,

@@ -3,13 +3,14 @@
 use crate::{
     commands::topic::config::{plain_value, with_units},
     support::{
+        deletions::{self, ConsentArgs},
         failure::Failure,
         session::Session,
         table::{self, Align, Table},
         values::key_value,
     },
 };
-use cairn_client::{TopicDefault, TopicDefaultSource, TopicDefaults};
+use cairn_client::{SettingsChange, TopicDefault, TopicDefaultSource, TopicDefaults};
 use serde_json::{Value, json};
 
 /// Arguments of the command.
@@ -29,6 +30,8 @@ enum ConfigCommand {
         /// A topic setting or Kafka's broker setting, such as retention.ms=30d or message.max.bytes=10MiB
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
         values: Vec<(String, String)>,
+        #[command(flatten)]
+        consent: ConsentArgs,
     },
     /// Remove defaults that were set at run time; the brokers' configuration or the built-in value applies again
     #[command(visible_alias = "unset")]
@@ -36,6 +39,8 @@ enum ConfigCommand {
         /// A topic setting or Kafka's broker setting
         #[arg(required = true, value_name = "KEY")]
         names: Vec<String>,
+        #[command(flatten)]
+        consent: ConsentArgs,
     },
 }
 
@@ -50,25 +55,29 @@ pub(super) async fn run(args: &ConfigArgs, session: &Session) -> Result<(), Fail
                 .output
                 .print(&json!({ "defaults": defaults, "pending": described.pending }), || text(&described))
         }
-        Some(ConfigCommand::Set { values }) => {
+        Some(ConfigCommand::Set { values, consent }) => {
             let plain = values.iter().map(|(name, value)| Ok((name.as_str(), plain_value(name, value)?)));
             let plain: Vec<(&str, String)> = plain.collect::<Result<_, Failure>>()?;
             let set: Vec<(&str, &str)> = plain.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            admin.alter_topic_defaults(&set, &[]).await?;
-            print_changes(session, &set, &[])
+            change(session, &set, &[], *consent).await
         }
-        Some(ConfigCommand::Reset { names }) => {
+        Some(ConfigCommand::Reset { names, consent }) => {
             let reset: Vec<&str> = names.iter().map(String::as_str).collect();
-            admin.alter_topic_defaults(&[], &reset).await?;
-            print_changes(session, &[], &reset)
+            change(session, &[], &reset, *consent).await
         }
     }
 }
 
-fn print_changes(session: &Session, set: &[(&str, &str)], reset: &[&str]) -> Result<(), Failure> {
+async fn change(
+    session: &Session,
+    set: &[(&str, &str)],
+    reset: &[&str],
+    consent: ConsentArgs,
+) -> Result<(), Failure> {
+    let deletions = consent.run(SettingsChange::defaults(set, reset), session).await?;
     let values: serde_json::Map<String, Value> =
         set.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect();
-    session.output.print(&json!({ "set": values, "reset": reset }), || {
+    deletions::print(session, json!({ "set": values, "reset": reset }), &deletions, consent.dry_run, || {
         let set = set
             .iter()
             .map(|(name, value)| format!("set the default of {name} to {}", with_units(name, value)));

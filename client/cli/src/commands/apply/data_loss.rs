@@ -1,0 +1,57 @@
+//! Counts the records that a plan deletes, and gets the consent that pruning needs.
+
+use super::plan::Plan;
+use crate::support::{deletions::Deletion, failure::Failure, prompt, session::Session, table::counted};
+use cairn_client::{Change, SettingsChange};
+use cairn_values::text::{printable, shell_word};
+use serde_json::json;
+
+/// Returns what the plan deletes, and adds the topics for which the broker requires consent to its `data_loss`.
+pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
+    let mut deletions = Vec::new();
+    for step in &plan.steps {
+        match &step.change {
+            Change::DeleteTopic(name) => deletions.extend(Deletion::of_topic(name, session).await),
+            Change::AlterTopic(alteration) => {
+                let preview = SettingsChange::topic(alteration.clone()).dry_run(true);
+                // The plan is valid. This can still fail, as when an earlier step grants the permission, and the broker
+                // checks the consent again when it makes the change.
+                let previewed = session.client.admin().change_settings(preview).await;
+                deletions.extend(previewed.into_iter().flatten().map(Deletion::from));
+            }
+            _ => {}
+        }
+    }
+    for deletion in &mut deletions {
+        if deletion.needs_consent && !plan.data_loss.contains(&deletion.topic) {
+            plan.data_loss.push(deletion.topic.clone());
+        }
+        deletion.needs_consent = plan.data_loss.contains(&deletion.topic);
+    }
+    deletions
+}
+
+pub(super) fn warning(plan: &Plan) -> String {
+    format!("pruning can permanently delete the records of {}", counted(plan.data_loss.len() as u64, "topic"))
+}
+
+pub(super) fn advice(plan: &Plan) -> String {
+    format!(
+        "if the file is complete and meant for this cluster, add --allow-data-loss={}",
+        shell_word(plan.data_loss.join(","))
+    )
+}
+
+/// No option confirms for all topics, because a script would keep it and one day apply a wrong or truncated file.
+pub(super) async fn confirm(plan: &Plan, deletions: &[Deletion]) -> Result<(), Failure> {
+    let (warning, names) = (warning(plan), printable(&plan.data_loss.join(", ")));
+    if prompt::is_interactive()
+        && prompt::confirm(format!("warning: {warning}: {names}\nContinue? [y/N] ")).await
+    {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("{warning}; nothing was changed"))
+        .advise(advice(plan))
+        .detail("data_loss", plan.data_loss.clone())
+        .detail("deletions", json!(deletions)))
+}

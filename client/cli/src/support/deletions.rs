@@ -1,0 +1,121 @@
+//! Counts the records that a command deletes, and adds them to its output.
+
+use crate::support::{failure::Failure, session::Session};
+use cairn_client::{RecordDeletion, SettingsChange};
+use cairn_values::setting::describe_deletion;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The flags of a command that changes settings.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct ConsentArgs {
+    /// Check the change and count the records that it would delete, but change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Allow a reset or a default to delete records
+    #[arg(long)]
+    pub(crate) allow_data_loss: bool,
+}
+
+impl ConsentArgs {
+    /// Makes or checks the change, and returns what it deletes.
+    pub(crate) async fn run(
+        self,
+        change: SettingsChange,
+        session: &Session,
+    ) -> Result<Vec<Deletion>, Failure> {
+        let change = change.dry_run(self.dry_run).allow_data_loss(self.allow_data_loss);
+        let deletions = Box::pin(session.client.admin().change_settings(change)).await?;
+        Ok(deletions.into_iter().map(Deletion::from).collect())
+    }
+}
+
+/// The records of one topic that a command deletes.
+#[derive(Debug, Serialize)]
+pub(crate) struct Deletion {
+    pub(crate) topic: String,
+    records: u64,
+    uncounted_partitions: u32,
+    settings: Vec<String>,
+    pub(crate) needs_consent: bool,
+}
+
+impl From<RecordDeletion> for Deletion {
+    fn from(deletion: RecordDeletion) -> Self {
+        let RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent, .. } = deletion;
+        Self { topic, records, uncounted_partitions, settings, needs_consent }
+    }
+}
+
+impl Deletion {
+    /// Counts the records of a whole topic. Returns `None` if it has none, or if this user cannot describe it.
+    pub(crate) async fn of_topic(topic: &str, session: &Session) -> Option<Self> {
+        Self::of_records(topic, None, None, session).await
+    }
+
+    /// Like [`Self::of_topic`], for the records of one `partition` and those `before` an offset.
+    pub(crate) async fn of_records(
+        topic: &str,
+        partition: Option<u32>,
+        before: Option<i64>,
+        session: &Session,
+    ) -> Option<Self> {
+        let described = Box::pin(session.client.admin().describe_topic(topic)).await.ok()?;
+        let mut records = 0;
+        let mut uncounted_partitions = 0;
+        for found in
+            described.partitions.iter().filter(|found| partition.is_none_or(|one| one == found.partition))
+        {
+            match found.log_start_offset.zip(found.high_watermark).filter(|_| found.leader.is_some()) {
+                Some((start, end)) => {
+                    records += u64::try_from(end.min(before.unwrap_or(end)) - start).unwrap_or(0)
+                }
+                None => uncounted_partitions += 1,
+            }
+        }
+        (records > 0 || uncounted_partitions > 0).then(|| Self {
+            topic: topic.to_owned(),
+            records,
+            uncounted_partitions,
+            settings: Vec::new(),
+            needs_consent: false,
+        })
+    }
+
+    /// Describes the records, as in `up to 3 records of topic 't' (retention.ms)`.
+    pub(crate) fn describe(&self) -> String {
+        let settings = Vec::from_iter(self.settings.iter().map(String::as_str));
+        describe_deletion(&self.topic, self.records, self.uncounted_partitions, &settings)
+    }
+}
+
+/// Returns one line for each deletion.
+pub(crate) fn lines(deletions: &[Deletion], dry_run: bool) -> String {
+    let verb = if dry_run { "would delete" } else { "deletes" };
+    deletions.iter().map(|deletion| format!("this {verb} {}\n", deletion.describe())).collect()
+}
+
+/// Prints a command's result and its deletions. A dry run prints only the deletions instead of `text`.
+pub(crate) fn print(
+    session: &Session,
+    mut value: Value,
+    deletions: &[Deletion],
+    dry_run: bool,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    if let Some(object) = value.as_object_mut() {
+        object.insert("dry_run".into(), dry_run.into());
+        object.insert("deletions".into(), json!(deletions));
+    }
+    session.output.print(&value, || {
+        let summary = match (dry_run, deletions) {
+            (false, _) => text(),
+            (true, []) => "dry run: this would delete no records\n".into(),
+            (true, _) if deletions.iter().any(|deletion| deletion.needs_consent) => {
+                "dry run: the change needs --allow-data-loss\n".into()
+            }
+            (true, _) => "dry run: nothing was changed\n".into(),
+        };
+        summary + &lines(deletions, dry_run)
+    })
+}

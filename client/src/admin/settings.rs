@@ -1,0 +1,125 @@
+//! Changes of topic settings and their defaults that report the records which they delete.
+
+use super::{Admin, TopicAlteration, alteration_request, check_code, invalid};
+use crate::AdminError;
+use cairn_proto::v1::{self, change_settings_request::Change, settings_client::SettingsClient};
+use std::sync::atomic::{AtomicBool, Ordering};
+use tonic::{Code, Response};
+
+/// A change for [`Admin::change_settings`].
+#[derive(Clone, Debug, PartialEq)]
+#[must_use = "this has no effect until it is passed to `change_settings`"]
+pub struct SettingsChange {
+    target: Target,
+    dry_run: bool,
+    allow_data_loss: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Target {
+    Topic(TopicAlteration),
+    Defaults(v1::AlterTopicDefaultsRequest),
+}
+
+impl SettingsChange {
+    /// The change that [`Admin::alter_topic`] would make.
+    pub fn topic(alteration: TopicAlteration) -> Self {
+        Self { target: Target::Topic(alteration), dry_run: false, allow_data_loss: false }
+    }
+
+    /// The change that [`Admin::alter_topic_defaults`] would make.
+    pub fn defaults(set: &[(&str, &str)], reset: &[&str]) -> Self {
+        let request = v1::AlterTopicDefaultsRequest {
+            set: set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            reset: reset.iter().map(|name| (*name).to_owned()).collect(),
+        };
+        Self { target: Target::Defaults(request), dry_run: false, allow_data_loss: false }
+    }
+
+    /// Only checks the change and counts the records.
+    pub fn dry_run(mut self, dry_run: bool) -> Self {
+        self.dry_run = dry_run;
+        self
+    }
+
+    /// Also allows the deletion of records as a side effect of a reset or a default.
+    pub fn allow_data_loss(mut self, is_allowed: bool) -> Self {
+        self.allow_data_loss = is_allowed;
+        self
+    }
+}
+
+/// The existing records of one topic that a change lets the brokers delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordDeletion {
+    /// The topic name.
+    pub topic: String,
+    /// At most this many records. For `retention.bytes` it is an estimate.
+    pub records: u64,
+    /// The partitions that `records` omits, because their leaders did not respond.
+    pub uncounted_partitions: u32,
+    /// The settings that cause the deletion.
+    pub settings: Vec<String>,
+    /// Whether the change needs [`SettingsChange::allow_data_loss`].
+    pub needs_consent: bool,
+}
+
+impl Admin {
+    /// Changes a topic or the defaults atomically, and returns the topics that lose records. A broker that predates this
+    /// call makes the change without counting or asking for consent, and the result is then empty.
+    ///
+    /// # Errors
+    /// A reset or a default would delete records without consent, the broker predates dry runs, or see [`AdminError`].
+    pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<RecordDeletion>, AdminError> {
+        let SettingsChange { target, dry_run, allow_data_loss } = change;
+        let (topic, change) = match &target {
+            Target::Topic(topic) => (topic.name.as_str(), Change::Topic(alteration_request(topic.clone())?)),
+            Target::Defaults(defaults) => ("", Change::Defaults(defaults.clone())),
+        };
+        let request = v1::ChangeSettingsRequest { change: Some(change), dry_run, allow_data_loss };
+        let is_unsupported = &AtomicBool::new(false);
+        let call = self.request_with_quorum(dry_run, |channel| {
+            let request = request.clone();
+            async move {
+                match SettingsClient::new(channel).change_settings(request).await {
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        is_unsupported.store(true, Ordering::Relaxed);
+                        Ok(Response::new(v1::ChangeSettingsResponse::default()))
+                    }
+                    result => result,
+                }
+            }
+        });
+        let reply = call.await?;
+        if is_unsupported.load(Ordering::Relaxed) {
+            if dry_run {
+                return Err(invalid(
+                    "this broker's version has no dry run for settings: upgrade the cluster".into(),
+                ));
+            }
+            return Box::pin(self.change_uncounted(target)).await.map(|()| Vec::new());
+        }
+        check_code(topic, reply.error, reply.message)?;
+        if !dry_run && !topic.is_empty() {
+            self.refresh_route(topic, reply.metadata_index).await;
+        }
+        Ok(reply.deletions.into_iter().map(convert).collect())
+    }
+
+    async fn change_uncounted(&self, target: Target) -> Result<(), AdminError> {
+        match target {
+            Target::Topic(alteration) => self.alter_topic(alteration).await,
+            Target::Defaults(v1::AlterTopicDefaultsRequest { set, reset }) => {
+                let set: Vec<_> = set.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+                let reset: Vec<_> = reset.iter().map(String::as_str).collect();
+                self.alter_topic_defaults(&set, &reset).await
+            }
+        }
+    }
+}
+
+fn convert(deletion: v1::RecordDeletion) -> RecordDeletion {
+    let v1::RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent } = deletion;
+    RecordDeletion { topic, records, uncounted_partitions, settings, needs_consent }
+}
