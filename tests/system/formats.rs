@@ -8,6 +8,7 @@
 
 mod archive;
 mod brokers;
+mod bucket;
 mod content;
 mod fixtures;
 mod level_two;

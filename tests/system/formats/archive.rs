@@ -34,11 +34,29 @@ pub(super) fn cluster_files(cluster: &Brokers) -> Result<Vec<StoredFile>> {
 }
 
 pub(super) fn write(cluster: &Brokers, archive: &Path) -> Result<()> {
+    pack(&cluster_files(cluster)?, archive)
+}
+
+/// Stores a directory that belongs to no broker.
+pub(super) fn write_directory(directory: &Path, archive: &Path) -> Result<()> {
+    let load = |path: PathBuf| Ok(StoredFile { broker: 0, bytes: fs::read(directory.join(&path))?, path });
+    pack(&tree::files(directory)?.into_iter().map(load).collect::<Result<Vec<_>>>()?, archive)
+}
+
+/// Unpacks what [`write_directory`] has stored.
+pub(super) fn restore_directory(level: u32, name: &str, directory: &Path) -> Result<()> {
+    for StoredFile { path, bytes, .. } in read(level, name)? {
+        let file = directory.join(path);
+        fs::create_dir_all(file.parent().context("a directory")?)?;
+        fs::write(file, bytes)?;
+    }
+    Ok(())
+}
+
+fn pack(files: &[StoredFile], archive: &Path) -> Result<()> {
     let mut packed = Vec::new();
     // The lock file holds only a process id.
-    for StoredFile { broker, path, bytes } in
-        cluster_files(cluster)?.iter().filter(|file| !file.path.ends_with("lock"))
-    {
+    for StoredFile { broker, path, bytes } in files.iter().filter(|file| !file.path.ends_with("lock")) {
         packed.extend(format!("{} {broker}/{}\n", bytes.len(), path.display()).bytes());
         packed.extend(bytes);
     }

@@ -67,6 +67,13 @@ impl Brokers {
         Ok(Self { cluster, level, commands, fixture })
     }
 
+    /// Gives every broker this flag from its next [`Self::set_version`] on.
+    pub(super) fn add_flag(&mut self, name: &str, value: &str) {
+        for command in &mut self.commands {
+            *command = command.clone().argument(name).argument(value);
+        }
+    }
+
     /// A broker's data directories. It has a second one from level 2 on.
     pub(super) fn directories(&self, id: u8) -> Result<Vec<PathBuf>> {
         let extra = (self.level >= 2).then(|| self.fixture.path().join(format!("extra-of-broker-{id}")));
