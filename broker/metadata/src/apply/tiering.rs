@@ -105,6 +105,9 @@ impl ClusterState {
                     self.tiering_mut().cleanups.remove(topic);
                 }
             }
+            TieringChange::ReportLosses(reports) => {
+                reports.iter().for_each(|report| self.report_loss(report))
+            }
             TieringChange::AdoptPointers(entries) => {
                 entries.iter().for_each(|entry| self.adopt_pointer(entry))
             }
@@ -208,6 +211,7 @@ impl ClusterState {
         let partitions: Vec<_> = tiering.pointers_of(topic).map(|(partition, _)| *partition).collect();
         for partition in &partitions {
             tiering.pointers.remove(partition);
+            tiering.lost.remove(partition);
             if let Some(restore) = &mut tiering.restore {
                 restore.pending.remove(partition);
             }

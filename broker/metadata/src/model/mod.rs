@@ -9,6 +9,7 @@ pub(crate) mod generation;
 pub mod group_config;
 pub(crate) mod leaderless;
 pub mod log_deletion;
+pub(crate) mod lost;
 pub(crate) mod outcome;
 pub(crate) mod ownership;
 mod pairs;

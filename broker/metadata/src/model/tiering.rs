@@ -7,7 +7,7 @@
 //! * A topic that loses its pointers moves to a new leader epoch. That fences commits in flight, and separates the names
 //!   of its old objects from those of any later ones.
 
-use crate::{Claim, OwnershipChange, Restore};
+use crate::{Claim, LossReport, OwnershipChange, Restore, TierLoss};
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
 use imbl::{OrdMap, ordmap::DiffItem, ordset};
 use serde::{Deserialize, Serialize};
@@ -171,6 +171,9 @@ pub struct TieringState {
     /// The pointers. Changing one changes neither its topic's record nor the partition epoch.
     #[serde(with = "super::pairs")]
     pub pointers: OrdMap<TopicPartition, TierPointer>,
+    /// The partitions with a pointer whose objects are missing or corrupt.
+    #[serde(with = "super::pairs", skip_serializing_if = "OrdMap::is_empty")]
+    pub lost: OrdMap<TopicPartition, TierLoss>,
     /// Topics that were deleted or lost their pointers, until the controller has removed their objects.
     pub cleanups: OrdMap<TopicId, TierCleanup>,
     /// Whether a quorum recovery may have moved pointers back. Brokers do not change the store until an adoption.
@@ -211,12 +214,11 @@ impl TieringState {
         self.pointers.range(at(0)..=at(u32::MAX))
     }
 
-    /// Returns the partitions whose pointers were added, changed or removed, and then those whose download has ended.
+    /// Returns the partitions whose pointers or lost objects have changed, and then those whose download has ended.
     /// Unchanged ones cost almost nothing to skip.
     pub fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = TopicPartition> {
-        let pointers = earlier.pointers.diff(&self.pointers).map(|change| match change {
-            DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
-        });
+        let pointers =
+            changed_keys(&earlier.pointers, &self.pointers).chain(changed_keys(&earlier.lost, &self.lost));
         let restores = earlier.restore.iter().zip(&self.restore);
         let downloads = restores.flat_map(|(earlier, now)| earlier.pending.diff(&now.pending));
         pointers.chain(downloads.filter_map(|change| match change {
@@ -235,6 +237,15 @@ impl TieringState {
     }
 }
 
+fn changed_keys<'a, V: PartialEq>(
+    earlier: &'a OrdMap<TopicPartition, V>,
+    now: &'a OrdMap<TopicPartition, V>,
+) -> impl Iterator<Item = TopicPartition> {
+    earlier.diff(now).map(|change| match change {
+        DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
+    })
+}
+
 /// A change of the [`TieringState`] that does not come from a partition's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -248,6 +259,8 @@ pub enum TieringChange {
         /// The cleanup that the controller carried out.
         cleanup: TierCleanup,
     },
+    /// Records which objects are lost.
+    ReportLosses(Vec<LossReport>),
     /// After a quorum recovery, moves pointers to manifests that were found in the store. Stale entries are ignored.
     AdoptPointers(Vec<AdoptedPointer>),
     /// Changes which copy of the cluster owns the objects.

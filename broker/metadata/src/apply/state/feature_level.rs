@@ -6,7 +6,7 @@
 
 use crate::{
     ClusterState, Command, ConfigError, Outcome, Registration, Rejection, SCHEMAS_TOPIC,
-    TieringChange::Ownership,
+    TieringChange::{Ownership, ReportLosses},
     model::{plant::is_planted, topic_config},
 };
 use cairn_base::{
@@ -53,9 +53,7 @@ impl ClusterState {
             Command::AlterTopicDefaults { .. } | Command::ReportTopicDefaults { .. }
                 if !self.feature_level.allows(Feature::TopicDefaults) =>
             {
-                let (needed, level) = (Feature::TopicDefaults.level(), self.feature_level);
-                Err(ConfigError::NeedsLevel { subject: "a cluster-wide default".into(), needed, level }
-                    .into())
+                Err(self.needs_level(Feature::TopicDefaults, "a cluster-wide default"))
             }
             Command::AlterTopicDefaults { set, reset } => self.check_settings(set, reset),
             Command::ReportTopicDefaults { values, .. } => self.check_settings(values, &[]),
@@ -78,18 +76,16 @@ impl ClusterState {
                 if !self.feature_level.allows(Feature::GroupPrincipals)
                     && acls.iter().any(|acl| acl.names_group()) =>
             {
-                let (needed, level) = (Feature::GroupPrincipals.level(), self.feature_level);
-                Err(ConfigError::NeedsLevel { subject: "an ACL for Group:NAME".into(), needed, level }.into())
+                Err(self.needs_level(Feature::GroupPrincipals, "an ACL for Group:NAME"))
             }
             Command::AlterSecurity(crate::SecurityChange::AlterQuotas { values, .. })
                 if !self.feature_level.allows(Feature::MutationQuota)
                     && values.contains_key(&cairn_access::QuotaKey::ControllerMutationRate) =>
             {
-                let (needed, level) = (Feature::MutationQuota.level(), self.feature_level);
-                Err(ConfigError::NeedsLevel { subject: "controller_mutation_rate".into(), needed, level }
-                    .into())
+                Err(self.needs_level(Feature::MutationQuota, "controller_mutation_rate"))
             }
             Command::AlterTiering(Ownership(_)) => self.require(Feature::StoreOwnership, "a claim"),
+            Command::AlterTiering(ReportLosses(_)) => self.require(Feature::LostObjects, "a lost object"),
             Command::CommitTiers { .. }
             | Command::RaiseTierStarts { .. }
             | Command::AlterTiering(_)
@@ -109,6 +105,15 @@ impl ClusterState {
             }
             _ => Ok(()),
         }
+    }
+
+    fn needs_level(&self, feature: Feature, subject: &str) -> Rejection {
+        ConfigError::NeedsLevel {
+            subject: subject.into(),
+            needed: feature.level(),
+            level: self.feature_level,
+        }
+        .into()
     }
 
     fn require(&self, feature: Feature, subject: &str) -> Result<(), Rejection> {
