@@ -71,7 +71,7 @@ pub use request::{Acks, FetchWaker, OnDeleted, OnProduced, ProduceObserver, Prod
 pub use setup::ReplicationPlant;
 pub use setup::{AppendWorkers, ReplicasOptions, ReplicasSetup};
 pub use status::{Backlog, FollowerLag, PartitionStatus, ReplicasStatus};
-pub use stream::tier_schedule::LocalDeletion;
+pub use stream::tier_schedule::{LocalDeletion, ProofPurpose, ProofRequest};
 pub use traffic::Traffic;
 pub use transactions::{
     CallKind, CommittedMarker, Isolation, Mark, MarkerWatcher, OpenTransactions, PeerCall, PeerResult,

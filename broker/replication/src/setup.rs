@@ -80,6 +80,8 @@ pub enum ReplicationPlant {
     RepeatedMarkerNotAwaited,
     /// A replica of a tiered partition deletes local records that no committed pointer covers.
     LocalDeletionBeforeCommit,
+    /// A replica deletes uploaded records without a proof that the store still has them.
+    DeletionWithoutProof,
     /// A leader offers all its durable records for upload, whether or not they are committed.
     UploadAboveHighWatermark,
 }

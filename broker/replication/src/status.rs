@@ -56,6 +56,8 @@ pub struct Backlog {
     pub expired_below: Option<Offset>,
     /// Whether the disk is nearly full, and an upload would let the broker free space.
     pub is_disk_low: bool,
+    /// Whether the log has corrupt batches.
+    pub is_damaged: bool,
 }
 
 /// How far a follower is behind its leader.

@@ -146,7 +146,7 @@ impl Cluster {
             workers: AppendWorkers::Inline,
         })
         .expect("it opens");
-        replicas.set_local_deletion(crate::LocalDeletion::ByRetention);
+        replicas.set_local_deletion(crate::LocalDeletion::WithProof);
         self.members
             .insert(broker, Member { replicas, senders: BTreeMap::new(), receivers: BTreeMap::new() });
         let epoch = self.register(broker, is_lost);

@@ -2,12 +2,18 @@
 
 use super::Replicas;
 use crate::{
-    Backlog, FetchError, ProduceError, partition::read::fetch_error, stream::tier_schedule::LocalDeletion,
+    Backlog, FetchError, ProduceError,
+    partition::read::fetch_error,
+    stream::tier_schedule::{LocalDeletion, ProofRequest},
 };
 use bytes::Bytes;
-use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{LeaderEpoch, Offset, TopicPartition},
+};
 use cairn_record::Batch;
 use cairn_storage::{CompactionPause, Log, UploadRange};
+use std::ops::Range;
 
 impl Replicas {
     /// Returns the log start that clients see, and the first offset on this broker's disk. Never blocks.
@@ -29,20 +35,20 @@ impl Replicas {
         self.partition(partition)?.backlog(from)
     }
 
-    /// Reads from `from` towards [`Backlog::end`]: at most `bytes_max`, but at least one batch. Blocking.
+    /// Reads `offsets`, up to [`Backlog::end`]: at most `bytes_max`, but at least one batch. Blocking.
     ///
     /// # Errors
-    /// This broker does not lead in `leader_epoch`, `from` is not local, or the first batch cannot be read.
+    /// This broker does not lead in `leader_epoch`, the first offset is not local, or the first batch cannot be read.
     pub fn read_upload(
         &self,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
-        from: Offset,
+        offsets: Range<Offset>,
         bytes_max: usize,
     ) -> Result<UploadRange, FetchError> {
         let partition = self.partition(partition)?;
         let (log, _, end) = partition.upload_view(Some(leader_epoch))?;
-        let range = log.read_upload(from..end, bytes_max).map_err(fetch_error)?;
+        let range = log.read_upload(offsets.start..offsets.end.min(end), bytes_max).map_err(fetch_error)?;
         // After a loss, a later epoch may have replaced the records during the read.
         partition.read_view(Some(leader_epoch), false)?;
         Ok(range)
@@ -51,6 +57,19 @@ impl Replicas {
     /// Sets when this broker may delete uploaded segments. Until the first call it keeps them. Never blocks.
     pub fn set_local_deletion(&self, deletion: LocalDeletion) {
         *self.inner.shared.tiers.local_deletion.lock() = deletion;
+    }
+
+    /// Takes the replicas' requests. A replica repeats its request every second until it has a proof. Never blocks.
+    pub fn take_proof_requests(&self) -> Vec<ProofRequest> {
+        std::mem::take(&mut *self.inner.shared.tiers.proof_requests.lock()).into_values().collect()
+    }
+
+    /// Lets a replica delete the offsets of `proven` until `expires`. They may end before those of its request. Never blocks.
+    pub fn grant_proof(&self, proven: &ProofRequest, expires: Monotonic) {
+        if let Some(partition) = self.inner.table.get(proven.partition) {
+            partition.grant_proof(proven, expires);
+            self.inner.table.request_maintenance();
+        }
     }
 
     /// Suspends the compaction of this broker's replica. A copy that reaches any later [`Backlog::end`] during the pause has

@@ -27,6 +27,8 @@ pub(super) struct FollowerRole {
     /// The log start as far as it is known to be durable. It is brought up to date with the first push, and may be too
     /// low until then.
     log_start: Offset,
+    /// The leader's local start. A follower of a tiered partition adopts it only once it has a proof.
+    pub(super) leader_start: Offset,
     /// All pushes are dropped until the stream restarts.
     is_paused: bool,
     /// The leader's newest probe, which every position echoes.
@@ -64,6 +66,7 @@ impl Partition {
                 queue,
                 is_queued,
                 log_start,
+                leader_start: Offset::ZERO,
                 is_paused,
                 probe: 0,
             });
@@ -236,11 +239,13 @@ impl Partition {
             self.mark_advanced();
         }
         let start = followed.state.start_to_adopt(&pushed, log.start());
+        followed.leader_start = start.unwrap_or(followed.leader_start);
         // As an earlier leader, this broker may have deleted records without the deletion being durable yet.
         let is_unreported = followed.log_start < log.start();
         let high_watermark = followed.state.high_watermark;
         state.fetches.take_readable((high_watermark, log.stable_offset(high_watermark)), &mut effects.wakes);
         drop(state);
+        let start = start.map(|start| self.start_without_proof(start)).filter(|start| *start > log.start());
         let (Some(start), Some(cause)) = (start, pushed.start_cause) else { return is_unreported };
         match log.advance_start(start, cause) {
             Ok(()) if is_planted!(self.shared, LogStartCopied) => {
@@ -358,6 +363,13 @@ impl Partition {
             // A leader that has not yet seen the newest replica set also responds this way. That change had no new
             // epoch, so no further image may arrive to trigger a retry.
             PositionRejection::NotReplica | PositionRejection::Unreadable => {
+                if let Role::Follower(followed) = &mut self.state.lock().role {
+                    self.retry_later(followed);
+                }
+            }
+            PositionRejection::OutOfRange { log_start, .. }
+                if log_start > log.end() && !self.may_discard(log) =>
+            {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     self.retry_later(followed);
                 }

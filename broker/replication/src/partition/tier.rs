@@ -2,10 +2,12 @@
 //! local one. A replica never accesses the remote store.
 //!
 //! Invariants:
-//! * The local start passes an offset only after a committed pointer has covered or deleted it.
+//! * The local start passes an offset only after a committed pointer has covered or deleted it, and a covered offset only
+//!   as `proof` allows.
 //! * An offset at or above the pointer's start is never out of range because it is not local.
 //! * A compacted log keeps its tombstones and markers until its backup has them.
 
+mod proof;
 mod rebuild;
 pub(crate) mod retention;
 mod upload;
@@ -13,7 +15,7 @@ mod upload;
 use super::{Partition, Role, State};
 use crate::FetchError;
 use cairn_base::ids::{LeaderEpoch, Offset};
-use cairn_metadata::{ClusterState, TierKind, TierPointer, TierPolicy};
+use cairn_metadata::{ClusterState, OffsetSet, TierKind, TierPointer, TierPolicy};
 use cairn_storage::{CompactionPause, Log};
 use std::sync::{Arc, atomic::Ordering};
 
@@ -25,6 +27,10 @@ pub(super) const RESTORING: &str = "the partition is being restored from the rem
 pub(super) struct TierState {
     policy: TierPolicy,
     pointer: Option<TierPointer>,
+    leader_epoch: LeaderEpoch,
+    /// The offsets whose objects are known to be lost.
+    lost: OffsetSet,
+    proof: Option<proof::Proof>,
     /// Whether a quorum recovery may have lost the pointer or moved it back.
     is_recovered: bool,
     /// Whether consumers may have read records that the log no longer has.
@@ -79,9 +85,12 @@ impl Partition {
             }
             return;
         };
-        let tier = Box::new(TierState {
+        let mut tier = Box::new(TierState {
             policy,
             pointer: image.tier_pointer(self.id).copied(),
+            leader_epoch: image.partition(self.id).map(|record| record.leader_epoch).unwrap_or_default(),
+            lost: image.lost_offsets(self.id),
+            proof: None,
             is_recovered: image.tiering.is_recovered,
             has_loss: image.partition(self.id).is_some_and(|record| !record.loss_events.is_empty()),
             restoring: image.tiering.is_downloading(self.id).then(|| log.pause_compaction()),
@@ -90,6 +99,11 @@ impl Partition {
         let becomes_tiered = policy.kind == TierKind::Tier && !self.is_tiered();
         let _appending = becomes_tiered.then(|| self.appending.lock());
         let mut state = self.state.lock();
+        let earlier = state
+            .tier
+            .as_ref()
+            .filter(|earlier| earlier.leader_epoch == tier.leader_epoch && earlier.lost == tier.lost);
+        tier.proof = earlier.and_then(|earlier| earlier.proof);
         state.tier = Some(tier);
         self.update_floor(&mut state);
         self.shared.tiers.on_change(self);

@@ -2,24 +2,54 @@
 //! while one of these is held.
 
 use super::handles::PartitionHandle;
-use cairn_base::{clock::Monotonic, ids::LogId};
+use cairn_base::{
+    clock::Monotonic,
+    ids::{LeaderEpoch, LogId, Offset, TopicPartition},
+};
 use cairn_storage::StoreSet;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::atomic::AtomicBool, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::atomic::AtomicBool, time::Duration};
 
 /// The time between two checks that no change of a pointer triggers.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When a broker may delete its copy of uploaded records. Total retention and a leader's local start apply regardless.
+/// When a broker may delete its copy of uploaded records. Total retention and DeleteRecords apply regardless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LocalDeletion {
-    /// The remote store is unchecked or may have been emptied, so the local copy may be the last.
+    /// The broker has not found the store's marker, or may not use the store.
     #[default]
     Never,
-    /// Only to keep accepting writes, because the remote store does not respond.
+    /// Never, and not even to catch up with a leader: the bucket, folder or marker is gone.
+    StoreMissing,
+    /// Against a proof, or without one to keep accepting writes: the store had its marker, and has stopped responding.
     OnFullDisk,
-    /// Also by `local.retention.*`.
-    ByRetention,
+    /// Only against a proof.
+    WithProof,
+}
+
+/// A replica's request to confirm that the store has records which the replica is about to delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProofRequest {
+    /// The replica's partition.
+    pub partition: TopicPartition,
+    /// A proof holds only in this epoch, because turning tiering off raises it.
+    pub leader_epoch: LeaderEpoch,
+    /// The offsets, which begin at the replica's local start.
+    pub offsets: Range<Offset>,
+    /// Why the replica deletes them.
+    pub purpose: ProofPurpose,
+}
+
+/// Why a replica is about to delete uploaded records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProofPurpose {
+    /// Local retention, or a nearly full disk.
+    Free,
+    /// The leader has deleted its copy, so it cannot upload them again.
+    Follow,
+    /// The follower must discard its log, which ends before the leader's begins. The proof only has to show that the
+    /// follower cannot replace any object that is known to be lost.
+    Discard,
 }
 
 /// Empty on a broker without tiered or backed-up partitions.
@@ -30,14 +60,23 @@ pub(crate) struct TierSchedule<P> {
     /// The stores in which a rejected append can free space.
     pub(crate) stores: Mutex<Option<StoreSet>>,
     partitions: Mutex<BTreeMap<LogId, P>>,
+    /// The requests that the tier has not taken yet.
+    pub(crate) proof_requests: Mutex<BTreeMap<LogId, ProofRequest>>,
     timers: Mutex<Timers>,
 }
 
 #[derive(Default)]
 struct Timers {
     retention_at: Option<Monotonic>,
-    /// The directories that are nearly full and have no uploaded segment left, each with the time of its next check.
-    exhausted: BTreeMap<usize, Option<Monotonic>>,
+    /// The directories that are nearly full and cannot free enough now, each with the time of its next check.
+    shortages: BTreeMap<usize, (Shortage, Option<Monotonic>)>,
+}
+
+/// Why a directory cannot free enough space.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    NeedsUploads,
+    NeedsProofs,
 }
 
 impl<P: PartitionHandle> TierSchedule<P> {
@@ -47,20 +86,22 @@ impl<P: PartitionHandle> TierSchedule<P> {
             local_deletion: Mutex::default(),
             stores: Mutex::default(),
             partitions: Mutex::default(),
+            proof_requests: Mutex::default(),
             timers: Mutex::default(),
         }
     }
 
-    /// Registers a partition whose policy or pointer has changed. All checks are due at once.
+    /// Registers a partition whose policy, pointer or proof has changed. All checks are due at once.
     pub(crate) fn on_change(&self, partition: &P) {
         self.partitions.lock().insert(partition.log_id(), partition.clone());
         let mut timers = self.timers.lock();
         timers.retention_at = None;
-        timers.exhausted.values_mut().for_each(|check_at| *check_at = None);
+        timers.shortages.values_mut().for_each(|(_, check_at)| *check_at = None);
     }
 
     pub(crate) fn remove(&self, log: LogId) {
         self.partitions.lock().remove(&log);
+        self.proof_requests.lock().remove(&log);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -84,21 +125,20 @@ impl<P: PartitionHandle> TierSchedule<P> {
 
     /// Whether a search for uploaded segments in this directory may find any.
     pub(crate) fn may_free(&self, directory: usize, now: Monotonic) -> bool {
-        self.timers.lock().exhausted.get(&directory).is_none_or(|check_at| *check_at <= Some(now))
+        self.timers.lock().shortages.get(&directory).is_none_or(|(_, check_at)| *check_at <= Some(now))
     }
 
-    /// Records whether a directory needs more space than its uploaded segments could give.
-    pub(crate) fn set_exhausted(&self, directory: usize, is_exhausted: bool, now: Monotonic) {
-        let exhausted = &mut self.timers.lock().exhausted;
-        if is_exhausted {
-            exhausted.insert(directory, Some(next_check(now)));
-        } else {
-            exhausted.remove(&directory);
-        }
+    /// Records whether a directory needs more space than it could free.
+    pub(crate) fn set_shortage(&self, directory: usize, shortage: Option<Shortage>, now: Monotonic) {
+        let shortages = &mut self.timers.lock().shortages;
+        match shortage {
+            Some(shortage) => shortages.insert(directory, (shortage, Some(next_check(now)))),
+            None => shortages.remove(&directory),
+        };
     }
 
     pub(crate) fn has_exhausted_directory(&self) -> bool {
-        !self.timers.lock().exhausted.is_empty()
+        self.timers.lock().shortages.values().any(|(shortage, _)| *shortage == Shortage::NeedsUploads)
     }
 
     /// Drops all references to partitions and stores.

@@ -1,10 +1,12 @@
 //! Tiered partitions. The test plays the uploader, and commits pointers without storing any object.
 
+mod proofs;
 mod rebuilding;
 mod turning_off;
 
 use super::*;
 use crate::{LocalDeletion, UploadRange};
+use cairn_base::clock::{Clock as _, Monotonic};
 use cairn_base::ids::StoreId;
 use cairn_disk::{
     DiskError, DiskErrorKind, OpenMode,
@@ -30,8 +32,10 @@ impl Cluster {
         let (current, leader_epoch) =
             (self.state.tier_pointer(partition).copied(), self.record(partition).leader_epoch);
         let from = current.map_or(Offset::ZERO, |pointer| pointer.end);
-        let range =
-            self.leading(partition).read_upload(partition, leader_epoch, from, 1 << 20).expect("readable");
+        let range = self
+            .leading(partition)
+            .read_upload(partition, leader_epoch, from..Offset(i64::MAX), 1 << 20)
+            .expect("readable");
         let cluster = self.state.cluster.expect("formed");
         let pointer = TierPointer {
             kind: self
@@ -82,8 +86,17 @@ impl Cluster {
 
     fn maintain_leader(&mut self, partition: TopicPartition) {
         self.leading(partition).apply_image(&self.state);
-        self.leading(partition).maintain();
+        self.maintain_with_proofs(self.leader(partition));
         self.advance_time(Duration::from_millis(100));
+    }
+
+    /// Runs a broker's maintenance, grants the proofs that it requests, and runs it again.
+    fn maintain_with_proofs(&self, broker: u32) {
+        let replicas = &self.member(broker).replicas;
+        replicas.maintain();
+        let expires = Monotonic(self.clock.now().0 + Duration::from_secs(5));
+        replicas.take_proof_requests().iter().for_each(|request| replicas.grant_proof(request, expires));
+        replicas.maintain();
     }
 
     fn starts(&self, broker: u32, partition: TopicPartition) -> [i64; 2] {
@@ -189,6 +202,8 @@ fn full_disks_free_only_uploaded_segments_before_they_reject_a_batch() {
     for broker in [1, 2] {
         cluster.disk = small_disk();
         cluster.boot(broker);
+        // This disk reports no shortage before it is full, so only an outage lets it free space at once.
+        cluster.member(broker).replicas.set_local_deletion(LocalDeletion::OnFullDisk);
     }
     let partition = cluster.create_tiered(("retention.ms", "-1"));
     cluster.write_sequences(partition, 0..2);
@@ -209,7 +224,12 @@ fn full_disks_free_only_uploaded_segments_before_they_reject_a_batch() {
 
 #[test]
 fn full_disk_keeps_uploaded_segments_that_may_be_the_last_copy() {
-    for (deletion, local_start) in [(LocalDeletion::Never, 0), (LocalDeletion::OnFullDisk, 1)] {
+    for (deletion, local_start) in [
+        (LocalDeletion::Never, 0),
+        (LocalDeletion::StoreMissing, 0),
+        (LocalDeletion::WithProof, 0),
+        (LocalDeletion::OnFullDisk, 1),
+    ] {
         let mut cluster = Cluster::start(0);
         for broker in [1, 2] {
             cluster.disk = small_disk();

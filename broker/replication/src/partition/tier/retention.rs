@@ -1,15 +1,17 @@
 //! Deletes local copies of tiered records. A leader applies the local retention limits, and its followers adopt its local
-//! start. On a nearly full disk, each replica also deletes its own uploaded segments, whatever the limits.
+//! start. On a nearly full disk, each replica also deletes its own uploaded segments, whatever the limits. Every
+//! such deletion goes through [`Partition::deletable_towards`].
 
 use crate::{
-    partition::{Partition, SharedState},
-    protocol::tiered_prefix::diverges,
-    setup::is_planted,
-    stream::tier_schedule::{CHECK_INTERVAL, LocalDeletion},
+    partition::{Effects, Partition, Role, SharedState},
+    stream::tier_schedule::{CHECK_INTERVAL, ProofPurpose, Shortage},
 };
 use cairn_base::ids::Offset;
 use cairn_storage::{DeletionCause, Log, LogOptions, Store, StoreSet};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// How many partitions of a nearly full disk request a proof at once.
+const PROOFS_MAX: usize = 16;
 
 /// Runs the deletions that are due. Returns the longest delay before the next call. Blocking.
 pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Duration> {
@@ -17,11 +19,14 @@ pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Durati
         return None;
     }
     if shared.tiers.take_retention(shared.clock.now()) {
-        shared.tiers.partitions().iter().for_each(Partition::apply_local_retention);
+        let mut partitions = shared.tiers.partitions();
+        partitions.iter().for_each(Partition::apply_local_retention);
+        partitions.retain(Partition::adopt_leader_start);
+        report_starts(&partitions);
     }
     for (directory, store) in stores.all().enumerate() {
         match store.failure().map_or_else(|| store.space_shortfall(), |_| 0) {
-            0 => shared.tiers.set_exhausted(directory, false, shared.clock.now()),
+            0 => shared.tiers.set_shortage(directory, None, shared.clock.now()),
             bytes if shared.tiers.may_free(directory, shared.clock.now()) => {
                 free_space(shared, directory, store, bytes)
             }
@@ -31,22 +36,47 @@ pub(crate) fn maintain(shared: &SharedState, stores: &StoreSet) -> Option<Durati
     Some(CHECK_INTERVAL)
 }
 
-/// Deletes at least `bytes` of uploaded segments in one store, oldest first, or all that there are.
+/// A client may be waiting for a deletion, which a follower reports only once it is durable.
+fn report_starts(followers: &[Arc<Partition>]) {
+    let mut effects = Effects::default();
+    for partition in followers {
+        if partition.log.as_ref().is_some_and(|log| log.sync().is_ok()) {
+            partition.on_start_durable(&mut effects);
+        }
+    }
+    effects.run();
+}
+
+/// Deletes at least `bytes` of uploaded segments in one store, oldest first, or all that have a proof.
 fn free_space(shared: &SharedState, directory: usize, store: &Store, bytes: u64) {
     let (partitions, mut logs, mut segments) = (shared.tiers.partitions(), Vec::new(), Vec::new());
     for partition in partitions.iter().filter(|partition| store.log(partition.log_id).is_some()) {
-        let Some((log, bound)) = partition.locally_deletable() else { continue };
+        let Some((log, bound)) = partition.freeable() else { continue };
         segments.extend(log.segments_below(bound).into_iter().map(|segment| (partition, log, segment)));
         logs.push((log, bound));
     }
     segments.sort_by_key(|(.., segment)| segment.last_append_ms);
+    let is_exhausted = segments.iter().map(|(.., segment)| segment.bytes).sum::<u64>() < bytes;
     let mut freed_bytes = 0;
+    let mut awaiting_proof = BTreeMap::<_, u64>::new();
     for (partition, log, segment) in segments {
-        if freed_bytes < bytes && partition.raise_local_start(log, segment.end) {
+        if freed_bytes >= bytes {
+            break;
+        }
+        // Several partitions request a proof, so that one which cannot get it does not block the others.
+        let requested = awaiting_proof.get(&partition.log_id).copied();
+        if requested.map_or(awaiting_proof.len() >= PROOFS_MAX, |requested| requested >= bytes) {
+            continue;
+        }
+        let start = partition.deletable_towards(log, segment.end, ProofPurpose::Free, true);
+        let is_raised = start > log.start() && partition.raise_local_start(log, start);
+        if start < segment.end {
+            *awaiting_proof.entry(partition.log_id).or_default() += segment.bytes;
+        } else if is_raised {
             freed_bytes += segment.bytes;
         }
     }
-    if freed_bytes < bytes {
+    if is_exhausted {
         // The uploads never catch up with a busy active segment.
         logs.iter().for_each(|(log, bound)| log.roll_if_active_below(*bound));
     }
@@ -56,7 +86,8 @@ fn free_space(shared: &SharedState, directory: usize, store: &Store, bytes: u64)
             "the disk is nearly full: deleted local segments that are in the remote store"
         );
     }
-    shared.tiers.set_exhausted(directory, freed_bytes < bytes, shared.clock.now());
+    let shortage = if is_exhausted { Shortage::NeedsUploads } else { Shortage::NeedsProofs };
+    shared.tiers.set_shortage(directory, (freed_bytes < bytes).then_some(shortage), shared.clock.now());
 }
 
 impl Partition {
@@ -80,31 +111,42 @@ impl Partition {
         let Ok((log, leader)) = self.read_view(None, false) else { return };
         let (retention_ms, retention_bytes) = (policy.local_retention_ms, policy.local_retention_bytes);
         let limits = LogOptions { retention_ms, retention_bytes, ..LogOptions::default() };
-        let expired = self.locally_deletable().and_then(|(_, bound)| log.expired_below(&limits, bound));
-        let expired =
-            expired.filter(|_| *self.shared.tiers.local_deletion.lock() == LocalDeletion::ByRetention);
+        let expired = self.freeable().and_then(|(_, bound)| log.expired_below(&limits, bound));
+        let expired = expired.map(|expired| self.deletable_towards(log, expired, ProofPurpose::Free, false));
         let start = leader.start.min(leader.high_watermark).max(expired.unwrap_or_default());
         if start > leader.local_start && log.failure().is_none() {
             self.raise_local_start(log, start);
         }
     }
 
-    /// Returns the log and the end of the records that it need not keep, if there are any.
-    fn locally_deletable(&self) -> Option<(&Log, Offset)> {
-        if *self.shared.tiers.local_deletion.lock() == LocalDeletion::Never {
-            return None;
-        }
-        let (log, state) = (self.log.as_ref()?, self.state.lock());
-        let pointer = state.tiered().filter(|tier| tier.policy.deletes_locally)?.pointer?;
-        let stable = log.stable_offset(state.high_watermark()?);
-        drop(state);
-        let bound = if is_planted!(self.shared, LocalDeletionBeforeCommit) {
-            stable
-        } else {
-            stable.min(pointer.end)
+    /// Raises a follower's local start towards its leader's. Returns whether it rose.
+    fn adopt_leader_start(self: &Arc<Self>) -> bool {
+        let Some(log) = &self.log else { return false };
+        let leader_start = || match &self.state.lock().role {
+            Role::Follower(followed) => followed.leader_start.min(followed.state.high_watermark),
+            _ => Offset::ZERO,
         };
-        // A deletion would hide the divergence from the check at an election.
-        (bound > log.start() && !diverges(&pointer, log.epoch_before(pointer.end))).then_some((log, bound))
+        if leader_start() <= log.start() || log.failure().is_some() {
+            return false;
+        }
+        // A truncation must not come between the decision and the deletion.
+        let _appending = self.appending.lock();
+        let wanted = leader_start();
+        let proven = self
+            .uploaded_locally()
+            .map(|(_, bound)| self.deletable_towards(log, wanted.min(bound), ProofPurpose::Follow, false));
+        let start = self.start_without_proof(wanted).max(proven.unwrap_or_default());
+        start > log.start() && self.raise_local_start(log, start)
+    }
+
+    /// Returns the log and the end of the records that the topic's settings let it delete, given a proof.
+    fn freeable(&self) -> Option<(&Log, Offset)> {
+        let (log, end) = self.uploaded_locally()?;
+        let state = self.state.lock();
+        let tier = state.tiered().filter(|tier| tier.policy.deletes_locally)?;
+        // A corrupt log may get a proof for lost offsets that it cannot read either.
+        let first_lost = tier.lost.first_within(log.start()..end).filter(|_| log.first_damaged().is_none());
+        Some((log, first_lost.unwrap_or(end)))
     }
 
     fn raise_local_start(self: &Arc<Self>, log: &Log, start: Offset) -> bool {

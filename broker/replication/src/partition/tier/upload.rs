@@ -46,6 +46,7 @@ impl Partition {
             epoch_before: log.epoch_before(from),
             expired_below: expired_below.filter(|expired| *expired > view.start),
             is_disk_low: self.is_tiered() && self.shared.tiers.has_exhausted_directory(),
+            is_damaged: log.first_damaged().is_some(),
         })
     }
 }

@@ -1,0 +1,92 @@
+//! Replicas delete uploaded records only against a proof that the store has them.
+
+use super::*;
+use crate::ProofPurpose;
+use cairn_metadata::{LossReport, LostOffsets};
+
+fn report_lost(cluster: &mut Cluster, partition: TopicPartition, offsets: std::ops::Range<i64>) {
+    let offsets = LostOffsets::unreadable(Offset(offsets.start)..Offset(offsets.end));
+    let reports = vec![LossReport { partition, offsets, check: None }];
+    cluster.commit(Command::AlterTiering(TieringChange::ReportLosses(reports)));
+}
+
+/// Three uploaded records and a later one, on two replicas.
+fn uploaded() -> (Cluster, TopicPartition) {
+    let mut cluster = Cluster::start(2);
+    let partition = cluster.create_tiered(SHORT_LOCAL);
+    cluster.write_sequences(partition, 0..3);
+    cluster.upload(partition);
+    cluster.apply_images();
+    cluster.write_sequences(partition, 3..4);
+    (cluster, partition)
+}
+
+#[test]
+fn each_replica_needs_its_own_proof() {
+    let (mut cluster, partition) = uploaded();
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
+    cluster.leading(partition).maintain();
+    assert_eq!(cluster.starts(leader, partition), [0, 0]);
+
+    cluster.maintain_leader(partition);
+    cluster.member(follower).replicas.maintain();
+    assert_eq!([leader, follower].map(|broker| cluster.starts(broker, partition)), [[0, 3], [0, 0]]);
+
+    cluster.maintain_with_proofs(follower);
+    assert_eq!(cluster.starts(follower, partition), [0, 3]);
+}
+
+#[test]
+fn proof_ends_with_its_lifetime_or_a_reported_loss() {
+    for is_reported in [false, true] {
+        let (mut cluster, partition) = uploaded();
+        cluster.leading(partition).maintain();
+        let request = cluster.leading(partition).take_proof_requests().remove(0);
+        let expires = Monotonic(cluster.clock.now().0 + Duration::from_secs(1));
+        cluster.leading(partition).grant_proof(&request, expires);
+        if is_reported {
+            report_lost(&mut cluster, partition, 1..2);
+        } else {
+            cluster.advance_time(Duration::from_secs(1));
+        }
+        cluster.leading(partition).maintain();
+        assert_eq!(cluster.starts(cluster.leader(partition), partition), [0, 0]);
+    }
+}
+
+#[test]
+fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
+    for is_store_missing in [false, true] {
+        let (mut cluster, partition) = uploaded();
+        let follower = cluster.followers(partition)[0];
+        cluster.kill(follower);
+        cluster.fence(follower);
+        cluster.write_sequences(partition, 4..7);
+        cluster.upload(partition);
+        cluster.write_sequences(partition, 7..8);
+        cluster.maintain_leader(partition);
+        assert_eq!(cluster.starts(cluster.leader(partition), partition), [0, 7]);
+        if !is_store_missing {
+            report_lost(&mut cluster, partition, 0..3);
+        }
+
+        cluster.hung.insert(follower);
+        cluster.boot(follower);
+        let deletion = if is_store_missing { LocalDeletion::StoreMissing } else { LocalDeletion::WithProof };
+        cluster.member(follower).replicas.set_local_deletion(deletion);
+        cluster.hung.clear();
+        cluster.apply_images();
+        cluster.advance_time(Duration::from_secs(3));
+        assert_eq!(cluster.starts(follower, partition), [0, 0]);
+
+        let replicas = &cluster.member(follower).replicas;
+        replicas.set_local_deletion(LocalDeletion::WithProof);
+        for request in replicas.take_proof_requests() {
+            assert_eq!(request.purpose, ProofPurpose::Discard);
+            replicas.grant_proof(&request, Monotonic(cluster.clock.now().0 + Duration::from_secs(5)));
+        }
+        cluster.advance_time(Duration::from_secs(3));
+        assert_eq!(cluster.starts(follower, partition), [0, 7]);
+    }
+}

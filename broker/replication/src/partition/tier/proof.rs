@@ -1,0 +1,144 @@
+//! Decides how much of a tiered log this replica may delete (R7).
+//!
+//! A pointer shows only that the records were uploaded once. Before it deletes them, the replica therefore requests a
+//! proof, which the tier grants after it has found their objects in the store. A proof covers only the requested offsets,
+//! and expires. A store that does not respond can give none, and only a nearly full disk then goes on without one.
+
+use super::TierState;
+use crate::{
+    partition::Partition,
+    protocol::tiered_prefix::diverges,
+    setup::is_planted,
+    stream::tier_schedule::{LocalDeletion, ProofPurpose, ProofRequest},
+};
+use cairn_base::{clock::Monotonic, ids::Offset};
+use cairn_storage::Log;
+use std::sync::Arc;
+
+/// The tier's response to a [`ProofRequest`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Proof {
+    end: Offset,
+    expires: Monotonic,
+    is_for_discarding: bool,
+}
+
+impl TierState {
+    fn proven_end(&self, now: Monotonic, is_for_discarding: bool) -> Offset {
+        let is_valid = |proof: &Proof| now < proof.expires && proof.is_for_discarding == is_for_discarding;
+        self.proof.filter(is_valid).map_or(Offset::ZERO, |proof| proof.end)
+    }
+}
+
+impl Partition {
+    /// Returns the log and the end of its records that a committed pointer covers, if there are any.
+    pub(super) fn uploaded_locally(&self) -> Option<(&Log, Offset)> {
+        let log = self.log.as_ref()?;
+        let state = self.state.lock();
+        let pointer = state.tiered()?.pointer?;
+        let stable = log.stable_offset(state.high_watermark()?);
+        drop(state);
+        let end = if is_planted!(self.shared, LocalDeletionBeforeCommit) {
+            stable
+        } else {
+            stable.min(pointer.end)
+        };
+        // A deletion would hide the divergence from the check at an election.
+        (end > log.start() && !diverges(&pointer, log.epoch_before(pointer.end))).then_some((log, end))
+    }
+
+    /// Returns how far towards `wanted` the local start may rise now, and requests a proof for the rest. `wanted` must be
+    /// within [`Self::uploaded_locally`].
+    pub(super) fn deletable_towards(
+        &self,
+        log: &Log,
+        wanted: Offset,
+        purpose: ProofPurpose,
+        is_disk_full: bool,
+    ) -> Offset {
+        let local_start = log.start();
+        let deletion = *self.shared.tiers.local_deletion.lock();
+        let state = self.state.lock();
+        let Some(tier) = state.tiered() else { return local_start };
+        let allowed = match deletion {
+            LocalDeletion::Never | LocalDeletion::StoreMissing => return local_start,
+            LocalDeletion::OnFullDisk if is_disk_full => {
+                tier.lost.first_within(local_start..wanted).unwrap_or(wanted)
+            }
+            _ if is_planted!(self.shared, LocalDeletionBeforeCommit)
+                || is_planted!(self.shared, DeletionWithoutProof) =>
+            {
+                wanted
+            }
+            _ => tier.proven_end(self.shared.clock.now(), false).min(wanted).max(local_start),
+        };
+        if allowed < wanted {
+            let request = ProofRequest {
+                partition: self.id,
+                leader_epoch: tier.leader_epoch,
+                offsets: local_start..wanted,
+                purpose,
+            };
+            self.request_proof(request);
+        }
+        allowed
+    }
+
+    /// Returns how much of its leader's local start a follower may adopt at once. Local retention adopts the rest.
+    pub(in crate::partition) fn start_without_proof(&self, leader_start: Offset) -> Offset {
+        // Without a pointer, the start may come from a deletion before the topic was tiered.
+        let pointer = self.state.lock().tiered().and_then(|tier| tier.pointer);
+        pointer.map_or(leader_start, |pointer| leader_start.min(pointer.start))
+    }
+
+    /// Whether a follower that has fallen behind its leader's local start may discard its log. It waits while it may
+    /// have the last copy of records that the store is known to have lost.
+    pub(in crate::partition) fn may_discard(&self, log: &Log) -> bool {
+        let deletion = *self.shared.tiers.local_deletion.lock();
+        let local = log.start()..log.end();
+        let state = self.state.lock();
+        let Some((tier, pointer)) = state.tiered().and_then(|tier| Some((tier, tier.pointer?))) else {
+            return true;
+        };
+        if deletion == LocalDeletion::StoreMissing {
+            return local.start.max(pointer.start) >= local.end.min(pointer.end);
+        }
+        if tier.lost.first_within(local.clone()).is_none()
+            || tier.proven_end(self.shared.clock.now(), true) >= local.end
+        {
+            return true;
+        }
+        let purpose = ProofPurpose::Discard;
+        self.request_proof(ProofRequest {
+            partition: self.id,
+            leader_epoch: tier.leader_epoch,
+            offsets: local,
+            purpose,
+        });
+        false
+    }
+
+    /// Keeps the waiting request if it has the same start and reaches further.
+    fn request_proof(&self, request: ProofRequest) {
+        let mut requests = self.shared.tiers.proof_requests.lock();
+        let is_included = requests.get(&self.log_id).is_some_and(|waiting| {
+            waiting.leader_epoch == request.leader_epoch
+                && waiting.offsets.start == request.offsets.start
+                && waiting.offsets.end > request.offsets.end
+        });
+        if !is_included {
+            requests.insert(self.log_id, request);
+        }
+    }
+
+    /// See [`Replicas::grant_proof`](crate::Replicas::grant_proof).
+    pub(crate) fn grant_proof(self: &Arc<Self>, proven: &ProofRequest, expires: Monotonic) {
+        let mut state = self.state.lock();
+        let Some(tier) = state.tier.as_mut().filter(|tier| tier.leader_epoch == proven.leader_epoch) else {
+            return;
+        };
+        let is_for_discarding = proven.purpose == ProofPurpose::Discard;
+        tier.proof = Some(Proof { end: proven.offsets.end, expires, is_for_discarding });
+        self.shared.tiers.on_change(self);
+    }
+}
