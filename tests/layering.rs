@@ -94,12 +94,16 @@ const CRATES: &[Layers] = &[
         source_directory: "broker/tier/src/",
         layers: &[
             &["handle"],
-            &["marker", "repair", "reset", "restore", "upload"],
+            &["marker", "owner"],
+            &["audit"],
+            &["upload"],
+            &["repair", "reset", "restore"],
             &["cleanup"],
             &["context"],
+            &["gate"],
             &["options"],
             &["read"],
-            &["error", "format", "health", "host", "status"],
+            &["error", "format", "health", "host", "losses", "status"],
         ],
     },
     Layers {

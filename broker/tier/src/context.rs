@@ -6,6 +6,7 @@ use crate::{
     gate::Gate,
     health::Health,
     host::Host,
+    losses::Losses,
     options::TierOptions,
     status::{MarkerState, Ownership, TierStatus},
 };
@@ -40,6 +41,7 @@ pub struct Context {
     /// The store's condition.
     pub health: Arc<Health>,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) losses: Arc<Losses>,
     pub(crate) status: Mutex<TierStatus>,
 }
 
@@ -154,9 +156,7 @@ impl Context {
 
     /// Downloads the index of a log object.
     pub async fn index(&self, partition: TopicPartition, entry: &Entry) -> Result<Index, TierError> {
-        let is_expected = |index: &Index| {
-            (index.start, index.end, index.log_bytes()) == (entry.start, entry.end, entry.bytes)
-        };
+        let is_expected = |index: &Index| index.matches(entry);
         self.load(ObjectName { partition, id: entry.id, kind: Kind::Index }, Index::decode, is_expected).await
     }
 

@@ -1,6 +1,7 @@
 //! The handle on one broker's tier.
 
 use crate::{
+    audit,
     cleanup::{self, Deletions},
     context::Context,
     gate::Gate,
@@ -23,10 +24,11 @@ use cairn_base::{
     clock::SharedClock,
     ids::{BrokerId, ClusterId, TopicPartition},
 };
+use cairn_metadata::{ClusterState, OffsetSet};
 use cairn_objects::Store;
 use cairn_replication::Replicas;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// What a [`Tier`] is made of.
 pub struct TierSetup {
@@ -77,8 +79,9 @@ impl Tier {
         );
         let status =
             TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
+        let losses = reader.losses();
         let context =
-            Arc::new(Context { broker, store, host, replicas, clock, options, health, gate, status });
+            Arc::new(Context { broker, store, host, replicas, clock, options, health, gate, losses, status });
         Self { context, reader, backups: Arc::default() }
     }
 
@@ -90,6 +93,7 @@ impl Tier {
             self.reader.run(),
             marker::run(context()).boxed(),
             owner::run(context()).boxed(),
+            audit::run(context()).boxed(),
             reset::run(context()).boxed(),
             Arc::clone(&self.backups).run(context()).boxed(),
             restore::run_downloads(context()).boxed(),
@@ -194,6 +198,16 @@ impl Tier {
             .pending
             .iter()
             .any(|upload| upload.is_diverged && upload.partition == partition)
+    }
+
+    /// Returns the offsets whose objects are known to be lost, for each partition that has any.
+    pub fn lost_offsets(&self, image: &ClusterState) -> BTreeMap<TopicPartition, OffsetSet> {
+        let losses = &self.context.losses;
+        let known = losses
+            .partitions(image)
+            .into_iter()
+            .map(|partition| (partition, losses.offsets(image, partition)));
+        known.filter(|(_, offsets)| !offsets.is_empty()).collect()
     }
 
     /// Returns what the background tasks last reported.

@@ -9,7 +9,10 @@
 //! * A broker changes the store only while it can prove that its cluster owns the objects, and replaces none with records.
 //! * A leader proposes a manifest only after it has found the marker and read back the end of each new object.
 //! * A broker deletes only objects that neither the committed manifest nor any later one can use.
+//! * A replica deletes uploaded records only after this broker has found their objects, unless its disk is full and the
+//!   store does not respond.
 
+mod audit;
 mod cleanup;
 mod context;
 mod error;
@@ -18,6 +21,7 @@ mod gate;
 mod handle;
 pub mod health;
 mod host;
+mod losses;
 mod marker;
 mod options;
 mod owner;

@@ -16,12 +16,14 @@ use std::sync::Arc;
 pub(crate) async fn run(context: Arc<Context>) {
     create(&context).await;
     let mut failures = 0;
+    let mut deletion = LocalDeletion::default();
     loop {
         // The owner may delete any object, so another cluster keeps its local copies.
         let result = context.check_marker().await.and_then(|()| match context.gate.ownership() {
             ownership @ Ownership::NotOwner(_) => Err(ownership.into()),
             _ => Ok(()),
         });
+        deletion = allow_deletion(&context, deletion, &result);
         failures = if result.is_ok() { 0 } else { failures + 1 };
         record(&context, result);
         let options = &context.options;
@@ -95,11 +97,20 @@ fn record(context: &Context, result: Result<(), TierError>) {
         }
         _ => {}
     }
-    context.replicas.set_local_deletion(match result {
-        Ok(()) => LocalDeletion::ByRetention,
-        Err(_) if marker == MarkerState::Mismatch => LocalDeletion::Never,
-        Err(_) => LocalDeletion::OnFullDisk,
-    });
     let mut status = context.status.lock();
     (status.marker, status.marker_error) = (marker, result.err().map(|error| error.to_string()));
+}
+
+/// Passes the result of a read of the marker to the replicas, and returns their new rule.
+fn allow_deletion(context: &Context, before: LocalDeletion, result: &Result<(), TierError>) -> LocalDeletion {
+    let deletion = match crate::audit::local_deletion(before, result) {
+        // Without a proof, a replica avoids only the losses that the metadata has.
+        LocalDeletion::OnFullDisk if context.losses.has_unrecorded() => LocalDeletion::Never,
+        deletion => deletion,
+    };
+    if before == LocalDeletion::StoreMissing && deletion != before {
+        context.losses.on_store_returned();
+    }
+    context.replicas.set_local_deletion(deletion);
+    deletion
 }

@@ -61,6 +61,12 @@ pub struct TierOptions {
     pub deletion_delay: Duration,
     /// How often a leader lists a partition's objects to find unused ones.
     pub sweep_interval: Duration,
+    /// How often a leader checks that the store has all objects of a partition.
+    pub check_interval: Duration,
+    /// The longest time between two checks of a partition with lost objects.
+    pub recheck_max: Duration,
+    /// How long a replica may delete records after the tier began to confirm their objects.
+    pub proof_lifetime: Duration,
     /// How long a deleted topic's prefix must stay empty before the controller forgets the topic.
     pub empty_prefix_gap: Duration,
     /// How long a leader keeps a backup that has records which its compacted log has lost.
@@ -94,6 +100,9 @@ impl TierOptions {
             backup_age_max: None,
             deletion_delay: 10 * MINUTE,
             sweep_interval: 24 * HOUR,
+            check_interval: 6 * HOUR,
+            recheck_max: upload_interval.saturating_mul(20).min(10 * MINUTE),
+            proof_lifetime: MINUTE / 2,
             empty_prefix_gap: HOUR,
             diverged_backup_hold: 24 * HOUR,
             read: ReadOptions::default(),

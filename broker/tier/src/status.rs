@@ -57,6 +57,8 @@ pub struct TierStatus {
     pub marker_error: Option<String>,
     /// Partitions whose upload is due and not yet committed.
     pub pending: Vec<PendingUpload>,
+    /// The number of partitions that this broker leads, and whose objects it has not checked in this store yet.
+    pub unchecked_partitions: usize,
     /// Partitions that serve nothing until their leader has the producer snapshot from the store.
     pub resets: Vec<PendingUpload>,
     /// Prefixes of this cluster that the metadata does not explain. Only the controller lists them.

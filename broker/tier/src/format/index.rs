@@ -1,6 +1,10 @@
 //! The index of a log object: its chunks, its aborted transactions and the producer state at its end.
 
-use super::codec::{self, Cursor, FormatError, require};
+use super::{
+    codec::{self, Cursor, FormatError, require},
+    manifest::Entry,
+    names::ObjectId,
+};
 use bytes::{BufMut, Bytes};
 use cairn_base::ids::Offset;
 use cairn_replication::AbortedTransaction;
@@ -93,6 +97,26 @@ impl Index {
             })?;
             Ok(Self { start, end, chunks, aborted, producers: Bytes::copy_from_slice(cursor.rest()) })
         })
+    }
+
+    /// Returns the manifest's entry for the object, whose index has `index_bytes`.
+    pub(crate) fn entry(&self, id: ObjectId, index_bytes: u64, last_append_ms: i64) -> Entry {
+        let timestamps = self.chunks.iter().map(|chunk| chunk.max_timestamp_ms);
+        let max_timestamp_ms = timestamps.fold(cairn_record::NO_TIMESTAMP_MS, i64::max);
+        Entry {
+            id,
+            start: self.start,
+            end: self.end,
+            bytes: self.log_bytes(),
+            index_bytes,
+            max_timestamp_ms,
+            last_append_ms,
+        }
+    }
+
+    /// Whether this is the index of the object that `entry` describes.
+    pub fn matches(&self, entry: &Entry) -> bool {
+        self.start == entry.start && self.end >= entry.end && self.log_bytes() == entry.bytes
     }
 
     /// Returns the size of the log object.

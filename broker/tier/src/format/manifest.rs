@@ -20,7 +20,7 @@ pub struct Entry {
     pub id: ObjectId,
     /// The first offset that it covers, which is the previous entry's end.
     pub start: Offset,
-    /// The exclusive end of the offsets that it covers.
+    /// The exclusive end of the offsets that it covers. A damaged object may have later ones, which were uploaded again.
     pub end: Offset,
     /// The size of its batches.
     pub bytes: u64,
@@ -41,6 +41,18 @@ impl Entry {
         } else {
             self.max_timestamp_ms.min(self.last_append_ms)
         }
+    }
+
+    /// Stands for offsets that the leader could not read, and so has not uploaded. No object has the id, so readers treat
+    /// the offsets as lost. `next` is the entry that follows.
+    pub(crate) fn gap(id: ObjectId, start: Offset, next: &Self) -> Self {
+        // A listing finds the loss by comparing the size of the index.
+        Self { id, start, end: next.start, bytes: 0, index_bytes: 1, max_timestamp_ms: -1, ..*next }
+    }
+
+    /// Whether the records were never uploaded, because they were corrupt on the leader's disk.
+    pub fn is_gap(&self) -> bool {
+        self.bytes == 0
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -80,7 +92,7 @@ pub struct EpochStart {
 pub struct Manifest {
     /// The partition that it describes.
     pub partition: TopicPartition,
-    /// Its own id, which is higher than that of any object of the same cluster that it uses.
+    /// Its own id, which is higher than that of any object that a leader of the same cluster wrote for it.
     pub id: ObjectId,
     /// Whether it is the backup of a compacted log.
     pub is_backup: bool,
@@ -111,6 +123,11 @@ impl Manifest {
     /// Returns the leader epoch of the last batch.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.last().map(|last| last.epoch)
+    }
+
+    /// Returns the leader epoch of the record before `offset`.
+    pub(crate) fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.iter().rfind(|epoch| epoch.start < offset).map(|epoch| epoch.epoch)
     }
 
     /// Returns the pointer that commits this manifest.

@@ -14,4 +14,6 @@ mod tests;
 pub use codec::FormatError;
 pub use index::{Chunk, Index};
 pub use manifest::{Entry, EpochStart, Manifest, Page};
-pub use names::{Kind, ObjectId, ObjectName, marker_content, marker_name, partition_prefix, topic_prefix};
+pub use names::{
+    FIRST_OFFER, Kind, ObjectId, ObjectName, marker_content, marker_name, partition_prefix, topic_prefix,
+};

@@ -4,6 +4,9 @@ use cairn_base::ids::{ClusterId, LeaderEpoch, PartitionIndex, StoreId, TopicId, 
 pub use cairn_metadata::ObjectId;
 use std::fmt;
 
+/// The lowest sequence number of an object that a follower offers in place of a lost one. The other bits are random.
+pub const FIRST_OFFER: u64 = 1 << 63;
+
 /// What an object holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {

@@ -15,6 +15,7 @@ use crate::{
     format::{Entry, FormatError, Index, Kind, Manifest, ObjectName, Page},
     health::Health,
     host::Host,
+    losses::Losses,
 };
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::Offset};
@@ -49,21 +50,31 @@ struct Download {
     class: Class,
     object: ObjectName,
     range: Option<Range<u64>>,
+    /// The offsets that are unreadable without it.
+    offsets: Range<Offset>,
     /// The memory to reserve, unless `permit` already holds it.
     bytes: usize,
     permit: Option<Permit>,
 }
 
 impl Download {
-    fn metadata(object: ObjectName, bytes: usize) -> Self {
+    fn metadata(object: ObjectName, offsets: Range<Offset>, bytes: usize) -> Self {
         let bytes = bytes.saturating_add(ITEM_OVERHEAD_BYTES);
-        Self { key: Key::Metadata(object), class: Class::Metadata, object, range: None, bytes, permit: None }
+        Self {
+            key: Key::Metadata(object),
+            class: Class::Metadata,
+            object,
+            range: None,
+            offsets,
+            bytes,
+            permit: None,
+        }
     }
 
     /// Decoding at most doubles the size of a page or index.
     fn of_entry(prefix: &Prefix, kind: Kind, entry: &Entry) -> Self {
         let bytes = usize::try_from(entry.index_bytes).unwrap_or(usize::MAX);
-        Self::metadata(prefix.name(kind, entry.id), bytes.saturating_mul(2))
+        Self::metadata(prefix.name(kind, entry.id), entry.start..entry.end, bytes.saturating_mul(2))
     }
 }
 
@@ -75,6 +86,8 @@ pub(super) struct Loader {
     pub(super) options: ReadOptions,
     store: Arc<dyn Store>,
     health: Arc<Health>,
+    /// Receives the offsets that a read finds lost.
+    pub(super) losses: Arc<Losses>,
     requests: Semaphore,
     in_flight: Mutex<BTreeMap<Key, Arc<OnceCell<Result<Item>>>>>,
 }
@@ -89,7 +102,17 @@ impl Loader {
     ) -> Self {
         let (cache, requests) =
             (Cache::new(options, Arc::clone(&clock)), Semaphore::new(options.requests_max));
-        Self { cache, host, clock, options, store, health, requests, in_flight: Mutex::default() }
+        Self {
+            cache,
+            host,
+            clock,
+            options,
+            store,
+            health,
+            losses: Arc::default(),
+            requests,
+            in_flight: Mutex::default(),
+        }
     }
 
     /// Returns the cached chunk that contains `offset`.
@@ -137,10 +160,18 @@ impl Loader {
                 }
             }
             let Some(entry) = object else { return Ok(None) };
+            if entry.is_gap() {
+                return Err(FetchError::Remote(format!(
+                    "offsets {} to {} (exclusive) were corrupt on disk before their upload, and no replica has repaired \
+                     them: to go on without them, move the consumer to {}",
+                    entry.start, entry.end, entry.end
+                )));
+            }
             let index = &self.index(prefix, entry).await?.value;
             let found = index
                 .chunks
                 .iter()
+                .take_while(|chunk| chunk.start < entry.end)
                 .find(|chunk| chunk.end > offset && chunk.max_timestamp_ms >= timestamp_ms);
             if let Some(&chunk) = found {
                 let key = Key::Chunk { source: prefix.source, end: chunk.end, start: chunk.start };
@@ -167,7 +198,8 @@ impl Loader {
                 .ok_or(WRONG_CONTENT)
         };
         let bytes = MANIFEST_BYTES_EXPECTED.min(self.options.cache_bytes / 4);
-        let manifest = self.load(prefix, Download::metadata(object, bytes), decode).await?;
+        let manifest =
+            self.load(prefix, Download::metadata(object, prefix.start..prefix.end, bytes), decode).await?;
         if manifest.value.start > prefix.start || manifest.value.end < prefix.end {
             return Err(unavailable(format_args!(
                 "{object} does not cover offsets {} to {}",
@@ -188,9 +220,7 @@ impl Loader {
     pub(super) async fn index(&self, prefix: &Prefix, entry: Entry) -> Result<Arc<Counted<Index>>> {
         let decode = |bytes: Bytes| {
             let index = Index { producers: Bytes::new(), ..Index::decode(&bytes)? };
-            let matches =
-                (index.start, index.end, index.log_bytes()) == (entry.start, entry.end, entry.bytes);
-            matches.then_some(index).ok_or(WRONG_CONTENT)
+            index.matches(&entry).then_some(index).ok_or(WRONG_CONTENT)
         };
         self.load(prefix, Download::of_entry(prefix, Kind::Index, &entry), decode).await
     }
@@ -204,8 +234,15 @@ impl Loader {
     ) -> Result<CachedChunk> {
         let Located { key, object, chunk, .. } = located;
         let class = if permit.is_some() { Class::Prefetched } else { Class::Consumed };
-        let download =
-            Download { key, class, object, range: Some(chunk.range()), bytes: located.bytes(), permit };
+        let download = Download {
+            key,
+            class,
+            object,
+            range: Some(chunk.range()),
+            offsets: chunk.start..chunk.end,
+            bytes: located.bytes(),
+            permit,
+        };
         let verify = |batches: Bytes| match chunk.matches(&batches) {
             true => Ok(Loaded { located: located.clone(), batches, first_read: OnceLock::new() }),
             false => Err(FormatError::Corrupt("checksum mismatch")),
@@ -283,7 +320,7 @@ impl Loader {
             };
             failures += 1;
             if failures == ATTEMPTS_MAX {
-                let error = self.report_corrupt(prefix, &name, problem);
+                let error = self.report_corrupt(prefix, &download, problem);
                 download.object = download.object.spare().ok_or(error)?;
                 (name, failures) = (download.object.to_string(), 0);
             }
@@ -291,11 +328,17 @@ impl Loader {
         }
     }
 
-    fn report_corrupt(&self, prefix: &Prefix, name: &str, problem: &str) -> FetchError {
+    fn report_corrupt(&self, prefix: &Prefix, download: &Download, problem: &str) -> FetchError {
+        let name = download.object.to_string();
+        let image = self.host.image();
         // The objects of a replaced manifest or a deleted topic may rightly be gone.
-        let current = self.host.image().tier_pointer(prefix.source.0).and_then(|pointer| pointer.manifest);
+        let current = image.tier_pointer(prefix.source.0).and_then(|pointer| pointer.manifest);
         if current == Some(prefix.manifest) {
-            self.health.record_corrupt(name, problem);
+            self.health.record_corrupt(&name, problem);
+            match download.object.spare() {
+                Some(_) => self.losses.request_check(prefix.source.0),
+                None => self.losses.suspect(&image, prefix.source.0, download.offsets.clone()),
+            }
         }
         unavailable(format_args!("the object {name} is unusable ({problem})"))
     }

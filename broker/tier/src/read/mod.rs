@@ -19,7 +19,7 @@ mod tests;
 pub use fetcher::Waiter;
 pub use settings::{ReadOptions, ReadStats};
 
-use crate::{health::Health, host::Host};
+use crate::{health::Health, host::Host, losses::Losses};
 use cairn_base::{
     clock::SharedClock,
     ids::{LeaderEpoch, Offset, TopicPartition},
@@ -82,6 +82,11 @@ impl Reader {
     /// Returns the future that runs all downloads. Call it once.
     pub fn run(&self) -> BoxFuture<'static, ()> {
         Box::pin(Arc::clone(&self.fetcher).run())
+    }
+
+    /// The lost objects that this broker knows of.
+    pub(crate) fn losses(&self) -> Arc<Losses> {
+        Arc::clone(&self.fetcher.loader.losses)
     }
 
     /// Returns the cache's usage and counters.

@@ -8,6 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{ClusterId, Offset, TopicPartition};
+use cairn_metadata::{LossReport, LostOffsets};
 use futures_util::{StreamExt, stream, stream::BoxStream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,10 +19,10 @@ use std::{
 const CHUNKS_IN_FLIGHT: usize = 4;
 
 /// The sizes of a partition's objects.
-pub(super) type Listing = BTreeMap<(ObjectId, Kind), u64>;
+pub(crate) type Listing = BTreeMap<(ObjectId, Kind), u64>;
 
 /// Lists the objects that `cluster` wrote for a partition.
-pub(super) async fn list(
+pub(crate) async fn list(
     context: &Context,
     cluster: ClusterId,
     partition: TopicPartition,
@@ -56,21 +57,21 @@ async fn read_chunk(context: &Context, name: &str, chunk: Chunk) -> Result<Bytes
 }
 
 /// The condition of a manifest and its objects.
-pub(super) struct Inspection {
+pub(crate) struct Inspection {
     partition: TopicPartition,
     /// Records below this offset are deleted, so their objects need not exist.
     start: Offset,
     /// `None` if it is missing or corrupt.
-    pub(super) manifest: Option<Manifest>,
+    pub(crate) manifest: Option<Manifest>,
     /// The log objects, without those of damaged pages.
     pub(super) objects: Vec<Entry>,
-    pub(super) damaged: Vec<Damage>,
+    pub(crate) damaged: Vec<Damage>,
 }
 
 impl Inspection {
     /// Downloads a manifest and its pages, and checks that its objects exist with their sizes. `known` are the offsets of
     /// the partition's pointer.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         context: &Context,
         partition: TopicPartition,
         id: ObjectId,
@@ -121,29 +122,54 @@ impl Inspection {
         Ok(found)
     }
 
+    /// Describes objects that no manifest lists.
+    pub(crate) fn of_objects(partition: TopicPartition, objects: Vec<Entry>) -> Self {
+        Self { partition, start: Offset::ZERO, manifest: None, objects, damaged: Vec::new() }
+    }
+
+    /// Whether a lost manifest or page hides objects.
+    pub(crate) fn is_partial(&self) -> bool {
+        let mut names = self.damaged.iter().filter_map(|damage| ObjectName::parse(&damage.object));
+        names.any(|name| matches!(name.kind, Kind::Manifest | Kind::Page))
+    }
+
     /// Downloads the objects and verifies their checksums. Passes the size of each verified part to `on_bytes`.
     pub(super) async fn read_objects(
         &mut self,
         context: &Context,
         on_bytes: impl Fn(u64),
     ) -> Result<(), TierError> {
+        self.read_selected(context, |_| true, on_bytes).await
+    }
+
+    /// Like [`Self::read_objects`], for some of the objects.
+    pub(crate) async fn read_selected(
+        &mut self,
+        context: &Context,
+        is_selected: impl Fn(&Entry) -> bool,
+        on_bytes: impl Fn(u64),
+    ) -> Result<(), TierError> {
         let (partition, start) = (self.partition, self.start);
         let known: BTreeSet<_> = self.damaged_ids().collect();
-        let unchecked: Vec<_> =
-            self.objects.iter().filter(|object| !known.contains(&object.id)).copied().collect();
+        let unchecked: Vec<_> = self
+            .objects
+            .iter()
+            .filter(|object| is_selected(object) && !known.contains(&object.id))
+            .copied()
+            .collect();
         for object in unchecked {
             let Some(mut index) = if_intact(retry(context, || context.index(partition, &object)).await)?
             else {
                 self.add_damage(Kind::Index, object.id, object.start..object.end, false);
                 continue;
             };
-            index.chunks.retain(|chunk| chunk.end > start);
+            index.chunks.retain(|chunk| chunk.end > start && chunk.start < object.end);
             let name = Kind::Log.name(partition, object.id);
             let (mut chunks, mut corrupt) =
                 (read_chunks(context, &name, index.chunks), None::<Range<Offset>>);
             while let Some((chunk, bytes)) = chunks.next().await {
                 if if_intact(bytes)?.is_none() {
-                    corrupt.get_or_insert(chunk.start..chunk.end).end = chunk.end;
+                    corrupt.get_or_insert(chunk.start..chunk.end).end = chunk.end.min(object.end);
                 }
                 on_bytes(chunk.bytes.into());
             }
@@ -164,7 +190,7 @@ impl Inspection {
     }
 
     /// Checks both copies of each of [`Self::lists`]. One damaged copy makes no offset unreadable.
-    pub(super) async fn check_copies(&mut self, context: &Context) -> Result<(), TierError> {
+    pub(crate) async fn check_copies(&mut self, context: &Context) -> Result<(), TierError> {
         let partition = self.partition;
         for (kind, id) in self.lists() {
             let decode_id: fn(&[u8]) -> _ = match kind {
@@ -183,7 +209,24 @@ impl Inspection {
         Ok(())
     }
 
-    fn damaged_ids(&self) -> impl Iterator<Item = ObjectId> {
+    /// Returns the offsets that the damage makes unreadable.
+    pub(crate) fn lost_offsets(&self) -> LostOffsets {
+        let offsets = |is_missing| {
+            let damaged = self.damaged.iter().filter(|damage| damage.is_missing == is_missing);
+            damaged.filter_map(|damage| Some(damage.range.as_ref()?.offsets.clone())).collect()
+        };
+        LostOffsets { missing: offsets(true), corrupt: offsets(false) }
+    }
+
+    /// Returns the report that makes the leader check the partition, unless it has neither new nor known damage. The
+    /// operator may have put lost objects back.
+    pub(super) fn report(&self, context: &Context) -> Option<LossReport> {
+        let is_known = context.losses.recorded(&context.host.image(), self.partition).is_some();
+        let report = LossReport { partition: self.partition, offsets: self.lost_offsets(), check: None };
+        (is_known || !self.damaged.is_empty()).then_some(report)
+    }
+
+    pub(crate) fn damaged_ids(&self) -> impl Iterator<Item = ObjectId> {
         self.damaged.iter().filter_map(|damage| Some(ObjectName::parse(&damage.object)?.id))
     }
 

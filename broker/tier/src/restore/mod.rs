@@ -30,6 +30,7 @@ pub(crate) use catalog::list_backups;
 pub use contents::TopicContents;
 pub(crate) use download::run as run_downloads;
 pub use expiry::ExpiredTopic;
+pub(crate) use inspect::{Inspection, list};
 pub(crate) use others::run as watch_other_backups;
 pub(crate) use rebuild::restore;
 pub use rebuild::{RestoreOptions, Restored};

@@ -47,15 +47,21 @@ pub(crate) async fn verify(
         .map(|partition| verify_partition(context, partition, options.quick, &counter))
         .buffer_unordered(PARTITIONS_IN_FLIGHT);
     let mut verified = Verified::default();
+    let mut findings = Vec::new();
     while let Some(found) = inspections.next().await {
         let Some(found) = found? else { continue };
         verified.partitions += 1;
         verified.objects += found.objects.len() as u64;
         verified.bytes += found.objects.iter().map(|object| object.bytes).sum::<u64>();
+        findings.extend(found.report(context));
         verified.damaged.extend(found.damaged);
     }
     // A folder that was unmounted meanwhile makes every object look missing.
     check_store(context).await?;
+    for report in findings {
+        context.losses.request_check(report.partition);
+        context.losses.report(report);
+    }
     for damage in &verified.damaged {
         let detail = if damage.is_missing { "the object does not exist" } else { "it fails its checksum" };
         context.health.record_corrupt(&damage.object, detail);

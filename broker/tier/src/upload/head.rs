@@ -64,6 +64,17 @@ impl Head {
         dropped
     }
 
+    /// Puts a repaired page at the position of the one with the same offsets.
+    pub(super) fn replace_page(&mut self, position: usize, page: Page) {
+        let entry = summary(page.id, page.encode().len() as u64, &page.objects);
+        if let Some((listed, entry)) = self.manifest.pages.get_mut(position).zip(entry) {
+            *listed = entry;
+        }
+        if position == 0 {
+            self.first_page = page.objects;
+        }
+    }
+
     /// Moves the oldest objects to a new page, if the manifest lists more than a page holds.
     pub(super) fn split_page(&mut self, page_entries: usize, id: impl FnOnce() -> ObjectId) -> Option<Page> {
         let manifest = &mut self.manifest;

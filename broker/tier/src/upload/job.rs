@@ -5,6 +5,7 @@ use super::{
     limits::Limits,
     object::{LogObject, inconsistent},
     plan::{Deferred, Step},
+    repair::Checked,
 };
 use crate::{
     cleanup::Deletions,
@@ -14,14 +15,20 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, TopicPartition};
-use cairn_metadata::{CopyLag, TierPointer};
+use cairn_metadata::{CopyLag, TierLoss, TierPointer};
 use cairn_replication::FetchError;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
+
+/// No limit on the offsets to read.
+const LOG_END: Offset = Offset(i64::MAX);
 
 /// What all jobs of a broker share.
 pub(super) struct Shared {
@@ -39,7 +46,10 @@ pub(super) enum Done {
     Written {
         head: Head,
         dropped: Vec<ObjectName>,
+        /// Whether the manifest omits corrupt batches.
+        has_gap: bool,
     },
+    Checked(Checked),
     Deferred(Deferred),
     /// Compaction has left no batch at the waiting offsets.
     Nothing,
@@ -56,6 +66,10 @@ pub(super) struct Job {
     pub(super) head: Option<Arc<Head>>,
     /// The new manifest's start.
     pub(super) start: Offset,
+    /// The partition's lost objects, for a check.
+    pub(super) loss: Option<TierLoss>,
+    /// Whether to leave a gap for corrupt batches, because no replica has repaired them in time.
+    pub(super) skips_damage: bool,
     /// Every name that the job has tried to write.
     pub(super) attempted: Mutex<Vec<ObjectName>>,
 }
@@ -75,48 +89,57 @@ impl Job {
 
     async fn execute(&self, step: Step) -> Result<Done, TierError> {
         self.context().check_marker().await?;
-        if step == Step::Rewrite {
-            return self.rewrite().await;
+        match step {
+            Step::Rewrite => return self.rewrite().await,
+            Step::Check => return self.check(self.loss.as_ref()).await,
+            _ => {}
         }
         let mut head = self.load(self.uploaded.is_some_and(|uploaded| uploaded.end > self.start)).await?;
         if step == Step::Load {
             return Ok(Done::Loaded(head));
         }
         let dropped = self.trim(&mut head, self.start).await?;
+        let mut has_gap = false;
         if let Step::Upload { objects, bytes_max, lag } = step {
             let _reserved = self.shared.limits.reserve(objects * bytes_max).await;
-            let objects = self.read(head.manifest.end, objects, bytes_max).await?;
+            let objects = self.read_after_damage(head.manifest.end, objects, bytes_max).await?;
             let Some(first) = objects.first() else { return Ok(Done::Nothing) };
             if let Some(deferred) = self.defer(&first.entry, lag)? {
                 return Ok(Done::Deferred(deferred));
             }
+            has_gap = first.entry.start > head.manifest.end;
+            if has_gap {
+                head.append(Entry::gap(self.next_id(), head.manifest.end, &first.entry), &[]);
+            }
             self.upload(&mut head, objects).await?;
         }
-        self.finish(head, dropped).await
+        self.write_manifest(&mut head).await?;
+        Ok(Done::Written { head, dropped, has_gap })
     }
 
     /// Writes a manifest only once the new objects cover the whole log, because a restore takes the highest one.
     async fn rewrite(&self) -> Result<Done, TierError> {
         let Context { replicas, options, .. } = self.context();
-        let dropped = self.trim(&mut self.load(false).await?, Offset(i64::MAX)).await?;
+        let dropped = self.trim(&mut self.load(false).await?, LOG_END).await?;
         // Compaction could otherwise remove a tombstone after this job has uploaded the value that it deletes.
         let _paused = replicas.pause_compaction(self.partition).ok_or(FetchError::UnknownPartition)?;
         let backlog = replicas.backlog(self.partition, Offset::ZERO)?;
         let mut head = Head::empty(self.partition, self.next_id(), self.is_backup, backlog.local_start);
         while head.manifest.end < backlog.end {
             let _reserved = self.shared.limits.reserve(options.object_bytes).await;
-            let objects = self.read(head.manifest.end, 1, options.object_bytes).await?;
+            let objects = self.read(head.manifest.end..LOG_END, 1, options.object_bytes).await?;
             if objects.is_empty() {
                 break;
             }
             self.upload(&mut head, objects).await?;
         }
-        self.finish(head, dropped).await
+        self.write_manifest(&mut head).await?;
+        Ok(Done::Written { head, dropped, has_gap: false })
     }
 
     /// Returns the manifest to build on. Unless its records are still needed, a corrupt one counts as empty, and the
     /// sweep finds its objects.
-    async fn load(&self, is_needed: bool) -> Result<Head, TierError> {
+    pub(super) async fn load(&self, is_needed: bool) -> Result<Head, TierError> {
         if let Some(head) = &self.head {
             return Ok(Head::clone(head));
         }
@@ -134,7 +157,7 @@ impl Job {
     }
 
     /// Returns no objects for a corrupt page, which then expires as a whole and does not stop uploads.
-    async fn page_objects(&self, page: Option<&Entry>) -> Result<Vec<Entry>, TierError> {
+    pub(super) async fn page_objects(&self, page: Option<&Entry>) -> Result<Vec<Entry>, TierError> {
         let Some(page) = page else { return Ok(Vec::new()) };
         match self.context().page(self.partition, page).await {
             Err(error @ TierError::Corrupt { .. }) => {
@@ -146,7 +169,7 @@ impl Job {
     }
 
     /// Raises the start. Returns what the next manifest does not use, including the previous manifest.
-    async fn trim(&self, head: &mut Head, start: Offset) -> Result<Vec<ObjectName>, TierError> {
+    pub(super) async fn trim(&self, head: &mut Head, start: Offset) -> Result<Vec<ObjectName>, TierError> {
         let previous = self.uploaded.and_then(|uploaded| uploaded.manifest);
         let mut dropped = Vec::from_iter(previous.map(|id| self.name(Kind::Manifest, id)));
         let mut objects = Vec::new();
@@ -161,29 +184,61 @@ impl Job {
         Ok(dropped.into_iter().flat_map(|name| std::iter::once(name).chain(name.spare())).collect())
     }
 
-    /// Reads up to `count` consecutive objects from the local log.
-    async fn read(
+    /// Like [`Self::read`], but the objects may begin after corrupt batches. A gap is never the end of a manifest, whose
+    /// last object has the producer state and the leader epoch that a new leader needs.
+    async fn read_after_damage(
         &self,
-        mut from: Offset,
+        from: Offset,
         count: usize,
         bytes_max: usize,
     ) -> Result<Vec<LogObject>, TierError> {
+        let mut offsets = from..LOG_END;
+        let mut skipped = None;
+        loop {
+            match self.read(offsets.clone(), count, bytes_max).await {
+                // Corruption hides the outcome of later transactions, and the records before those are fine.
+                Err(TierError::Log(FetchError::Damaged { from, .. }))
+                    if offsets.start < from && from < offsets.end =>
+                {
+                    offsets.end = from
+                }
+                Err(error @ TierError::Log(FetchError::Damaged { to, .. }))
+                    if self.skips_damage && to > offsets.start =>
+                {
+                    offsets = to..LOG_END;
+                    skipped = Some(error);
+                }
+                Ok(objects) if objects.is_empty() => return skipped.map_or(Ok(objects), Err),
+                result => return result,
+            }
+        }
+    }
+
+    /// Reads up to `count` consecutive objects from the local log.
+    pub(super) async fn read(
+        &self,
+        offsets: Range<Offset>,
+        count: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<LogObject>, TierError> {
+        let mut from = offsets.start;
         let (context, partition) = (Arc::clone(&self.shared.context), self.partition);
         let ids: Vec<ObjectId> = (0..count).map(|_| self.next_id()).collect();
         let is_tier = !self.is_backup;
         let read = move || {
             let mut objects = Vec::new();
             for id in ids {
-                let range = match context.replicas.read_upload(partition, id.epoch, from, bytes_max) {
-                    Ok(range) if range.end > from => range,
-                    Err(FetchError::OutOfRange { start, .. })
-                        if is_tier && objects.is_empty() && from < start =>
-                    {
-                        return Err(TierError::Gap(from, start));
-                    }
-                    Err(error) if objects.is_empty() => return Err(error.into()),
-                    _ => break,
-                };
+                let range =
+                    match context.replicas.read_upload(partition, id.epoch, from..offsets.end, bytes_max) {
+                        Ok(range) if range.end > from => range,
+                        Err(FetchError::OutOfRange { start, .. })
+                            if is_tier && objects.is_empty() && from < start =>
+                        {
+                            return Err(TierError::Gap(from, start));
+                        }
+                        Err(error) if objects.is_empty() => return Err(error.into()),
+                        _ => break,
+                    };
                 let start = std::mem::replace(&mut from, range.end);
                 objects.push(LogObject::new(id, start, range, context.options.chunk_bytes)?);
             }
@@ -199,7 +254,7 @@ impl Job {
         Ok((!deferred.has_waited(lag, &backlog, self.context().clock.wall_ms())).then_some(deferred))
     }
 
-    async fn upload(&self, head: &mut Head, objects: Vec<LogObject>) -> Result<(), TierError> {
+    pub(super) async fn upload(&self, head: &mut Head, objects: Vec<LogObject>) -> Result<(), TierError> {
         let mut puts = Vec::new();
         for LogObject { entry, runs, index, epochs } in objects {
             head.append(entry, &epochs);
@@ -211,17 +266,21 @@ impl Job {
         self.verify(try_join_all(puts).await?).await
     }
 
-    async fn finish(&self, mut head: Head, dropped: Vec<ObjectName>) -> Result<Done, TierError> {
+    pub(super) async fn write_manifest(&self, head: &mut Head) -> Result<(), TierError> {
         head.manifest.id = self.next_id();
         head.manifest.validate().map_err(inconsistent)?;
         let bytes = head.manifest.encode();
         let puts =
             [Kind::Manifest, Kind::Spare].map(|kind| self.put(kind, head.manifest.id, vec![bytes.clone()]));
-        self.verify(try_join_all(puts).await?).await?;
-        Ok(Done::Written { head, dropped })
+        self.verify(try_join_all(puts).await?).await
     }
 
-    async fn put(&self, kind: Kind, id: ObjectId, parts: Vec<Bytes>) -> Result<Receipt, TierError> {
+    pub(super) async fn put(
+        &self,
+        kind: Kind,
+        id: ObjectId,
+        parts: Vec<Bytes>,
+    ) -> Result<Receipt, TierError> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         if kind == Kind::Log {
             self.shared.limits.throttle(self.context(), bytes).await;
@@ -232,21 +291,21 @@ impl Job {
 
     /// If a folder was unmounted during the uploads, then either the marker is missing now, or the folder is back and
     /// the objects are missing.
-    async fn verify(&self, receipts: Vec<Receipt>) -> Result<(), TierError> {
+    pub(super) async fn verify(&self, receipts: Vec<Receipt>) -> Result<(), TierError> {
         self.context().check_marker().await?;
         let checks: Vec<_> = receipts.into_iter().map(|receipt| self.context().verify(receipt)).collect();
         try_join_all(checks).await.map(drop)
     }
 
-    fn context(&self) -> &Context {
+    pub(super) fn context(&self) -> &Context {
         &self.shared.context
     }
 
-    fn name(&self, kind: Kind, id: ObjectId) -> ObjectName {
+    pub(super) fn name(&self, kind: Kind, id: ObjectId) -> ObjectName {
         ObjectName { partition: self.partition, id, kind }
     }
 
-    fn next_id(&self) -> ObjectId {
+    pub(super) fn next_id(&self) -> ObjectId {
         let sequence = self.shared.sequence.fetch_add(1, Ordering::Relaxed);
         ObjectId { cluster: self.cluster, epoch: self.epoch, sequence }
     }

@@ -3,12 +3,14 @@
 //! ```text
 //!  each poll:  image ─► committed manifests leave their chains ─► plan ─► queue
 //!  job:        marker ─► local read ─► log objects, indexes, pages ─► read back ─► manifest ─► read back ─► chain
+//!  check job:  listing ─► report of lost offsets ─► replacements ─► manifest ─► chain
 //!  each commit interval:  raised starts, and the newest manifest of each chain ─► quorum
 //! ```
 //!
 //! One task owns all state. A partition runs one job at a time, and then goes to the back of the queue.
 
 mod chain;
+mod checks;
 mod head;
 mod job;
 mod lag;
@@ -16,9 +18,12 @@ mod limits;
 mod object;
 mod partition;
 mod plan;
+mod repair;
 mod retention;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use object::LogObject;
 
 use crate::{cleanup::Deletions, context::Context, error::TierError, status::MarkerState};
 use cairn_base::{
@@ -28,6 +33,7 @@ use cairn_base::{
 use cairn_metadata::{
     ClusterState, Command, DiskCondition, PartitionRecord, SCHEMAS_TOPIC, TierKind, TierStart,
 };
+use checks::Checks;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use job::{Done, Shared};
 use limits::Limits;
@@ -56,6 +62,10 @@ struct Uploader {
     /// Caches the settings in that image.
     settings: BTreeMap<TopicId, Option<Settings>>,
     partitions: BTreeMap<TopicPartition, Partition>,
+    /// When this process last found all objects of a partition, so that a new epoch need not check them again.
+    intact_at: BTreeMap<TopicPartition, Monotonic>,
+    /// How often a missing store had returned at the last poll.
+    store_returns: u64,
     queue: VecDeque<TopicPartition>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     jobs: usize,
@@ -75,6 +85,8 @@ pub(crate) async fn run(context: Arc<Context>, deletions: Arc<Deletions>) {
         image,
         settings: BTreeMap::new(),
         partitions: BTreeMap::new(),
+        intact_at: BTreeMap::new(),
+        store_returns: 0,
         queue: VecDeque::new(),
         events: FuturesUnordered::new(),
         jobs: 0,
@@ -101,6 +113,7 @@ impl Uploader {
         self.apply_image(host.image());
         let time = self.time();
         self.is_commit_urgent = false;
+        self.request_checks(time.now);
         for id in context.replicas.uploaded_partitions() {
             self.plan(id, &time);
         }
@@ -117,8 +130,25 @@ impl Uploader {
                 pending.push(upload);
             }
         }
-        context.status.lock().pending = pending;
+        let unchecked = self.partitions.values().filter(|partition| partition.checks.is_first).count();
+        let mut status = context.status.lock();
+        status.pending = pending;
+        status.unchecked_partitions = unchecked;
+        drop(status);
         self.events.push(host.sleep(options.poll_interval).map(|()| Event::Poll).boxed());
+    }
+
+    fn request_checks(&mut self, now: Monotonic) {
+        let Context { losses, options, .. } = &*self.shared.context;
+        let store_returns = losses.store_returns();
+        if std::mem::replace(&mut self.store_returns, store_returns) != store_returns {
+            self.intact_at.clear();
+            self.partitions.values_mut().for_each(|partition| partition.checks.restart());
+        }
+        self.intact_at.retain(|_, at| now.since(*at) < options.check_interval);
+        for id in losses.take_requested() {
+            self.partitions.get_mut(&id).into_iter().for_each(|partition| partition.checks.request());
+        }
     }
 
     /// Completes the commits that the image shows, and drops the state and the jobs of past leader epochs.
@@ -148,17 +178,23 @@ impl Uploader {
 
     /// Plans a partition's next job, if both the image and the replica say that this broker leads it in the same epoch.
     fn plan(&mut self, id: TopicPartition, time: &Time) -> Option<()> {
-        let (Context { broker, replicas, options, .. }, image) = (&*self.shared.context, &*self.image);
+        let (Context { broker, replicas, losses, options, .. }, image) =
+            (&*self.shared.context, &*self.image);
         let record = image.partition(id).filter(|record| record.leader == Some(*broker))?;
         let settings = (*self.settings.entry(id.topic).or_insert_with(|| settings(image, id.topic)))?;
         let partition = self.partitions.entry(id).or_insert_with(|| {
-            Partition::new(id, record.leader_epoch, settings.policy.kind, image.tier_pointer(id).copied())
+            let pointer = image.tier_pointer(id).copied();
+            // The uploads of this leader verify their own objects.
+            let is_empty = pointer.is_none_or(|pointer| pointer.is_empty());
+            let checks =
+                Checks::new(self.intact_at.get(&id).copied().or(is_empty.then_some(time.now)), options);
+            Partition::new(id, record.leader_epoch, settings.policy.kind, pointer, checks)
         });
         let backlog = replicas.backlog(id, partition.uploaded_end()).ok();
         let mut backlog = backlog.filter(|backlog| backlog.leader_epoch == partition.epoch)?;
         backlog.is_disk_low |= partition.kind == TierKind::Tier && has_full_replica(image, record);
         self.is_commit_urgent |= backlog.is_disk_low;
-        partition.plan(&View { record, settings, backlog, options, time });
+        partition.plan(&View { record, settings, backlog, loss: losses.recorded(image, id), options, time });
         if partition.due.is_some() && !std::mem::replace(&mut partition.is_queued, true) {
             self.queue.push_back(id);
         }
@@ -199,6 +235,13 @@ impl Uploader {
                 && let Ok(Done::Written { dropped, .. }) = &result
             {
                 self.shared.deletions.schedule_at_once(dropped);
+            }
+            match &result {
+                Ok(Done::Checked(checked)) if checked.is_damaged => drop(self.intact_at.remove(&id)),
+                Ok(Done::Checked(_)) => drop(self.intact_at.insert(id, time.now)),
+                // An upload has failed at an object that it needs.
+                Err(TierError::Corrupt { .. }) => partition.checks.request(),
+                _ => {}
             }
             partition.finish(result, options, time.now);
             self.plan(id, &time);

@@ -10,17 +10,17 @@ use cairn_record::{BatchHeader, NO_TIMESTAMP_MS};
 use cairn_replication::UploadRange;
 
 /// A log object that is ready for upload.
-pub(super) struct LogObject {
-    pub(super) entry: Entry,
+pub(crate) struct LogObject {
+    pub(crate) entry: Entry,
     /// Slices of the segments' memory maps.
-    pub(super) runs: Vec<Bytes>,
-    pub(super) index: Bytes,
+    pub(crate) runs: Vec<Bytes>,
+    pub(crate) index: Bytes,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl LogObject {
     /// Indexes the range that was read from `start`. Reads every byte, and so may wait for the disk.
-    pub(super) fn new(
+    pub(crate) fn new(
         id: ObjectId,
         start: Offset,
         range: UploadRange,
@@ -31,19 +31,7 @@ impl LogObject {
         let encoded = index.encode();
         // Replicas delete their copy on the strength of this index, so readers must accept it.
         Index::decode(&encoded).map_err(inconsistent)?;
-        let entry = Entry {
-            id,
-            start,
-            end,
-            bytes: index.log_bytes(),
-            index_bytes: encoded.len() as u64,
-            max_timestamp_ms: index
-                .chunks
-                .iter()
-                .map(|chunk| chunk.max_timestamp_ms)
-                .fold(NO_TIMESTAMP_MS, i64::max),
-            last_append_ms,
-        };
+        let entry = index.entry(id, encoded.len() as u64, last_append_ms);
         Ok(Self { entry, runs, index: encoded, epochs })
     }
 }

@@ -2,10 +2,12 @@
 
 use super::{
     chain::Chain,
+    checks::Checks,
     head::Head,
     job::{Done, Job, Shared},
     lag::Lag,
     plan::{self, Deferred, Step, Waiting},
+    repair::Checked,
     retention::Retention,
 };
 use crate::{error::TierError, options::TierOptions, status::PendingUpload};
@@ -13,8 +15,8 @@ use cairn_base::{
     clock::Monotonic,
     ids::{ClusterId, LeaderEpoch, Offset, TopicPartition},
 };
-use cairn_metadata::{PartitionRecord, TierKind, TierPointer, TierPolicy};
-use cairn_replication::{Backlog, ClockErrors};
+use cairn_metadata::{PartitionRecord, TierKind, TierLoss, TierPointer, TierPolicy};
+use cairn_replication::{Backlog, ClockErrors, FetchError};
 use futures_util::{
     FutureExt,
     future::{AbortHandle, Abortable, BoxFuture, abortable},
@@ -23,6 +25,8 @@ use std::{sync::Arc, time::Duration};
 
 /// After this many failures to load a backup's corrupt manifest, the leader writes a new backup.
 const CORRUPT_LOADS_MAX: u32 = 3;
+/// After this many failures to read a corrupt batch, the leader uploads the records after it.
+const CORRUPT_READS_MAX: u32 = 3;
 
 /// The clocks' readings.
 pub(super) struct Time {
@@ -46,6 +50,8 @@ pub(super) struct View<'a> {
     pub(super) settings: Settings,
     /// The local log from [`Partition::uploaded_end`] on.
     pub(super) backlog: Backlog,
+    /// The partition's lost objects.
+    pub(super) loss: Option<TierLoss>,
     pub(super) options: &'a TierOptions,
     pub(super) time: &'a Time,
 }
@@ -86,6 +92,11 @@ pub(super) struct Partition {
     pub(super) epoch: LeaderEpoch,
     pub(super) kind: TierKind,
     pub(super) chain: Chain,
+    pub(super) checks: Checks,
+    /// The lost objects at the last plan.
+    loss: Option<TierLoss>,
+    /// Whether the last check found damage in a backup, which a rewrite repairs.
+    is_backup_damaged: bool,
     /// The job to start next.
     pub(super) due: Option<Work>,
     pub(super) is_queued: bool,
@@ -118,12 +129,16 @@ impl Partition {
         epoch: LeaderEpoch,
         kind: TierKind,
         pointer: Option<TierPointer>,
+        checks: Checks,
     ) -> Self {
         Self {
             id,
             epoch,
             kind,
             chain: Chain::new(pointer),
+            checks,
+            loss: None,
+            is_backup_damaged: false,
             due: None,
             is_queued: false,
             expired_below: None,
@@ -169,7 +184,11 @@ impl Partition {
         if step.is_none() {
             self.failures = None;
         }
-        let step = step.filter(|_| self.running.is_none() && now >= self.retry_at);
+        // A check has its own backoff, so that neither it nor an upload can fail and keep the other waiting.
+        let manifest = self.chain.committed.and_then(|committed| committed.manifest);
+        let check = self.checks.is_due(manifest, view.loss.as_ref(), now).then_some(Step::Check);
+        let step = check.or(step.filter(|_| now >= self.retry_at)).filter(|_| self.running.is_none());
+        self.loss.clone_from(&view.loss);
         self.due = step.map(|step| Work { step, start, backlog_end: backlog.end, planned: now });
     }
 
@@ -222,11 +241,14 @@ impl Partition {
         let is_corrupt = self.failures.as_ref().is_some_and(|failures| {
             failures.count >= CORRUPT_LOADS_MAX && matches!(failures.last, TierError::Corrupt { .. })
         });
+        // A rewrite cannot pass a corrupt batch, and the backup may have its only copy. Uploads continue instead.
+        let is_outdated = (self.is_backup_damaged && view.settings.policy.uploads)
+            || plan::is_bloated(backup, &view.backlog, view.options);
         self.kind == TierKind::Backup
             && (is_corrupt
                 || self.held_since.is_some()
                 || plan::is_diverged(backup, &view.backlog)
-                || plan::is_bloated(backup, &view.backlog, view.options))
+                || (is_outdated && !view.backlog.is_damaged))
     }
 
     /// Whether the backup may be the only copy of lost records, and the operator still has time to restore them.
@@ -245,6 +267,13 @@ impl Partition {
     /// Starts the job that is due.
     pub(super) fn start(&mut self, shared: &Arc<Shared>, cluster: ClusterId) -> Option<JobFuture> {
         let (work, partition) = (self.due.take()?, self.id);
+        if work.step == Step::Check {
+            self.checks.on_started(self.loss.as_ref());
+        }
+        let skips_damage = self.failures.as_ref().is_some_and(|failures| {
+            failures.count >= CORRUPT_READS_MAX
+                && matches!(failures.last, TierError::Log(FetchError::Damaged { .. }))
+        });
         let job = Job {
             shared: Arc::clone(shared),
             cluster,
@@ -254,6 +283,8 @@ impl Partition {
             uploaded: self.chain.uploaded(),
             head: self.head.clone(),
             start: work.start,
+            loss: self.loss.clone(),
+            skips_damage,
             attempted: Default::default(),
         };
         let (future, abort) = abortable(job.run(work.step).map(move |result| (partition, result)).boxed());
@@ -268,10 +299,29 @@ impl Partition {
     /// Takes the result of the job in flight.
     pub(super) fn finish(&mut self, result: Result<Done, TierError>, options: &TierOptions, now: Monotonic) {
         let Some(work) = self.running.take().map(|running| running.work) else { return };
-        let earlier = self.failures.take();
+        let earlier = self.failures.take_if(|_| work.step != Step::Check);
         match result {
+            Ok(Done::Checked(Checked { is_damaged, repaired })) => {
+                self.checks.is_first = false;
+                self.checks.on_finished(!is_damaged, options, now);
+                self.is_backup_damaged = is_damaged && self.kind == TierKind::Backup;
+                if let Some((head, dropped)) = repaired {
+                    self.checks.await_commit(head.manifest.id);
+                    self.chain.push(head.pointer(), dropped);
+                    self.set_head(head);
+                }
+            }
+            Err(error) if work.step == Step::Check => {
+                tracing::debug!(partition = %self.id, "cannot check or repair the objects: {error}");
+                self.checks.on_finished(false, options, now);
+            }
             Ok(Done::Loaded(head)) => self.set_head(head),
-            Ok(Done::Written { head, dropped }) => {
+            Ok(Done::Written { head, dropped, has_gap }) => {
+                let is_rewritten = work.step == Step::Rewrite;
+                if has_gap || (is_rewritten && (self.is_backup_damaged || self.loss.is_some())) {
+                    self.checks.await_commit(head.manifest.id);
+                }
+                self.is_backup_damaged &= !is_rewritten;
                 if head.manifest.end >= work.backlog_end {
                     self.waiting = Some((work.planned, Duration::ZERO));
                 }

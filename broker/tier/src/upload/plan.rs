@@ -17,6 +17,8 @@ pub(super) enum Step {
     Upload { objects: usize, bytes_max: usize, lag: Option<CopyLag> },
     /// Uploads a compacted log again, and writes a manifest with only the new objects.
     Rewrite,
+    /// Checks that the store has the objects, and repairs a tier.
+    Check,
 }
 
 /// The next object, which was read and found too recent for `remote.copy.lag.*`.

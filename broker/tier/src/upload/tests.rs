@@ -42,6 +42,7 @@ fn backlog(local_start: i64, bytes: u64) -> Backlog {
         epoch_before: None,
         expired_below: None,
         is_disk_low: false,
+        is_damaged: false,
     }
 }
 

@@ -1,0 +1,84 @@
+//! Protects the last copy of a record (R7): confirms that the store has what a replica is about to delete, has followers
+//! upload what only they still have, and records lost objects in the metadata. The leader's check and repair of a whole
+//! partition are jobs of the uploader.
+
+mod offer;
+mod proof;
+
+use crate::{context::Context, error::TierError};
+use cairn_metadata::{Command, TieringChange};
+use cairn_objects::ErrorKind;
+use cairn_replication::LocalDeletion;
+use std::sync::Arc;
+
+pub(crate) async fn run(context: Arc<Context>) {
+    futures_util::future::join(proof::run(&context), record_losses(&context)).await;
+}
+
+/// Returns when replicas may delete uploaded records, after a read of the marker. A store that does not respond keeps what
+/// its last response showed. A new process starts with [`LocalDeletion::Never`], so a restart forgets no missing store.
+pub(crate) fn local_deletion(before: LocalDeletion, marker: &Result<(), TierError>) -> LocalDeletion {
+    match marker {
+        Ok(()) => LocalDeletion::WithProof,
+        Err(TierError::Store(error)) if error.kind().is_outage() => match before {
+            LocalDeletion::WithProof => LocalDeletion::OnFullDisk,
+            unchanged => unchanged,
+        },
+        Err(TierError::Store(error)) if error.kind() == ErrorKind::Rejected => LocalDeletion::StoreMissing,
+        Err(TierError::MarkerMissing(_)) => LocalDeletion::StoreMissing,
+        Err(_) if before == LocalDeletion::StoreMissing => before,
+        Err(_) => LocalDeletion::Never,
+    }
+}
+
+async fn record_losses(context: &Context) {
+    let Context { host, losses, options, .. } = context;
+    let mut failures = 0;
+    loop {
+        let reports = losses.to_propose(&host.image(), context.broker, options.commit_partitions_max);
+        let count = reports.len();
+        if count == 0 {
+            host.sleep(options.poll_interval).await;
+            continue;
+        }
+        match host.propose(Command::AlterTiering(TieringChange::ReportLosses(reports))).await {
+            Ok(committed) => {
+                while host.image().index < committed.index {
+                    host.sleep(options.poll_interval / 4).await;
+                }
+                losses.on_recorded(count);
+                failures = 0;
+            }
+            Err(error) => {
+                tracing::debug!("cannot record lost objects: {error}");
+                failures += 1;
+                host.sleep(options.backoff(failures)).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use LocalDeletion::*;
+
+    fn after(results: &[Option<ErrorKind>]) -> LocalDeletion {
+        results.iter().fold(LocalDeletion::default(), |before, kind| {
+            local_deletion(
+                before,
+                &kind.map_or(Ok(()), |kind| Err(cairn_objects::Error::new(kind, "").into())),
+            )
+        })
+    }
+
+    #[test]
+    fn only_a_silent_store_that_had_its_marker_counts_as_down() {
+        let silent = Some(ErrorKind::Timeout);
+        assert_eq!(after(&[None, silent, Some(ErrorKind::Unavailable)]), OnFullDisk);
+        assert_eq!(after(&[silent]), Never, "an earlier process may have found the store missing");
+        assert_eq!(after(&[None, Some(ErrorKind::Denied), silent]), Never);
+        assert_eq!(after(&[None, Some(ErrorKind::Rejected), silent]), StoreMissing);
+        assert_eq!(after(&[Some(ErrorKind::Rejected), None]), WithProof);
+    }
+}
