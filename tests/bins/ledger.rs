@@ -135,6 +135,8 @@ fn scenario_named(name: &str) -> Result<Scenario> {
         ("cut-link", lasting(LastingFault::CutLink)),
         ("lone-controller", lasting(LastingFault::ControllerWithoutMajority)),
         ("tiering", tiered(plain)),
+        ("tiering-lost-objects", tiered(Scenario { lossy_store: true, ..plain })),
+        ("tiering-lost-transactions", tiered(Scenario { lossy_store: true, ..transactions })),
         ("tiering-compacted", tiered(Scenario { only_compacted: true, ..plain })),
         ("tiering-transactions", tiered(transactions)),
         ("tiering-cut-off", tiered(cut_off)),

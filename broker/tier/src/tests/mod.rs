@@ -1,6 +1,7 @@
 //! Uploads, retention and deletion on one broker. The simulator covers several brokers and crashes.
 
 mod fixture;
+mod lost_objects;
 mod ownership;
 mod repair;
 

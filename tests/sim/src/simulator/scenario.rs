@@ -68,6 +68,8 @@ pub struct Scenario {
     /// Whether followers' disks often fill, so that they free segments, and the operator then turns tiering off and on
     /// again. Requires `tiering`.
     pub tiering_switches: bool,
+    /// Whether the store also loses and corrupts objects, and disappears for a time. Requires `tiering`.
+    pub lossy_store: bool,
     /// Whether the run starts with elections that lose committed records. Requires `tiering`. With `after_rebuild`, they
     /// follow a quorum recovery from the only broker that is left.
     pub unclean_election: bool,

@@ -84,6 +84,7 @@ impl World {
         let script = scenario.after_rebuild.map(|sequel| Script::new(sequel, &mut env.settings));
         if scenario.tiering {
             env.settings.enable_tiering(scenario, &mut env.random);
+            env.tiering.losses = scenario.lossy_store.then(Default::default);
             env.schedule_between(1_000, 4_000, Event::StoreFault);
         }
         if scenario.copies {

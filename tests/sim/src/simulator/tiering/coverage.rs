@@ -67,6 +67,16 @@ paths! {
     LateDelete,
     /// A PUT or a deletion takes effect after its caller has crashed.
     WriteAfterCrash,
+    /// The store loses an object in use, and a later manifest does without it.
+    LossRepaired,
+    /// No replica has the records of a lost object, and the cluster reports that.
+    LossReported,
+    /// A manifest uses an object that a follower has uploaded.
+    OfferUsed,
+    /// A manifest omits batches that are corrupt on the leader.
+    Gap,
+    /// The bucket disappears.
+    BucketGone,
     /// Producers have to finish while the store does not respond.
     AppendsDuringOutage,
 }

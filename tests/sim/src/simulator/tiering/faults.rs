@@ -37,14 +37,16 @@ impl World {
     /// Starts the store's next fault, or ends its last one.
     pub(in crate::simulator) fn change_store_condition(&mut self) -> Result<()> {
         let condition = match self.nemesis.faults_cleared_at {
-            None => self.sample_condition(),
+            None => self.damage_store().or_else(|| self.sample_condition()),
             Some(cleared_at) => self.keeps_store_down(cleared_at)?.then_some(OUTAGE),
         };
         self.env.log(format_args!("fault of the store: {condition:?}"));
         self.env.tiering.bucket.condition = condition;
-        if condition.is_none() && self.nemesis.is_over() {
+        let is_healed = condition.is_none() && self.nemesis.is_over();
+        if is_healed {
             self.env.tiering.healed_at = Some(self.env.now());
-        } else {
+        }
+        if !is_healed || !self.resolve_lost_objects()? {
             self.env.schedule_between(300, 2_000, Event::StoreFault);
         }
         Ok(())
@@ -73,7 +75,10 @@ impl World {
             .iter()
             .any(|client| !matches!(client, Client::Consumer(_)) && !client.is_done(&self.env));
         let is_chosen = self.env.tiering.bucket.condition == Some(OUTAGE) || self.env.random.random_bool(0.2);
-        let stays_down = is_chosen && is_producing && !(is_resetting && has_loss);
+        // A follower that may have the last copy of lost records does not catch up without the store.
+        let may_hold_follower =
+            self.env.tiering.losses.is_some() || !self.env.quorum.latest().tiering.lost.is_empty();
+        let stays_down = is_chosen && is_producing && !(is_resetting && has_loss) && !may_hold_follower;
         ensure!(
             !stays_down || self.env.now() < cleared_at + PRODUCED_WITHIN,
             "R5: producers do not finish while the store is down"

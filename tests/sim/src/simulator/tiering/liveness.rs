@@ -5,7 +5,7 @@ use crate::simulator::{view::headers_of, world::World};
 use anyhow::{Result, bail};
 use cairn_base::ids::{Offset, TopicPartition};
 use cairn_metadata::ClusterState;
-use cairn_tier::format::{ObjectName, topic_prefix};
+use cairn_tier::format::{FIRST_OFFER, ObjectName, topic_prefix};
 use std::time::Duration;
 
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
@@ -39,6 +39,9 @@ impl World {
                 latest.tier_pointer(id)
             )));
         }
+        if let Some((id, loss)) = latest.tiering.lost.iter().next() {
+            return Ok(Some(format!("R8: {id} still has {loss:?}")));
+        }
         let garbage = |stored: &Stored| stored.name.filter(|name| !self.may_remain(name, stored, latest));
         if let Some(name) = bucket.objects.values().find_map(garbage) {
             return Ok(Some(format!(
@@ -52,6 +55,9 @@ impl World {
                 Err(error) if pointer.is_empty() => return Ok(Some(error.to_string())),
                 loaded => loaded?,
             };
+            if let Some(gap) = contents.entries.iter().find(|entry| entry.is_gap()) {
+                return Ok(Some(format!("R8: the manifest of {id} still has {gap:?}")));
+            }
             if contents.entries.iter().any(|entry| entry.end <= pointer.start) {
                 return Ok(Some(format!(
                     "R4: the manifest of {id} keeps objects below the start of {pointer:?}"
@@ -88,7 +94,10 @@ impl World {
             return false;
         };
         if latest.topic(topic).is_some_and(|topic| latest.tier_kind(topic).is_some()) {
-            return oracle.tier.used.contains(name);
+            // A follower's offer stays until its leader epoch has ended.
+            let epoch = latest.partition(name.partition).map(|record| record.leader_epoch);
+            return oracle.tier.used.contains(name)
+                || (name.id.sequence >= FIRST_OFFER && Some(name.id.epoch) == epoch);
         }
         let controller =
             env.quorum.leader.and_then(|leader| self.machines.get(&leader)?.process.as_ref()?.tier.as_ref());

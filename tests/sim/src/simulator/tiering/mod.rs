@@ -9,6 +9,7 @@ mod data_loss;
 mod faults;
 mod host;
 mod liveness;
+mod lost_objects;
 mod objects;
 mod operator;
 mod outsider;
@@ -21,6 +22,7 @@ mod switches;
 pub(super) use broker::{BrokerTier, TierService};
 pub use coverage::{Coverage, Path};
 pub(super) use data_loss::{DataLoss, apply_loss};
+pub(super) use lost_objects::Losses;
 pub(super) use operator::configure_topic;
 pub(super) use ownership::Copies;
 pub(super) use pointers::TierOracle;
@@ -41,6 +43,8 @@ pub(super) struct Tiering {
     pub(super) has_clock_fault: bool,
     /// When the store became healthy permanently.
     pub(super) healed_at: Option<Duration>,
+    /// Set in a run whose store loses objects.
+    pub(super) losses: Option<Losses>,
     bucket: store::Bucket,
     copies: Copies,
     /// The image whose pointers were checked last.

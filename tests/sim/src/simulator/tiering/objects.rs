@@ -7,12 +7,13 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, Offset, TopicPartition};
 use cairn_metadata::TierPointer;
-use cairn_tier::format::{Entry, Index, Kind, Manifest, ObjectId, ObjectName, Page};
+use cairn_tier::format::{Entry, FIRST_OFFER, Index, Kind, Manifest, ObjectId, ObjectName, Page};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl World {
     /// Checks the objects that the last event sent, and the affected broker's cache (R5).
     pub(in crate::simulator) fn check_uploads(&mut self, affected: Option<BrokerId>) -> Result<()> {
+        self.check_local_deletions(affected)?;
         let env = &mut self.env;
         let Some(options) = &env.settings.tier else { return Ok(()) };
         if let Some(broker) =
@@ -64,6 +65,9 @@ pub(super) struct Contents<'a> {
 }
 
 fn get(bucket: &Bucket, partition: TopicPartition, kind: Kind, id: ObjectId) -> Result<Bytes> {
+    if let Some(lost) = bucket.lost.get(&ObjectName { partition, id, kind }) {
+        return Ok(lost.bytes.clone());
+    }
     let name = kind.name(partition, id);
     let stored = bucket
         .objects
@@ -115,6 +119,9 @@ impl<'a> Contents<'a> {
         let get = |kind| get(self.bucket, self.manifest.partition, kind, entry.id);
         let (batches, index) = (get(Kind::Log)?, Index::decode(&get(Kind::Index)?)?);
         let context = || format!("R2: {} is committed", self.name(Kind::Log, entry.id));
+        // An entry may use only the start of a damaged object.
+        ensure!(index.end >= entry.end, "{}, and ends before its entry", context());
+        let entry = &Entry { end: index.end, ..*entry };
         check_batches(oracle, batches.clone(), Some(entry)).with_context(context)?;
         if oracle.has_transactions {
             let offsets = entry.start.max(self.manifest.start)..entry.end;
@@ -162,7 +169,9 @@ pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, en
     for entry in contents.entries.iter().filter(|entry| entry.end > pointer.start) {
         ensure!(entry.start <= covered, "R1: the manifest lacks offsets {covered} to {}", entry.start);
         covered = entry.end;
-        if !known.contains(&contents.name(Kind::Log, entry.id)) {
+        coverage.record(Path::Gap, entry.is_gap());
+        if !entry.is_gap() && !known.contains(&contents.name(Kind::Log, entry.id)) {
+            coverage.record(Path::OfferUsed, entry.id.sequence >= FIRST_OFFER);
             let index = contents.check_object(entry, oracle)?;
             coverage.record(
                 Path::SplitAbort,
@@ -173,7 +182,7 @@ pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, en
     }
     ensure!(covered == pointer.end, "R1: the manifest ends at {covered}");
     let is_backup = contents.manifest.is_backup;
-    if is_backup && !oracle.newest.is_empty() {
+    if is_backup && !oracle.newest.is_empty() && !contents.entries.iter().any(Entry::is_gap) {
         contents.check_deleted_keys(oracle)?;
     }
     coverage.record(if is_backup { Path::Backup } else { Path::Commit }, added > 0);

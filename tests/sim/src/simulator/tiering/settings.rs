@@ -54,6 +54,9 @@ fn options(random: &mut ChaCha8Rng) -> TierOptions {
     options.deletion_delay = ms(random.random_range(0..1_000));
     (options.sweep_interval, options.empty_prefix_gap) = (ms(1_500), ms(2_000));
     options.diverged_backup_hold = ms(2_000);
+    options.check_interval = ms(6_000);
+    options.recheck_max = ms(1_500);
+    options.proof_lifetime = ms(1_500);
     options.read = ReadOptions {
         cache_bytes: random.random_range(8 << 10..32 << 10),
         prefetch_chunks_max: 4,

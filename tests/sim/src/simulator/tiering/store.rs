@@ -87,6 +87,8 @@ pub(super) struct Stored {
 #[derive(Default)]
 pub(super) struct Bucket {
     pub(super) objects: BTreeMap<String, Stored>,
+    /// The objects in use that the store has lost or corrupted.
+    pub(super) lost: BTreeMap<ObjectName, super::lost_objects::Lost>,
     pub(super) condition: Option<Condition>,
     /// Every partition's object that a broker has ever sent.
     pub(super) sent: BTreeSet<ObjectName>,

@@ -134,6 +134,21 @@ fn finds_a_second_owner() {
 }
 
 #[test]
+fn lost_objects_are_uploaded_again_or_reported() {
+    let paths = [Path::LossRepaired, Path::LossReported, Path::OfferUsed, Path::BucketGone];
+    run_through(Scenario { lossy_store: true, ..tiering() }, 12, &paths);
+}
+
+#[test]
+fn finds_a_local_deletion_without_a_proof() {
+    let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::DeletionWithoutProof));
+    let lossy = Scenario { lossy_store: true, ..tiering() };
+    let mut failures = (1..SEEDS_MAX).filter_map(|seed| simulate(seed, &Scenario { plants, ..lossy }).err());
+    let found = failures.find(|failure| failure.finding.contains("R7")).expect("a seed finds the bug");
+    simulate(found.seed, &lossy).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for (seed, scenario) in [(1, tiering()), (2, tiering()), (3, transactions()), (4, recovery())] {
         let run = || simulate(seed, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
