@@ -1,4 +1,4 @@
-//! Protects the last copy of a record (R7): confirms that the store has what a replica is about to delete, has followers
+//! Protects the last copy of a record (R9): confirms that the store has what a replica is about to delete, has followers
 //! upload what only they still have, and records lost objects in the metadata. The leader's check and repair of a whole
 //! partition are jobs of the uploader.
 

@@ -1,4 +1,4 @@
-//! Decides how much of a tiered log this replica may delete (R7).
+//! Decides how much of a tiered log this replica may delete (R9).
 //!
 //! A pointer shows only that the records were uploaded once. Before it deletes them, the replica therefore requests a
 //! proof, which the tier grants after it has found their objects in the store. A proof covers only the requested offsets,

@@ -40,7 +40,7 @@ impl World {
             )));
         }
         if let Some((id, loss)) = latest.tiering.lost.iter().next() {
-            return Ok(Some(format!("R8: {id} still has {loss:?}")));
+            return Ok(Some(format!("R10: {id} still has {loss:?}")));
         }
         let garbage = |stored: &Stored| stored.name.filter(|name| !self.may_remain(name, stored, latest));
         if let Some(name) = bucket.objects.values().find_map(garbage) {
@@ -56,7 +56,7 @@ impl World {
                 loaded => loaded?,
             };
             if let Some(gap) = contents.entries.iter().find(|entry| entry.is_gap()) {
-                return Ok(Some(format!("R8: the manifest of {id} still has {gap:?}")));
+                return Ok(Some(format!("R10: the manifest of {id} still has {gap:?}")));
             }
             if contents.entries.iter().any(|entry| entry.end <= pointer.start) {
                 return Ok(Some(format!(

@@ -1,5 +1,5 @@
 //! A store that loses or corrupts objects in use, or disappears. Checks that no replica deletes its copy of a lost record
-//! (R7), and that each such record is uploaded again or reported (R8). Once a loss is reported, the operator puts the object
+//! (R9), and that each such record is uploaded again or reported (R10). Once a loss is reported, the operator puts the object
 //! back from the bucket's versions, so that the run's other checks apply unchanged.
 
 use super::{
@@ -86,7 +86,7 @@ impl World {
         Some(())
     }
 
-    /// R7: checks the records that the broker's replicas have deleted in its last event.
+    /// R9: checks the records that the broker's replicas have deleted in its last event.
     pub(super) fn check_local_deletions(&mut self, broker: Option<BrokerId>) -> Result<()> {
         let process = broker.and_then(|broker| self.machines.get(&broker)?.process.as_ref());
         let Some(process) = process.filter(|_| self.env.tiering.losses.is_some()) else { return Ok(()) };
@@ -110,7 +110,7 @@ impl World {
             }
             self.require_stored(id, &deleted, &latest).map_err(|error| {
                 error.context(format!(
-                    "R7: b{} deletes offsets {deleted:?} of {id}, and may have had the last copy",
+                    "R9: b{} deletes offsets {deleted:?} of {id}, and may have had the last copy",
                     process.id
                 ))
             })?;
@@ -156,7 +156,7 @@ impl World {
         Ok(entry.map(|entry| entry.start.max(pointer.start)..entry.end).unwrap_or_default())
     }
 
-    /// R8: takes the operator's next step after the last fault. Returns whether the store has every object in use again.
+    /// R10: takes the operator's next step after the last fault. Returns whether the store has every object in use again.
     pub(super) fn resolve_lost_objects(&mut self) -> Result<bool> {
         let now = self.env.now();
         let Some(losses) = &mut self.env.tiering.losses else { return Ok(true) };
@@ -170,7 +170,7 @@ impl World {
             }
             match self.awaited_step(&name, &latest)? {
                 Some(step) if waited > RESOLVED_WITHIN => {
-                    bail!("R8: {name} is lost, and {step}: {:?}", latest.tiering.lost)
+                    bail!("R10: {name} is lost, and {step}: {:?}", latest.tiering.lost)
                 }
                 Some(_) => {}
                 None => self.put_back(name),

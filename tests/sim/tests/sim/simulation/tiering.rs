@@ -144,7 +144,7 @@ fn finds_a_local_deletion_without_a_proof() {
     let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::DeletionWithoutProof));
     let lossy = Scenario { lossy_store: true, ..tiering() };
     let mut failures = (1..SEEDS_MAX).filter_map(|seed| simulate(seed, &Scenario { plants, ..lossy }).err());
-    let found = failures.find(|failure| failure.finding.contains("R7")).expect("a seed finds the bug");
+    let found = failures.find(|failure| failure.finding.contains("R9")).expect("a seed finds the bug");
     simulate(found.seed, &lossy).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
