@@ -113,8 +113,10 @@ pub struct TierPartition {
     pub high_watermark: Option<i64>,
     /// The size of the records in the store.
     pub remote_bytes: u64,
-    /// The offsets that a restore would lose. The range is empty if it would lose none, and `None` if that is unknown.
+    /// The latest offsets that a restore would lose. The range is empty if it would lose none, and `None` if that is unknown.
     pub loss: Option<Range<i64>>,
+    /// The number of earlier offsets that it would lose too, because their objects are known to be missing or corrupt.
+    pub missing_offsets: u64,
 }
 
 impl TierPartition {
@@ -126,8 +128,10 @@ impl TierPartition {
             };
             Some(saved.min(log.high_watermark)..log.high_watermark)
         });
+        let is_all_lost = loss.as_ref().zip(report.log).is_some_and(|(loss, log)| loss.start <= log.start);
         Self {
             partition,
+            missing_offsets: if is_all_lost { 0 } else { report.missing_offsets },
             start: report.log.map(|log| log.start),
             local_start: report.log.map(|log| log.local_start),
             remote_end: report.remote_end,
@@ -142,7 +146,12 @@ impl TierTopic {
     /// The number of offsets that a restore is known to lose.
     pub fn lost_offsets(&self) -> u64 {
         let losses = self.partitions.iter().filter_map(|partition| partition.loss.as_ref());
-        losses.map(|loss| loss.end.abs_diff(loss.start)).fold(0, u64::saturating_add)
+        losses.map(|loss| loss.end.abs_diff(loss.start)).fold(self.missing_offsets(), u64::saturating_add)
+    }
+
+    /// The part of [`Self::lost_offsets`] whose objects are missing or corrupt.
+    pub fn missing_offsets(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.missing_offsets).fold(0, u64::saturating_add)
     }
 
     /// Says what a restore would lose of [`Self::contents`]. `None` for ordinary records, and if nothing is at risk.
@@ -155,6 +164,9 @@ impl TierTopic {
             _ if !self.is_complete() => format!("an unknown part of {contents} (topic {name})"),
             0 => return None,
             _ if self.mode == TierMode::Local => format!("{contents} (topic {name} is not backed up)"),
+            _ if self.missing_offsets() > 0 => {
+                format!("a part of {contents} (topic {name} has lost objects)")
+            }
             _ if self.partitions.iter().any(has_saved_offsets) => {
                 format!("the latest changes to {contents} (topic {name})")
             }
@@ -285,6 +297,21 @@ mod tests {
         ] {
             let report = v1::TierPartitionReport { remote_end, log: LOG, ..Default::default() };
             assert_eq!(TierPartition::new(0, report, is_in_backup).loss, expected);
+        }
+    }
+
+    #[test]
+    fn offsets_of_lost_objects_count_once() {
+        for (is_in_backup, expected) in [(true, 8 + 3), (false, 15)] {
+            let report = v1::TierPartitionReport {
+                remote_end: Some(12),
+                log: LOG,
+                missing_offsets: 3,
+                ..Default::default()
+            };
+            let partitions = vec![TierPartition::new(0, report, Some(is_in_backup))];
+            let topic = TierTopic { name: "t".into(), mode: TierMode::Tiered, contents: None, partitions };
+            assert_eq!(topic.lost_offsets(), expected);
         }
     }
 

@@ -61,9 +61,13 @@ impl Context {
 
     /// Whether the last periodic checks found the marker, and that this cluster owns the objects.
     pub fn is_store_usable(&self) -> bool {
-        let is_owner = self.gate.ownership() == Ownership::Owner;
+        self.gate.ownership() == Ownership::Owner && self.has_marker()
+    }
+
+    /// Whether the last periodic check found the marker, and no other owner.
+    pub(crate) fn has_marker(&self) -> bool {
         let status = self.status.lock();
-        is_owner && status.marker == MarkerState::Matches && status.marker_error.is_none()
+        status.marker == MarkerState::Matches && status.marker_error.is_none()
     }
 
     /// Reads the marker. Without it, a missing object proves nothing, and an upload may land in the wrong place.

@@ -210,6 +210,11 @@ impl Tier {
         known.filter(|(_, offsets)| !offsets.is_empty()).collect()
     }
 
+    /// Returns [`Self::lost_offsets`] of one partition.
+    pub fn lost_offsets_of(&self, image: &ClusterState, partition: TopicPartition) -> OffsetSet {
+        self.context.losses.offsets(image, partition)
+    }
+
     /// Returns what the background tasks last reported.
     pub fn status(&self) -> TierStatus {
         let ownership = self.context.gate.ownership();

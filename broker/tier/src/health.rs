@@ -84,6 +84,11 @@ impl Health {
         self.update(|state, _| state.tracker.clear_corrupt(object));
     }
 
+    /// Forgets the corrupt objects whose names match.
+    pub(crate) fn forget_corrupt(&self, is_match: impl Fn(&str) -> bool) {
+        self.update(|state, _| state.tracker.clear_corrupt_if(is_match));
+    }
+
     /// Returns the current state, without a request to the store.
     pub fn snapshot(&self) -> HealthSnapshot {
         let (state, now) = (self.state.lock(), self.clock.now());

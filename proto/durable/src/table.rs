@@ -196,6 +196,7 @@ pub const STATES: &[State] = &[
             "TieringState.store",
             "TieringState.is_recovered",
             "TieringState.claim",
+            "TieringState.lost",
             "TieringState.was_deposed",
             "TieringState.restore",
         ],

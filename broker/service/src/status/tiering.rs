@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{Access, AdmissionError, Broker, Context};
 use cairn_access::Operation;
-use cairn_base::ids::TopicPartition;
+use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_durable::TopicRole;
 use cairn_metadata::{
     ClusterState, PartitionRecord, TierKind, Topic, group_config::queues_by_dead_letter_topic,
@@ -21,6 +21,7 @@ use std::{collections::HashMap, ops::Bound, time::Duration};
 /// An upload is stalled this long after it became due, or `FAILING_MAX` after that if its last attempt failed.
 const LATE_MAX: Duration = Duration::from_secs(300);
 const FAILING_MAX: Duration = Duration::from_secs(30);
+const LOSSES_SHOWN: usize = 8;
 
 impl Broker {
     /// Reports the store and the topics that the caller may describe. Visits every partition, and may block.
@@ -117,7 +118,11 @@ impl Broker {
             return v1::StoreReport { condition: StoreCondition::NoStore.into(), detail, ..report };
         };
         let (status, health) = (tier.status(), tier.health().snapshot());
-        let (condition, detail) = condition(&status, health.fault);
+        let mut corrupt_objects = lost_objects(tier, image, self.id());
+        let loss = corrupt_objects.first().map(|first| (Fault::Corrupt, first.clone()));
+        corrupt_objects.extend(health.corrupt_objects);
+        let failure = health.fault.clone().filter(|(fault, _)| *fault != Fault::Slow);
+        let (condition, detail) = condition(&status, failure.or(loss).or(health.fault));
         let waiting = || status.resets.iter().chain(&status.pending);
         let is_stalled = |upload: &&PendingUpload| match &upload.error {
             Some(_) => condition != StoreCondition::Ok || upload.due_for >= FAILING_MAX,
@@ -126,7 +131,7 @@ impl Broker {
         v1::StoreReport {
             condition: condition.into(),
             detail,
-            corrupt_objects: health.corrupt_objects,
+            corrupt_objects,
             upload_lag_ms: waiting().map(|upload| upload.due_for).max().map_or(0, milliseconds),
             stalled_partitions: count(waiting().filter(is_stalled).count()),
             upload_error: waiting().find_map(|upload| upload.error.clone()).unwrap_or_default(),
@@ -193,6 +198,10 @@ impl Broker {
             leader_epoch: record.leader_epoch.get().into(),
             remote_end: pointer.filter(|_| !is_diverged).map(|pointer| pointer.end.get()),
             remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
+            missing_offsets: self
+                .tier()
+                .map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id))
+                .count(),
             log: log.map(|log| v1::TierLogReport {
                 start: log.log_start.get(),
                 local_start: log.local_start.get(),
@@ -249,6 +258,20 @@ pub(crate) fn local_retention(image: &ClusterState) -> HashMap<String, v1::Local
     limits.collect()
 }
 
+/// Describes the first few losses of the partitions that this broker has a replica of.
+fn lost_objects(tier: &cairn_tier::Tier, image: &ClusterState, broker: BrokerId) -> Vec<String> {
+    let is_replica = |id| image.partition(id).is_some_and(|record| record.replicas.contains(broker));
+    let losses = tier.lost_offsets(image).into_iter().filter(|(id, _)| is_replica(*id));
+    let described = losses.filter_map(|(TopicPartition { topic, partition }, offsets)| {
+        let first = offsets.ranges().next()?.start;
+        Some(format!(
+            "{topic}/{partition}/: the store lacks {} offsets, of which {first} is the first",
+            offsets.count()
+        ))
+    });
+    described.take(LOSSES_SHOWN).collect()
+}
+
 fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondition, String) {
     let marker_error = || status.marker_error.clone().unwrap_or_default();
     if let Ownership::NotOwner(reason) = &status.ownership {
@@ -265,6 +288,10 @@ fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondi
         (None, MarkerState::Matches) if status.ownership == Ownership::Unproven => (
             StoreCondition::Unchecked,
             "uploads wait until the broker has checked who owns the objects".into(),
+        ),
+        (None, MarkerState::Matches) if status.unchecked_partitions > 0 => (
+            StoreCondition::Unchecked,
+            format!("partitions whose objects the broker has yet to check: {}", status.unchecked_partitions),
         ),
         (None, MarkerState::Matches) => (StoreCondition::Ok, String::new()),
     }

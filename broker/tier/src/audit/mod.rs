@@ -5,11 +5,11 @@
 mod offer;
 mod proof;
 
-use crate::{context::Context, error::TierError};
+use crate::{context::Context, error::TierError, format::ObjectName};
 use cairn_metadata::{Command, TieringChange};
 use cairn_objects::ErrorKind;
 use cairn_replication::LocalDeletion;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 pub(crate) async fn run(context: Arc<Context>) {
     futures_util::future::join(proof::run(&context), record_losses(&context)).await;
@@ -31,10 +31,18 @@ pub(crate) fn local_deletion(before: LocalDeletion, marker: &Result<(), TierErro
     }
 }
 
+/// Proposes this broker's reports, and ends its own finding about a partition once the leader has found that intact.
 async fn record_losses(context: &Context) {
     let Context { host, losses, options, .. } = context;
     let mut failures = 0;
+    let mut affected = BTreeSet::new();
     loop {
+        let earlier = std::mem::replace(&mut affected, losses.partitions(&host.image()));
+        for repaired in earlier.difference(&affected) {
+            context.health.forget_corrupt(|name| {
+                ObjectName::parse(name).is_some_and(|name| name.partition == *repaired)
+            });
+        }
         let reports = losses.to_propose(&host.image(), context.broker, options.commit_partitions_max);
         let count = reports.len();
         if count == 0 {

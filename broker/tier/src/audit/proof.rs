@@ -59,7 +59,8 @@ pub(super) async fn run(context: &Context) {
         {
             let attempt =
                 attempts.entry(request.partition).or_insert(Attempt { failures: 0, retry_at: Some(now) });
-            if context.is_store_usable() && attempt.retry_at.take_if(|at| *at <= now).is_some() {
+            // A proof only reads, so a full disk need not wait for the check of ownership after a restart.
+            if context.has_marker() && attempt.retry_at.take_if(|at| *at <= now).is_some() {
                 events.push(serve(context, &offers, request).map(Some).boxed());
             }
         }

@@ -181,6 +181,10 @@ impl Tracker {
         self.corrupt.remove(object);
     }
 
+    pub(super) fn clear_corrupt_if(&mut self, is_match: impl Fn(&str) -> bool) {
+        self.corrupt.retain(|name, _| !is_match(name));
+    }
+
     pub(super) fn corrupt_objects(&self, now: Monotonic) -> impl Iterator<Item = String> {
         let recent = self.corrupt.values().filter(move |(at, _)| now.since(*at) < CORRUPT_AGE_MAX);
         recent.map(|(_, message)| message.clone())

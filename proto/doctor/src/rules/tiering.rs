@@ -134,7 +134,7 @@ pub(super) fn corrupt_objects(snapshot: &Snapshot) -> Vec<Finding> {
         .evidence(objects.iter().map(|(id, object)| format!("broker {id}: {object}")))
         .impact("consumers wait at these records, and a restore cannot use them, unless the object is a manifest or page with an intact second copy")
         .remedy(
-            "List all affected offsets with `cairn tier verify`, and put the objects back from the bucket's versions or a copy.",
+            "Brokers upload what a replica still has. List the rest with `cairn tier verify`, and put the objects back from the bucket's versions or a copy.",
             STATUS,
         );
     vec![finding]

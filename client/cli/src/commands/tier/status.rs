@@ -154,7 +154,9 @@ fn partitions(status: &TierStatus, shows_all: bool) -> String {
     let all =
         status.topics.iter().flat_map(|topic| topic.partitions.iter().map(|found| (&topic.name, found)));
     let mut rows = all
-        .filter(|(_, found)| shows_all || found.loss.as_ref().is_none_or(|loss| !loss.is_empty()))
+        .filter(|(_, found)| {
+            shows_all || found.missing_offsets > 0 || found.loss.as_ref().is_none_or(|loss| !loss.is_empty())
+        })
         .peekable();
     if rows.peek().is_none() {
         return String::new();
@@ -179,9 +181,12 @@ fn partitions(status: &TierStatus, shows_all: bool) -> String {
 }
 
 fn loss(partition: &TierPartition) -> String {
-    match &partition.loss {
-        None => UNKNOWN.into(),
-        Some(loss) if loss.is_empty() => "nothing".into(),
-        Some(loss) => format!("offsets {} to {}", loss.start, loss.end - 1),
-    }
+    let latest = match &partition.loss {
+        None => Some(UNKNOWN.into()),
+        Some(loss) => (!loss.is_empty()).then(|| format!("offsets {} to {}", loss.start, loss.end - 1)),
+    };
+    let missing = (partition.missing_offsets > 0)
+        .then(|| format!("{} in lost objects", counted(partition.missing_offsets, "offset")));
+    let parts: Vec<_> = latest.into_iter().chain(missing).collect();
+    if parts.is_empty() { "nothing".into() } else { parts.join(", and ") }
 }

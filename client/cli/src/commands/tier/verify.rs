@@ -45,5 +45,5 @@ pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::failed(format!("found {}", counted(report.damaged.len() as u64, "damaged object")))
-        .advise("put each object back from an earlier version or a replica of the bucket"))
+        .advise("brokers now upload what a replica still has, so repeat this command in a minute; put each remaining object back from an earlier version or a copy of the bucket"))
 }
