@@ -42,3 +42,35 @@ async fn uploaded_segments_are_freed_before_any_write_is_rejected() -> Result<()
     }
     writer.check_records(0).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_keeps_its_records_once_the_bucket_is_gone() -> Result<()> {
+    let fixture = Fixture::new(env!("CARGO_BIN_EXE_test-cairn-broker"), env!("CARGO_BIN_EXE_test-cairn"))?;
+    let disk = SmallDisk::mount_at(&fixture.path().join("small-disk"))?;
+    let bucket = fixture.path().join("bucket");
+    std::fs::create_dir(&bucket)?;
+    let command = disk
+        .broker(&fixture)
+        .argument(format!("--remote-store=file://{}", bucket.display()))
+        .argument("--remote-upload-interval-ms=100")
+        .expecting_warning("");
+    let broker = tokio::task::block_in_place(|| command.start())?;
+    let client = Client::connect(broker.grpc_address()).await?;
+    let topic = NewTopic::named(TOPIC).partitions(1).config("remote.storage.enable", "true");
+    client.admin().create_topic(topic.config("segment.bytes", "1048576")).await?;
+    let mut writer = Writer::new(&broker).await?;
+    for _ in 0..RECORDS_PER_ROUND {
+        writer.write().await?;
+    }
+    eventually("the records are uploaded", async || {
+        let status = client.admin().tier_status().await?;
+        Ok((status.is_complete() && status.lost_offsets() == 0).then_some(()))
+    })
+    .await?;
+
+    std::fs::rename(&bucket, fixture.path().join("gone"))?;
+    while writer.write().await?.error() == ErrorCode::None {
+        ensure!(writer.acknowledged.len() * VALUE_BYTES < DISK_BYTES, "the broker has freed space");
+    }
+    writer.check_records(0).await
+}

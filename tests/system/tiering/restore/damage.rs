@@ -8,14 +8,14 @@ use cairn_tests::{reading::read_all, waiting::eventually};
 use serde_json::{Value, json};
 use std::{fs, path::Path};
 
-fn flip_last_byte(path: &Path) -> Result<()> {
+pub(super) fn flip_last_byte(path: &Path) -> Result<()> {
     let mut bytes = fs::read(path)?;
     *bytes.last_mut().context("an empty object")? ^= 1;
     Ok(fs::write(path, bytes)?)
 }
 
 /// The topic, problem, start and end of each damaged object, ordered by topic.
-fn damaged(report: &Value) -> Value {
+pub(super) fn damaged(report: &Value) -> Value {
     let fields = |object: &Value| {
         json!([object["topic"], object["problem"], object["start_offset"], object["end_offset"]])
     };
@@ -36,6 +36,12 @@ async fn lost_manifest_is_named_and_costs_no_record() -> Result<()> {
     lost.cluster.kill_all()?;
     let new = lost.sibling().await?;
     new.run_json(&format!("cluster restore --from {source}"), 0)?;
+    // The new leader's first check would replace the corrupt copy.
+    let is_checked =
+        async || Ok((new.run_json("tier status", 0)?["brokers"][0]["condition"] == "ok").then_some(()));
+    new.wait_stored("events", 1).await?;
+    expect_records(&new.client, "events", 0..1).await?;
+    eventually("the objects are checked", is_checked).await?;
     files(&new.folder_of("events").await?, "manifest")?.iter().try_for_each(|path| flip_last_byte(path))?;
     assert_eq!(damaged(&new.run_json("tier verify", 1)?), json!([["events", "corrupt", 0, 0]]));
     expect_records(&new.client, "events", 0..1).await
@@ -83,20 +89,18 @@ async fn damaged_objects_are_named_and_restored_only_with_consent() -> Result<()
         tokio::try_join!(lost.wait_stored("events", number + 1), lost.wait_stored("table", number + 1))?;
     }
     ensure!(lost.run_json("tier verify", 0)?["objects"] == 6);
-    let removed = files(&lost.folder_of("events").await?, "log")?.remove(0);
-    fs::remove_file(&removed)?;
-    flip_last_byte(&files(&lost.folder_of("table").await?, "log")?[1])?;
-    let (missing, corrupt) = (json!(["events", "missing", 0, 1]), json!(["table", "corrupt", 1, 2]));
-    assert_eq!(damaged(&lost.run_json("tier verify", 1)?), json!([missing, corrupt]));
-    assert_eq!(damaged(&lost.run_json("tier verify table", 1)?), json!([corrupt]));
-    let quick = lost.run_line("tier verify --quick", 1)?;
-    let name = removed.strip_prefix(&lost.bucket)?.to_string_lossy();
-    ensure!(quick.text()?.contains(&*name) && !quick.text()?.contains("table"), "{}", quick.text()?);
     ensure!(lost.run_line("tier verify absent", 1)?.errors.contains("does not exist"));
 
-    // The only intact backup has no pointers, so the restore must find the manifests by itself.
+    // A running cluster would repair the damage. The only intact backup has no pointers, so the restore must find the
+    // manifests by itself.
+    let removed = files(&lost.folder_of("events").await?, "log")?.remove(0);
+    let flipped = files(&lost.folder_of("table").await?, "log")?.remove(1);
     lost.wait_backed_up().await?;
     lost.cluster.kill_all()?;
+    fs::remove_file(&removed)?;
+    flip_last_byte(&flipped)?;
+    let missing = json!(["events", "missing", 0, 1]);
+    let corrupt = json!(["table", "corrupt", 1, 2]);
     let mut all = files(&backups, "backup")?;
     flip_last_byte(&all.pop().context("no backup")?)?;
     all.iter().try_for_each(fs::remove_file)?;
@@ -107,6 +111,9 @@ async fn damaged_objects_are_named_and_restored_only_with_consent() -> Result<()
     let report = new.run_json(&format!("{restore} --accept-data-loss"), 0)?;
     ensure!(restored_range(&report, "events")? == (0, 3), "{report}");
     ensure!(read_all(&new.client, "table").await?.iter().map(|record| record.offset).eq([0, 2]));
+    let quick = new.run_line("tier verify events --quick", 1)?;
+    let name = removed.strip_prefix(&lost.bucket)?.to_string_lossy();
+    ensure!(quick.text()?.contains(&*name) && !quick.text()?.contains("table"), "{}", quick.text()?);
     new.client.admin().delete_records("events", 0, Some(1)).await?;
     expect_records(&new.client, "events", 1..3).await
 }
