@@ -10,6 +10,8 @@ use std::{
 
 /// What the paths of the files in a broker's second directory start with.
 const EXTRA: &str = "extra";
+/// From level 3 on, this file has the absolute path of the second directory.
+const DIRECTORIES: &str = "directories";
 
 /// A file of a data directory.
 pub(super) struct StoredFile {
@@ -34,7 +36,29 @@ pub(super) fn cluster_files(cluster: &Brokers) -> Result<Vec<StoredFile>> {
 }
 
 pub(super) fn write(cluster: &Brokers, archive: &Path) -> Result<()> {
-    pack(&cluster_files(cluster)?, archive)
+    let mut files = cluster_files(cluster)?;
+    for file in files.iter_mut().filter(|file| file.path == Path::new(DIRECTORIES)) {
+        file.bytes = with_extra_path(&file.bytes, Path::new(EXTRA))?;
+    }
+    pack(&files, archive)
+}
+
+/// Returns the file [`DIRECTORIES`] with another path for the second directory, and a matching checksum.
+fn with_extra_path(file: &[u8], path: &Path) -> Result<Vec<u8>> {
+    let mut text = String::new();
+    for line in std::str::from_utf8(file)?.lines() {
+        let line = match line.split_once(" = ") {
+            Some(("path", _)) => format!("path = {}\n", path.display()),
+            Some(("crc32", _)) => {
+                let mut checksum = flate2::Crc::new();
+                checksum.update(text.as_bytes());
+                format!("crc32 = {:08x}\n", checksum.sum())
+            }
+            _ => format!("{line}\n"),
+        };
+        text.push_str(&line);
+    }
+    Ok(text.into_bytes())
 }
 
 /// Stores a directory that belongs to no broker.
@@ -88,6 +112,8 @@ pub(super) fn read(level: u32, name: &str) -> Result<Vec<StoredFile>> {
 pub(super) fn restore(name: &str, cluster: &Brokers) -> Result<()> {
     for StoredFile { broker, path, bytes } in read(cluster.level, name)? {
         let directories = cluster.directories(broker)?;
+        let bytes =
+            if path == Path::new(DIRECTORIES) { with_extra_path(&bytes, &directories[1])? } else { bytes };
         let file = match path.strip_prefix(EXTRA) {
             Ok(path) => directories[1].join(path),
             Err(_) => directories[0].join(path),
