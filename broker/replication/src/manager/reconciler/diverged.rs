@@ -43,6 +43,8 @@ impl Reconciler {
                 "tiering was turned off and the log starts after the leader's, replicating it again"
             );
             self.reconcile_partition(image, id, partition, &replica.settings(), record);
+            // The old log must not return after a crash, once this replica is no longer unaligned.
+            self.has_unsynced_logs = true;
         }
     }
 
