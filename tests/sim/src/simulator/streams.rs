@@ -68,9 +68,11 @@ impl Streams {
         replicas: &Replicas,
         env: &mut Env,
     ) {
-        // A broker that becomes a replica again starts a new log.
-        self.reported_starts
-            .retain(|id, _| image.partition(*id).is_some_and(|record| record.replicas.contains(local)));
+        // A broker that becomes a replica again starts a new log, and an unaligned replica may.
+        self.reported_starts.retain(|id, _| {
+            let record = image.partition(*id);
+            record.is_some_and(|record| record.replicas.contains(local) && !record.unaligned.contains(local))
+        });
         let others = image.brokers.iter().filter(|(id, record)| **id != local && !record.fenced);
         let wanted: BTreeSet<Peer> = others.map(|(id, record)| (*id, record.epoch)).collect();
         let is_unwanted =
@@ -151,7 +153,10 @@ impl Streams {
                         for position in &report.positions {
                             let reported =
                                 self.reported_starts.entry(position.stream_id.partition).or_default();
-                            *reported = (*reported).max(position.log_start);
+                            // A log that ends at 0 has been recreated.
+                            let earlier =
+                                if position.next_offset > Offset::ZERO { *reported } else { Offset::ZERO };
+                            *reported = earlier.max(position.log_start);
                         }
                         env.send(*connection, Endpoint::Broker(local), Message::Report(report));
                     }

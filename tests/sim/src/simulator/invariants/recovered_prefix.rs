@@ -9,6 +9,10 @@ use std::collections::BTreeMap;
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
         let Some(before) = view.snapshots.remove(&(replica.broker, view.id)) else { return Ok(()) };
+        // An unaligned replica may have been replacing its log, and then recovers either one.
+        if view.record.unaligned.contains(replica.broker) {
+            return Ok(());
+        }
         let (start, end) = (replica.log.start(), replica.log.end());
         // After a recorded loss, a follower recreates a log that has no record left to compare. A crash can empty a log
         // whose durable records were all deleted.

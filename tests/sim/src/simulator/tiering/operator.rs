@@ -40,7 +40,7 @@ pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, Strin
     } else if expires {
         set("retention.ms", &random.random_range(4_000..12_000_u32));
     }
-    if random.random_bool(if env.settings.full_disks || env.settings.tiering_switches { 0.6 } else { 0.15 }) {
+    if env.settings.tiering_switches || random.random_bool(if env.settings.full_disks { 0.6 } else { 0.15 }) {
         return;
     }
     if random.random_bool(0.6) {

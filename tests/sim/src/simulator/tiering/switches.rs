@@ -12,7 +12,10 @@ use anyhow::{Result, ensure};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{Command, PartitionRecord, TierKind};
 use rand::{Rng, seq::IteratorRandom};
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
+
+/// Free space that is below a simulated broker's headroom, so that it frees segments, but enough for some appends.
+const ROOM_BYTES: Range<u64> = 24 << 10..64 << 10;
 
 /// The last time that a partition's tiering was turned off.
 #[derive(Clone, Copy)]
@@ -35,6 +38,7 @@ impl Settings {
         self.brokers = 3;
         self.topics = 1;
         self.batches = 80;
+        self.fault_phase = Duration::from_secs(20);
         self.compacted_fraction = 0.0;
         self.level_held_until = Duration::ZERO;
     }
@@ -57,11 +61,11 @@ impl World {
             {
                 return self.turn_tiering_off(id, record);
             }
-            let follower = followers.iter().choose(&mut self.env.random);
-            let machine = follower.and_then(|follower| self.machines.get_mut(&follower));
-            if let Some(machine) = machine.filter(|_| self.env.random.random_bool(0.3)) {
+            // Always the same follower, so that a later leader has probably freed nothing.
+            let machine = followers.iter().max().and_then(|follower| self.machines.get_mut(&follower));
+            if let Some(machine) = machine {
                 self.env.log(format_args!("fault: the disk of b{} is nearly full", machine.id));
-                machine.fill_disk(self.env.random.random_range(0..32 << 10));
+                machine.fill_disk(self.env.random.random_range(ROOM_BYTES));
             }
         }
     }
