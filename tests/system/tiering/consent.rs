@@ -93,8 +93,8 @@ async fn leaders_count_what_a_shorter_retention_or_a_deletion_removes() -> Resul
     .await?;
     assert_eq!(deletions("topic alter t -c retention.ms=")?, json!([]));
     run(&tiered, "cluster config reset retention.ms", "", 1)?;
-    run(&tiered, "cluster config set retention.ms=1d", "", 1)?;
-    assert_eq!(deletions("cluster config set retention.ms=2d --allow-data-loss")?, expired(true));
+    assert_eq!(deletions("cluster config reset retention.ms --dry-run")?[0]["topic"], "t");
+    assert_eq!(deletions("cluster config set retention.ms=2d")?, expired(false));
     // Each partition's only segment has a new record, so retention has deleted nothing yet.
     assert_eq!(deletions("topic alter t -c retention.ms=1d")?, expired(false));
     assert_eq!(deletions("topic delete t")?, deletion("t", 9, &[], false));

@@ -5,7 +5,7 @@ use crate::{
     ClusterState, Command, Rejection, TierKind, Topic, TopicConfig,
     topic_config::{
         CLEANUP_POLICY, DELETE_RETENTION_MS, MIN_COMPACTION_LAG_MS, REMOTE_DELETE_ON_DISABLE,
-        REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS, Values,
+        REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
     },
 };
 use cairn_base::ids::TopicId;
@@ -32,7 +32,7 @@ pub struct DeletionRisk {
     pub setting: &'static str,
     /// The affected records.
     pub rule: DeletionRule,
-    /// Whether the request gives this topic that value. Otherwise the deletion is a side effect of a reset or a default.
+    /// Whether the request states that value. Otherwise the deletion is a side effect of a reset.
     pub is_explicit: bool,
 }
 
@@ -44,10 +44,9 @@ impl ClusterState {
     pub fn deletion_risks(&self, command: &Command) -> Result<Vec<DeletionRisk>, Rejection> {
         let mut changed = self.clone();
         changed.apply(self.index.next(), command)?;
-        let none = Values::new();
         let (topics, set) = match command {
             Command::AlterTopic { topic, set, .. } => (Vec::from_iter(self.topic(*topic)), set),
-            Command::AlterTopicDefaults { .. } => (self.topics.values().collect(), &none),
+            Command::AlterTopicDefaults { set, .. } => (self.topics.values().collect(), set),
             _ => return Ok(Vec::new()),
         };
         let mut risks = Vec::new();
@@ -165,7 +164,7 @@ mod tests {
     #[test]
     fn default_affects_only_topics_without_their_own_value() {
         let default = Command::AlterTopicDefaults { set: map(&[(RETENTION_MS, "5")]), reset: Vec::new() };
-        assert_eq!(risks(&[], &default), [(RETENTION_MS, OlderThan(5), false)]);
+        assert_eq!(risks(&[], &default), [(RETENTION_MS, OlderThan(5), true)]);
         assert_eq!(risks(&[FOREVER], &default), []);
     }
 

@@ -16,7 +16,7 @@ const NAMED_TOPICS_MAX: usize = 5;
 pub enum Consent {
     /// Those that it asks for, by giving a topic the value that causes them.
     Explicit,
-    /// Also those that a reset or a default causes. Kafka's protocol has no field for consent, so its requests have this.
+    /// Also those that a reset causes. Kafka's protocol has no field for consent, so its requests have this.
     SideEffects,
 }
 

@@ -94,7 +94,21 @@ impl Broker {
             let offset = found.next()?.ok()?.offset;
             let status = self.replicas().describe(partition).filter(|status| status.leading)?;
             let pointer = image.tier_pointer(partition).filter(|pointer| pointer.kind == TierKind::Tier);
-            Some(count_records(rule, &status, pointer, offset.unwrap_or(status.high_watermark)))
+            let mut end = offset.unwrap_or(status.high_watermark);
+            if let DeletionRule::OlderThan(ms) = rule {
+                // The lookup stops at a timestamp in the future, for which retention uses the time of the append.
+                let is_expired =
+                    |time_ms: Option<i64>| time_ms.is_some_and(|time_ms| time_ms < now_ms.saturating_sub(ms));
+                let has_expired_object =
+                    pointer.is_some_and(|pointer| is_expired(pointer.oldest_timestamp_ms));
+                if has_expired_object && end <= status.log_start {
+                    end = status.local_start;
+                }
+                end = end
+                    .max(self.replicas().expired_below(partition, ms).unwrap_or_default())
+                    .min(status.high_watermark);
+            }
+            Some(count_records(rule, &status, pointer, end))
         };
         let counts = queries.into_iter().map(|query| DeletionCount { records: query.and_then(&mut count) });
         DeletionCounts { counts: counts.collect() }

@@ -107,7 +107,7 @@ pub enum ConfigChangeError {
         /// The setting's name.
         name: &'static str,
     },
-    /// A reset or a default would delete records, and the request does not allow that.
+    /// A reset would delete records, and the request does not allow that.
     #[error(
         "the change would delete {deletions}. Nothing was changed: give each topic the value that it should have, or confirm with --allow-data-loss (allow_data_loss in the APIs)"
     )]
