@@ -57,6 +57,8 @@ pub struct TierStatus {
     pub marker_error: Option<String>,
     /// Partitions whose upload is due and not yet committed.
     pub pending: Vec<PendingUpload>,
+    /// How long the oldest record has waited that cannot be uploaded yet, usually because of an open transaction.
+    pub unstable_for: Option<Duration>,
     /// The number of partitions that this broker leads, and whose objects it has not checked in this store yet.
     pub unchecked_partitions: usize,
     /// Partitions that serve nothing until their leader has the producer snapshot from the store.

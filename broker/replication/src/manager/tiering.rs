@@ -12,7 +12,7 @@ use cairn_base::{
     ids::{LeaderEpoch, Offset, TopicPartition},
 };
 use cairn_record::Batch;
-use cairn_storage::{CompactionPause, Log, UploadRange};
+use cairn_storage::{CompactionPause, Log, LogOptions, UploadRange};
 use std::ops::Range;
 
 impl Replicas {
@@ -57,6 +57,14 @@ impl Replicas {
     /// Sets when this broker may delete uploaded segments. Until the first call it keeps them. Never blocks.
     pub fn set_local_deletion(&self, deletion: LocalDeletion) {
         *self.inner.shared.tiers.local_deletion.lock() = deletion;
+    }
+
+    /// Returns the start that a `retention.ms` would give this broker's replica, if it deletes any local segment.
+    pub fn expired_below(&self, partition: TopicPartition, retention_ms: i64) -> Option<Offset> {
+        let limits =
+            LogOptions { retention_ms: Some(retention_ms), retention_bytes: None, ..LogOptions::default() };
+        let log = self.log(partition)?;
+        log.expired_below(&limits, log.end())
     }
 
     /// Takes the replicas' requests. A replica repeats its request every second until it has a proof. Never blocks.

@@ -16,10 +16,12 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// When a broker may delete its copy of uploaded records. Total retention and DeleteRecords apply regardless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LocalDeletion {
-    /// The broker has not found the store's marker, or may not use the store.
+    /// Only to catch up with a leader: the broker has no store, or one that does not respond and may lack the marker.
     #[default]
+    OnlyToCatchUp,
+    /// Never: the store is unchecked, or rejects this broker.
     Never,
-    /// Never, and not even to catch up with a leader: the bucket, folder or marker is gone.
+    /// Never, even if an outage follows: the bucket, folder or marker is gone.
     StoreMissing,
     /// Against a proof, or without one to keep accepting writes: the store had its marker, and has stopped responding.
     OnFullDisk,
@@ -47,8 +49,7 @@ pub enum ProofPurpose {
     Free,
     /// The leader has deleted its copy, so it cannot upload them again.
     Follow,
-    /// The follower must discard its log, which ends before the leader's begins. The proof only has to show that the
-    /// follower cannot replace any object that is known to be lost.
+    /// The follower must discard its log, which ends before the leader's begins. The proof covers all offsets or none.
     Discard,
 }
 

@@ -98,7 +98,11 @@ impl Broker {
         let Some(tier) = self.tier() else { return BackupAge::default() };
         let context = tier.context();
         let metadata = context.host.is_controller().then(|| tier.backup_check());
-        let upload_lag = tier.status().pending.iter().map(|upload| upload.due_for).max();
+        let status = tier.status();
+        // Such a record would have been due after the upload interval.
+        let held_back =
+            status.unstable_for.and_then(|waited| waited.checked_sub(context.options.upload_interval));
+        let upload_lag = status.pending.iter().map(|upload| upload.due_for).chain(held_back).max();
         backup_age::assess(&context.options, metadata.as_ref(), upload_lag)
     }
 
@@ -148,7 +152,11 @@ impl Broker {
 
     /// Returns `None` unless this broker is the controller and has a store. Visits every partition.
     fn backup_status(&self) -> Option<BackupStatus> {
-        self.tier().filter(|tier| tier.context().host.is_controller()).map(|tier| tier.backup_status())
+        let tier = self.tier().filter(|tier| tier.context().host.is_controller())?;
+        let mut backup = tier.backup_status();
+        // A store without the marker may have lost everything, so what a restore would lose is unknown.
+        backup.written_ms.take_if(|_| tier.status().marker == MarkerState::Mismatch);
+        Some(backup)
     }
 
     fn topic_report(

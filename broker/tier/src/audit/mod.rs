@@ -6,6 +6,7 @@ mod offer;
 mod proof;
 
 use crate::{context::Context, error::TierError, format::ObjectName};
+use cairn_base::levels::Feature;
 use cairn_metadata::{Command, TieringChange};
 use cairn_objects::ErrorKind;
 use cairn_replication::LocalDeletion;
@@ -15,13 +16,14 @@ pub(crate) async fn run(context: Arc<Context>) {
     futures_util::future::join(proof::run(&context), record_losses(&context)).await;
 }
 
-/// Returns when replicas may delete uploaded records, after a read of the marker. A store that does not respond keeps what
-/// its last response showed. A new process starts with [`LocalDeletion::Never`], so a restart forgets no missing store.
+/// Returns when replicas may delete uploaded records, after a read of the marker. A full disk may free them during an outage
+/// only if the last response to this process had the marker, so a restart forgets no missing store.
 pub(crate) fn local_deletion(before: LocalDeletion, marker: &Result<(), TierError>) -> LocalDeletion {
     match marker {
         Ok(()) => LocalDeletion::WithProof,
         Err(TierError::Store(error)) if error.kind().is_outage() => match before {
             LocalDeletion::WithProof => LocalDeletion::OnFullDisk,
+            LocalDeletion::Never => LocalDeletion::OnlyToCatchUp,
             unchanged => unchanged,
         },
         Err(TierError::Store(error)) if error.kind() == ErrorKind::Rejected => LocalDeletion::StoreMissing,
@@ -37,13 +39,17 @@ async fn record_losses(context: &Context) {
     let mut failures = 0;
     let mut affected = BTreeSet::new();
     loop {
-        let earlier = std::mem::replace(&mut affected, losses.partitions(&host.image()));
-        for repaired in earlier.difference(&affected) {
+        let image = host.image();
+        let earlier = std::mem::replace(&mut affected, losses.partitions(&image));
+        // Below this level, a broker drops its report about another leader's partition.
+        let is_shared = image.feature_level.allows(Feature::LostObjects);
+        let leads = |id| image.partition(id).is_some_and(|record| record.leader == Some(context.broker));
+        for repaired in earlier.difference(&affected).filter(|id| is_shared || leads(**id)) {
             context.health.forget_corrupt(|name| {
                 ObjectName::parse(name).is_some_and(|name| name.partition == *repaired)
             });
         }
-        let reports = losses.to_propose(&host.image(), context.broker, options.commit_partitions_max);
+        let reports = losses.to_propose(&image, context.broker, options.commit_partitions_max);
         let count = reports.len();
         if count == 0 {
             host.sleep(options.poll_interval).await;
@@ -84,8 +90,9 @@ mod tests {
     fn only_a_silent_store_that_had_its_marker_counts_as_down() {
         let silent = Some(ErrorKind::Timeout);
         assert_eq!(after(&[None, silent, Some(ErrorKind::Unavailable)]), OnFullDisk);
-        assert_eq!(after(&[silent]), Never, "an earlier process may have found the store missing");
-        assert_eq!(after(&[None, Some(ErrorKind::Denied), silent]), Never);
+        assert_eq!(after(&[silent]), OnlyToCatchUp, "an earlier process may have found the store missing");
+        assert_eq!(after(&[None, Some(ErrorKind::Denied), silent]), OnlyToCatchUp);
+        assert_eq!(after(&[None, Some(ErrorKind::Denied)]), Never);
         assert_eq!(after(&[None, Some(ErrorKind::Rejected), silent]), StoreMissing);
         assert_eq!(after(&[Some(ErrorKind::Rejected), None]), WithProof);
     }

@@ -11,9 +11,12 @@ use crate::{
     format::{Entry, FIRST_OFFER, Kind, Manifest, ObjectId},
     upload::LogObject,
 };
-use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
+use cairn_base::{
+    ids::{LeaderEpoch, Offset, TopicPartition},
+    levels::Feature,
+};
 use cairn_metadata::{LossReport, LostOffsets, OffsetSet};
-use cairn_replication::ProofRequest;
+use cairn_replication::{ProofPurpose, ProofRequest};
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, ops::Range};
 
@@ -25,7 +28,7 @@ const OBJECTS_MAX: usize = 16;
 pub(super) struct Offers(Mutex<BTreeMap<TopicPartition, (LeaderEpoch, Vec<Entry>)>>);
 
 impl Offers {
-    /// Offers this replica's copy of the `lost` objects that end within the request. Returns whether it has any.
+    /// Offers this replica's copy of the `lost` objects within the request. Returns whether it has any.
     pub(super) async fn upload(
         &self,
         context: &Context,
@@ -34,7 +37,9 @@ impl Offers {
     ) -> Result<bool, TierError> {
         let ProofRequest { partition, leader_epoch, .. } = *request;
         let image = context.host.image();
-        let Some(pointer) = image.tier_pointer(partition) else { return Ok(false) };
+        // Below this level, the leader would not learn of the offer.
+        let is_allowed = image.feature_level.allows(Feature::LostObjects);
+        let Some(pointer) = image.tier_pointer(partition).filter(|_| is_allowed) else { return Ok(false) };
         let Some((id, cluster)) = pointer.manifest.zip(image.cluster) else { return Ok(false) };
         let manifest = context.manifest(partition, id).await?;
         let local = request.offsets.start.max(pointer.start)..request.offsets.end;
@@ -43,17 +48,20 @@ impl Offers {
             entries.extend(entries_at(context, &manifest, offsets, OBJECTS_MAX).await?);
         }
         entries.dedup();
-        entries.retain(|entry| entry.end <= local.end);
+        // The leader replaces the part that it has first.
+        entries.retain(|entry| entry.end <= local.end || request.purpose == ProofPurpose::Discard);
         let known = self.0.lock().get(&partition).filter(|(epoch, _)| *epoch == leader_epoch).cloned();
         let known = known.map(|(_, entries)| entries).unwrap_or_default();
+        let shared_end = shared_end(context, &manifest).await.unwrap_or_default();
         let mut offered = Vec::new();
         for entry in entries {
             let new_id = || {
                 let (high, low) = context.host.random_id().as_u64_pair();
                 ObjectId { cluster, epoch: leader_epoch, sequence: FIRST_OFFER | (high ^ low) }
             };
-            let offsets = entry.start.max(local.start)..entry.end;
-            if known.contains(&entry) || upload(context, &manifest, offsets, new_id).await? {
+            let offsets = entry.start.max(local.start)..entry.end.min(shared_end);
+            let is_useful = lost.first_within(offsets.clone()).is_some();
+            if known.contains(&entry) || (is_useful && upload(context, partition, offsets, new_id).await?) {
                 offered.push(entry);
             }
         }
@@ -66,41 +74,48 @@ impl Offers {
     }
 }
 
-/// Uploads `offsets` from this broker's replica. Returns `false` if the replica does not have the manifest's records there.
+/// Returns the end of the records that this broker's replica shares with the manifest, and whose transactions it has seen end.
+/// A follower that was offline does not know what is committed, but two logs with the same epoch at an offset are equal up to
+/// there.
+async fn shared_end(context: &Context, manifest: &Manifest) -> Option<Offset> {
+    let log = context.replicas.log(manifest.partition)?;
+    let high_watermark = context.replicas.describe(manifest.partition)?.high_watermark;
+    let ends = manifest.epochs.iter().skip(1).map(|next| next.start).chain([manifest.end]);
+    let epochs: Vec<_> = manifest.epochs.iter().copied().zip(ends).collect();
+    let search = move || {
+        let shared = epochs.into_iter().rev().find_map(|(uploaded, end)| {
+            let (epoch, local_end) = log.end_offset_for(uploaded.epoch)?;
+            let end = end.min(local_end);
+            (epoch == uploaded.epoch && log.epoch_before(end) == Some(epoch)).then_some(end)
+        })?;
+        Some(log.stable_offset(shared.max(high_watermark)).min(shared))
+    };
+    context.blocking(search).await
+}
+
+/// Uploads `offsets` from this broker's replica. Returns `false` if it cannot read the first of them.
 async fn upload(
     context: &Context,
-    manifest: &Manifest,
+    partition: TopicPartition,
     mut offsets: Range<Offset>,
     new_id: impl Fn() -> ObjectId,
 ) -> Result<bool, TierError> {
-    let partition = manifest.partition;
-    let Some((log, status)) = context.replicas.log(partition).zip(context.replicas.describe(partition))
-    else {
-        return Ok(false);
-    };
-    // A follower that was offline does not know what is committed. Two logs with the same epoch at an offset are equal
-    // up to there.
-    let ends = [status.log_end.min(manifest.end), offsets.end].map(|end| (end, manifest.epoch_before(end)));
+    let Some(log) = context.replicas.log(partition) else { return Ok(false) };
+    let first = offsets.start;
     while !offsets.is_empty() {
         let log = log.clone();
         let id = new_id();
         let rest = offsets.clone();
         let options = context.options.clone();
         let read = move || {
-            let (shared_end, _) =
-                ends.into_iter().find(|(end, epoch)| epoch.is_some() && log.epoch_before(*end) == *epoch)?;
-            let is_decided = shared_end >= rest.end
-                && log.stable_offset(shared_end.max(status.high_watermark)) >= rest.end;
-            let range = is_decided.then(|| log.read_upload(rest.clone(), options.object_bytes).ok())??;
+            let range = log.read_upload(rest.clone(), options.object_bytes).ok()?;
             LogObject::new(id, rest.start, range, options.chunk_bytes).ok()
         };
-        let Some(LogObject { entry, runs, index, .. }) = context.blocking(read).await else {
-            return Ok(false);
-        };
+        let Some(LogObject { entry, runs, index, .. }) = context.blocking(read).await else { break };
         context.check_marker().await?;
         context.put_verified(&Kind::Log.name(partition, id), runs).await?;
         context.put_verified(&Kind::Index.name(partition, id), vec![index]).await?;
         offsets.start = entry.end;
     }
-    Ok(true)
+    Ok(offsets.start > first)
 }

@@ -5,10 +5,12 @@ use crate::{
     context::Context,
     error::TierError,
     format::{Entry, Kind, Manifest},
+    restore::Inspection,
 };
 use cairn_base::{
     clock::Monotonic,
     ids::{Offset, TopicPartition},
+    levels::Feature,
 };
 use cairn_metadata::OffsetSet;
 use cairn_replication::{ProofPurpose, ProofRequest};
@@ -70,17 +72,52 @@ pub(super) async fn run(context: &Context) {
 /// Returns the partition, and whether its replica got a proof.
 async fn serve(context: &Context, offers: &Offers, request: ProofRequest) -> (TopicPartition, bool) {
     let partition = request.partition;
-    let expires = Monotonic(context.clock.now().0 + context.options.proof_lifetime);
-    let end = prove(context, offers, &request).await.unwrap_or_else(|error| {
+    let began = context.clock.now();
+    let is_discard = request.purpose == ProofPurpose::Discard;
+    let proof = if is_discard {
+        prove_whole(context, offers, &request).await
+    } else {
+        prove(context, offers, &request).await
+    };
+    let end = proof.unwrap_or_else(|error| {
         tracing::debug!(%partition, "cannot confirm that the store has the records: {error}");
         Offset::ZERO
     });
+    // The listing of a large partition can take longer than a proof lasts.
+    let proven_at = if is_discard { context.clock.now() } else { began };
+    let expires = Monotonic(proven_at.0 + context.options.proof_lifetime);
     let offsets = request.offsets.start..end;
     let is_proven = !offsets.is_empty();
     if is_proven {
         context.replicas.grant_proof(&ProofRequest { offsets, ..request }, expires);
     }
     (partition, is_proven)
+}
+
+/// Returns the end of the requested offsets if the replica has nothing that the store lacks, and otherwise 0.
+async fn prove_whole(
+    context: &Context,
+    offers: &Offers,
+    request: &ProofRequest,
+) -> Result<Offset, TierError> {
+    let partition = request.partition;
+    let Some(pointer) = context.host.image().tier_pointer(partition).copied() else {
+        return Ok(Offset::ZERO);
+    };
+    let Some(id) = pointer.manifest else { return Ok(request.offsets.end) };
+    let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
+    let found = Inspection::of(context, partition, id, offsets.start..pointer.end).await?;
+    context.check_marker().await?;
+    let image = context.host.image();
+    let missing = found.lost_offsets().all();
+    let is_current = image.tier_pointer(partition).is_some_and(|now| now.manifest == Some(id));
+    if !is_current && missing.first_within(offsets.clone()).is_some() {
+        return Ok(Offset::ZERO);
+    }
+    missing.within(offsets.clone()).for_each(|offsets| context.losses.suspect(&image, partition, offsets));
+    let lost = context.losses.offsets(&image, partition);
+    let is_needed = lost.first_within(offsets).is_some() && offers.upload(context, request, &lost).await?;
+    Ok(if is_needed { Offset::ZERO } else { request.offsets.end })
 }
 
 /// Returns the end of the requested offsets that the replica may delete.
@@ -91,10 +128,8 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
     let lost = context.losses.offsets(&image, partition);
     let has_lost = lost.first_within(offsets.clone()).is_some();
-    let is_needed =
-        request.purpose != ProofPurpose::Free && has_lost && offers.upload(context, request, &lost).await?;
-    if request.purpose == ProofPurpose::Discard {
-        return Ok(if is_needed { Offset::ZERO } else { request.offsets.end });
+    if request.purpose == ProofPurpose::Follow && has_lost {
+        offers.upload(context, request, &lost).await?;
     }
     // The replica loses nothing by deleting offsets that it cannot read either.
     let unreadable = if has_lost { unreadable_locally(context, partition).await } else { Vec::new() };
@@ -102,12 +137,19 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     let Some(id) = pointer.manifest.filter(|_| !offsets.is_empty()) else { return Ok(offsets.start) };
     let confirmation = async {
         let manifest = context.manifest(partition, id).await?;
-        let entries = entries_at(context, &manifest, offsets.clone(), OBJECTS_MAX).await?;
+        let mut entries = entries_at(context, &manifest, offsets.clone(), OBJECTS_MAX).await?;
+        // Below this level, no broker learns of the corruption that another has found, so each must read the records.
+        let downloads = !image.feature_level.allows(Feature::LostObjects);
+        if downloads {
+            let largest = entries.iter().map(|entry| entry.bytes).fold(1, u64::max);
+            entries
+                .truncate(usize::try_from(context.options.object_bytes as u64 / largest).unwrap_or(1).max(1));
+        }
         // Whatever is lost among these offsets is unreadable here too.
         let is_excused =
             |entry: &Entry| lost.covers(&(entry.start.max(offsets.start)..entry.end.min(offsets.end)));
         let checks = entries.iter().map(async |entry| {
-            Ok::<_, TierError>(is_excused(entry) || exists(context, partition, entry).await?)
+            Ok::<_, TierError>(is_excused(entry) || exists(context, partition, entry, downloads).await?)
         });
         let found = try_join_all(checks).await?;
         let missing = entries.iter().zip(found).find(|(_, exists)| !exists);
@@ -171,8 +213,16 @@ pub(super) async fn entries_at(
     Ok(entries)
 }
 
-/// Whether the index is intact, and the log object has its full length.
-async fn exists(context: &Context, partition: TopicPartition, entry: &Entry) -> Result<bool, TierError> {
+/// Whether the index is intact, and the log object has its full length or, if the proof `downloads` it, its checksums.
+async fn exists(
+    context: &Context,
+    partition: TopicPartition,
+    entry: &Entry,
+    downloads: bool,
+) -> Result<bool, TierError> {
+    if downloads {
+        return Inspection::are_intact(context, partition, &[*entry]).await;
+    }
     let name = Kind::Log.name(partition, entry.id);
     let last_byte = async {
         let bytes = context.store.get_range(&name, entry.bytes.saturating_sub(1)..entry.bytes).await;

@@ -116,7 +116,7 @@ impl Index {
 
     /// Whether this is the index of the object that `entry` describes.
     pub fn matches(&self, entry: &Entry) -> bool {
-        self.start == entry.start && self.end >= entry.end && self.log_bytes() == entry.bytes
+        self.start <= entry.start && self.end >= entry.end && self.log_bytes() == entry.bytes
     }
 
     /// Returns the size of the log object.

@@ -20,7 +20,8 @@ pub struct Entry {
     pub id: ObjectId,
     /// The first offset that it covers, which is the previous entry's end.
     pub start: Offset,
-    /// The exclusive end of the offsets that it covers. A damaged object may have later ones, which were uploaded again.
+    /// The exclusive end of the offsets that it covers. A damaged object may have earlier and later ones, which were uploaded
+    /// again. Two entries can therefore have the same id, but only in the same page or manifest.
     pub end: Offset,
     /// The size of its batches.
     pub bytes: u64,
@@ -123,11 +124,6 @@ impl Manifest {
     /// Returns the leader epoch of the last batch.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.last().map(|last| last.epoch)
-    }
-
-    /// Returns the leader epoch of the record before `offset`.
-    pub(crate) fn epoch_before(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.iter().rfind(|epoch| epoch.start < offset).map(|epoch| epoch.epoch)
     }
 
     /// Returns the pointer that commits this manifest.

@@ -34,6 +34,8 @@ use tokio::sync::{OnceCell, Semaphore};
 const MANIFEST_BYTES_EXPECTED: usize = 256 << 10;
 /// How often a download is attempted while the responses are corrupt.
 const ATTEMPTS_MAX: u32 = 2;
+/// How many cached chunks a lookup considers.
+const OVERLAPPING_MAX: usize = 8;
 const WRONG_CONTENT: FormatError = FormatError::Corrupt("it holds the content of another object");
 
 pub(super) type Result<T, E = FetchError> = std::result::Result<T, E>;
@@ -117,8 +119,17 @@ impl Loader {
 
     /// Returns the cached chunk that contains `offset`.
     pub(super) fn cached(&self, source: Source, offset: Offset) -> Option<CachedChunk> {
-        let (key, item) = self.cache.first_from(Key::search(source, offset))?;
-        key.end_if_contains(source, offset).and(item.downcast().ok())
+        // The chunks of a repair may lie within one of the damaged object, and then come first.
+        let mut after = offset;
+        for _ in 0..OVERLAPPING_MAX {
+            let (key, item) = self.cache.first_from(Key::search(source, after))?;
+            match key {
+                _ if key.end_if_contains(source, offset).is_some() => return item.downcast().ok(),
+                Key::Chunk { source: found, end, .. } if found == source => after = end,
+                _ => return None,
+            }
+        }
+        None
     }
 
     /// Returns the end of the chunk that contains `offset`, if that is cached or in flight.
@@ -168,11 +179,10 @@ impl Loader {
                 )));
             }
             let index = &self.index(prefix, entry).await?.value;
-            let found = index
-                .chunks
-                .iter()
-                .take_while(|chunk| chunk.start < entry.end)
-                .find(|chunk| chunk.end > offset && chunk.max_timestamp_ms >= timestamp_ms);
+            let found =
+                index.chunks.iter().take_while(|chunk| chunk.start < entry.end).find(|chunk| {
+                    chunk.end > offset.max(entry.start) && chunk.max_timestamp_ms >= timestamp_ms
+                });
             if let Some(&chunk) = found {
                 let key = Key::Chunk { source: prefix.source, end: chunk.end, start: chunk.start };
                 let aborted = overlapping(&index.aborted, chunk.start..chunk.end);

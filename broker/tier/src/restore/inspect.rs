@@ -122,9 +122,21 @@ impl Inspection {
         Ok(found)
     }
 
-    /// Describes objects that no manifest lists.
-    pub(crate) fn of_objects(partition: TopicPartition, objects: Vec<Entry>) -> Self {
-        Self { partition, start: Offset::ZERO, manifest: None, objects, damaged: Vec::new() }
+    /// Downloads objects, and returns whether all pass their checksums.
+    pub(crate) async fn are_intact(
+        context: &Context,
+        partition: TopicPartition,
+        objects: &[Entry],
+    ) -> Result<bool, TierError> {
+        let mut found = Self {
+            partition,
+            start: Offset::ZERO,
+            manifest: None,
+            objects: objects.to_vec(),
+            damaged: Vec::new(),
+        };
+        found.read_objects(context, |_| {}).await?;
+        Ok(found.damaged.is_empty())
     }
 
     /// Whether a lost manifest or page hides objects.
@@ -163,13 +175,14 @@ impl Inspection {
                 self.add_damage(Kind::Index, object.id, object.start..object.end, false);
                 continue;
             };
-            index.chunks.retain(|chunk| chunk.end > start && chunk.start < object.end);
+            index.chunks.retain(|chunk| chunk.end > start.max(object.start) && chunk.start < object.end);
             let name = Kind::Log.name(partition, object.id);
             let (mut chunks, mut corrupt) =
                 (read_chunks(context, &name, index.chunks), None::<Range<Offset>>);
             while let Some((chunk, bytes)) = chunks.next().await {
                 if if_intact(bytes)?.is_none() {
-                    corrupt.get_or_insert(chunk.start..chunk.end).end = chunk.end.min(object.end);
+                    corrupt.get_or_insert(chunk.start.max(object.start)..chunk.end).end =
+                        chunk.end.min(object.end);
                 }
                 on_bytes(chunk.bytes.into());
             }

@@ -98,6 +98,18 @@ fn corrupt_object_that_verify_finds_is_kept_locally_and_replaced() {
 }
 
 #[test]
+fn proof_reads_the_records_while_brokers_cannot_share_their_findings() {
+    let mut node = start_at(Feature::Tiering.level(), &[]);
+    node.upload(12);
+    let name = node.name_at(Kind::Log, 1);
+    let size = node.store.memory.objects()[&name].len();
+    ready(node.store.memory.put(&name, vec![vec![0; size].into()]));
+    node.alter(&[NO_LOCAL]);
+    node.run_until(|node| node.local_start() == 12);
+    assert_eq!(node.committed().1, Vec::from_iter(0..12));
+}
+
+#[test]
 fn background_check_repairs_lost_manifests_pages_and_backups() {
     let lists: &[&str] = &[".manifest", ".page", ".spare"];
     for (settings, suffixes) in

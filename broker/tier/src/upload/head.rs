@@ -3,6 +3,7 @@
 use crate::format::{Entry, EpochStart, Manifest, ObjectId, Page};
 use cairn_base::ids::{LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::TierPointer;
+use std::collections::BTreeMap;
 
 /// A partition's newest manifest, committed or not.
 #[derive(Clone, Debug)]
@@ -81,7 +82,19 @@ impl Head {
         if manifest.objects.len() <= page_entries {
             return None;
         }
-        let page = Page { id: id(), objects: manifest.objects.drain(..page_entries).collect() };
+        // The entries of one object stay together, so that trimming sees all of them.
+        let last_position: BTreeMap<_, _> =
+            manifest.objects.iter().enumerate().map(|(position, entry)| (entry.id, position)).collect();
+        let mut count = page_entries;
+        for (position, entry) in manifest.objects.iter().enumerate() {
+            if position < count {
+                count = count.max(last_position.get(&entry.id)? + 1);
+            }
+        }
+        if count == manifest.objects.len() {
+            return None;
+        }
+        let page = Page { id: id(), objects: manifest.objects.drain(..count).collect() };
         if manifest.pages.is_empty() {
             self.first_page.clone_from(&page.objects);
         }

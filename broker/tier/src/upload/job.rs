@@ -20,6 +20,7 @@ use cairn_replication::FetchError;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use std::{
+    collections::BTreeSet,
     ops::Range,
     sync::{
         Arc,
@@ -152,6 +153,14 @@ impl Job {
                 Ok(Head { first_page: self.page_objects(manifest.pages.first()).await?, manifest })
             }
             Err(TierError::Corrupt { .. }) if !is_needed => Ok(empty(Offset::ZERO)),
+            Err(TierError::Corrupt { name, detail }) if !self.is_backup => {
+                let local_start = self.context().replicas.backlog(self.partition, self.start)?.local_start;
+                let detail = format!(
+                    "{detail}; uploads wait until you put it back, or give up the records before offset {local_start} with \
+                     `cairn topic delete-records`"
+                );
+                Err(TierError::Corrupt { name, detail })
+            }
             Err(error) => Err(error),
         }
     }
@@ -178,7 +187,11 @@ impl Job {
             objects.append(&mut head.first_page);
             head.first_page = self.page_objects(head.manifest.pages.first()).await?;
         }
-        for object in objects.into_iter().chain(head.trim(start)) {
+        objects.extend(head.trim(start));
+        // A repair can leave two entries for one object.
+        let used: BTreeSet<_> =
+            head.first_page.iter().chain(&head.manifest.objects).map(|entry| entry.id).collect();
+        for object in objects.into_iter().filter(|object| !used.contains(&object.id)) {
             dropped.extend([self.name(Kind::Log, object.id), self.name(Kind::Index, object.id)]);
         }
         Ok(dropped.into_iter().flat_map(|name| std::iter::once(name).chain(name.spare())).collect())

@@ -134,6 +134,8 @@ impl Uploader {
         let mut status = context.status.lock();
         status.pending = pending;
         status.unchecked_partitions = unchecked;
+        status.unstable_for =
+            self.partitions.values().filter_map(|partition| partition.unstable.due_for(time.now)).max();
         drop(status);
         self.events.push(host.sleep(options.poll_interval).map(|()| Event::Poll).boxed());
     }

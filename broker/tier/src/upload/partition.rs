@@ -121,6 +121,8 @@ pub(super) struct Partition {
     failures: Option<Failures>,
     retry_at: Monotonic,
     lag: Lag,
+    /// The records that may not be uploaded yet, usually because of an open transaction.
+    pub(super) unstable: Lag,
 }
 
 impl Partition {
@@ -155,6 +157,7 @@ impl Partition {
             failures: None,
             retry_at: Monotonic::default(),
             lag: Lag::default(),
+            unstable: Lag::default(),
         }
     }
 
@@ -181,6 +184,11 @@ impl Partition {
         };
         let committed = self.chain.committed.map_or(Offset::ZERO, |committed| committed.end);
         self.lag.update(committed, if upload.is_some() { backlog.end } else { self.uploaded_end() }, now);
+        self.unstable.update(
+            backlog.end,
+            if view.settings.policy.uploads { backlog.log_end } else { backlog.end },
+            now,
+        );
         if step.is_none() {
             self.failures = None;
         }

@@ -17,7 +17,7 @@ use cairn_base::{ids::Offset, levels::Feature};
 use cairn_metadata::{CompleteCheck, LossReport, LostOffsets, OffsetSet, TierLoss};
 use cairn_replication::FetchError;
 use futures_util::future::try_join_all;
-use std::{collections::BTreeSet, ops::Range};
+use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
 
 /// One job replaces at most this many objects, so that the partition's uploads continue.
 const REPLACEMENTS_MAX: usize = 64;
@@ -229,32 +229,31 @@ impl Repair<'_> {
         for &entry in entries {
             let is_due = self.damaged.contains(&entry.id) && self.replacements < REPLACEMENTS_MAX;
             let replacements = if is_due { self.replacements_of(&entry).await? } else { Vec::new() };
-            match replacements.first() {
-                None => repaired.push(entry),
-                Some(first) if first.start > entry.start.max(self.start) => {
-                    repaired.push(Entry { end: first.start, ..entry })
-                }
-                Some(_) => {
-                    self.dropped.extend([Kind::Log, Kind::Index].map(|kind| self.job.name(kind, entry.id)))
-                }
-            }
-            self.replacements += usize::from(!replacements.is_empty());
-            self.is_changed |= !replacements.is_empty();
-            repaired.extend(replacements);
+            let Some((first, last)) = replacements.first().zip(replacements.last()) else {
+                repaired.push(entry);
+                continue;
+            };
+            let before =
+                (first.start > entry.start.max(self.start)).then_some(Entry { end: first.start, ..entry });
+            let after = (last.end < entry.end).then_some(Entry { start: last.end, ..entry });
+            repaired.extend(before.into_iter().chain(replacements).chain(after));
+            self.replacements += 1;
+            self.is_changed = true;
+        }
+        let used: BTreeSet<_> = repaired.iter().map(|entry| entry.id).collect();
+        for entry in entries.iter().filter(|entry| !used.contains(&entry.id)) {
+            self.dropped.extend([Kind::Log, Kind::Index].map(|kind| self.job.name(kind, entry.id)));
         }
         Ok(repaired)
     }
 
-    /// Returns consecutive objects that end with `entry`, from the local log or else from the followers' offers.
+    /// Returns consecutive objects within `entry`, from the local log or else from the followers' offers.
     async fn replacements_of(&mut self, entry: &Entry) -> Result<Vec<Entry>, TierError> {
         let first = entry.start.max(self.start);
         // Below this level, a reader rejects an index that reaches beyond its entry.
         let may_shorten = self.job.context().host.image().feature_level.allows(Feature::LostObjects);
-        let is_useful = |from: Offset| {
-            (from <= first || may_shorten) && self.lost.first_within(from..entry.end).is_some()
-        };
         let from = first.max(self.local_start);
-        if is_useful(from) {
+        if (from == first || may_shorten) && self.lost.first_within(from..entry.end).is_some() {
             let uploaded = self.upload(from..entry.end).await?;
             if !uploaded.is_empty() {
                 return Ok(uploaded);
@@ -262,19 +261,9 @@ impl Repair<'_> {
         }
         // An offer that has been found damaged is about to be deleted, even if it reads correctly now.
         self.offers.retain(|offer| !self.damaged.contains(&offer.id));
-        let offered = offers_for(entry, &self.offers, self.start);
-        let offered =
-            offered.into_iter().map(|offer| Entry { last_append_ms: entry.last_append_ms, ..offer });
-        let offered: Vec<_> = offered.collect();
-        let is_usable =
-            offered.first().is_some_and(|offer| is_useful(offer.start)) && self.are_intact(&offered).await?;
+        let offered = offers_for(entry, &self.offers, &self.lost);
+        let is_usable = Inspection::are_intact(self.job.context(), self.job.partition, &offered).await?;
         Ok(if is_usable { offered } else { Vec::new() })
-    }
-
-    async fn are_intact(&self, offers: &[Entry]) -> Result<bool, TierError> {
-        let mut found = Inspection::of_objects(self.job.partition, offers.to_vec());
-        found.read_selected(self.job.context(), |_| true, |_| {}).await?;
-        Ok(found.damaged.is_empty())
     }
 
     /// Uploads `offsets` from the local log. Returns no entries if a batch among them is corrupt.
@@ -301,15 +290,13 @@ impl Repair<'_> {
     }
 }
 
-/// Returns the longest run of consecutive offers that ends with `entry` and stays within it.
-fn offers_for(entry: &Entry, offers: &[Entry], start: Offset) -> Vec<Entry> {
-    let mut run = Vec::<Entry>::new();
-    let mut end = entry.end;
-    while end > start {
-        let fitting = offers.iter().filter(|offer| offer.end == end && offer.start >= entry.start);
-        let Some(offer) = fitting.min_by_key(|offer| offer.start) else { break };
-        end = offer.start;
-        run.insert(0, *offer);
-    }
-    run
+/// Returns consecutive offers within `entry`, beginning with the first that has `lost` offsets.
+fn offers_for(entry: &Entry, offers: &[Entry], lost: &OffsetSet) -> Vec<Entry> {
+    let fitting = || offers.iter().filter(|offer| entry.start <= offer.start && offer.end <= entry.end);
+    let useful = fitting().filter(|offer| lost.first_within(offer.start..offer.end).is_some());
+    let first = useful.min_by_key(|offer| (offer.start, Reverse(offer.end)));
+    let run = std::iter::successors(first, |last| {
+        fitting().filter(|offer| offer.start == last.end).max_by_key(|offer| offer.end)
+    });
+    run.map(|offer| Entry { last_append_ms: entry.last_append_ms, ..*offer }).collect()
 }

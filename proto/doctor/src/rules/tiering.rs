@@ -40,7 +40,7 @@ const CAUSES: &[Cause] = &[
         severity: Severity::Critical,
         summary: "the remote store is down for",
         impact: NO_ACCESS,
-        advice: "Check the store, and the network or mount that leads to it. Uploads and reads resume automatically.",
+        advice: "Check that the bucket or folder exists, and the network or mount that leads to it. Uploads and reads resume when it is back.",
     },
     Cause {
         applies: |store| store.condition() == StoreCondition::Denied,

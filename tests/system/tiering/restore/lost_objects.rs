@@ -71,8 +71,7 @@ async fn returning_replica_uploads_what_only_it_has() -> Result<()> {
     tiered.wait_remote_only("events", 0, 32).await?;
 
     first.iter().try_for_each(fs::remove_file)?;
-    tiered.run_json("tier verify --quick", 1)?;
-    expect_status(&tiered, json!({ "/topics/0/partitions/0/missing_offsets": 16 })).await?;
+    // No running broker has noticed the loss.
     block_in_place(|| tiered.cluster.start_one(follower))?;
     expect_records(&tiered.client, "events", 0..128).await?;
     tiered.wait_intact().await

@@ -2,7 +2,8 @@
 //!
 //! A pointer shows only that the records were uploaded once. Before it deletes them, the replica therefore requests a
 //! proof, which the tier grants after it has found their objects in the store. A proof covers only the requested offsets,
-//! and expires. A store that does not respond can give none, and only a nearly full disk then goes on without one.
+//! and expires. A store that does not respond can give none, and only a nearly full disk or a follower that
+//! cannot catch up then goes on without one.
 
 use super::TierState;
 use crate::{
@@ -61,7 +62,9 @@ impl Partition {
         let state = self.state.lock();
         let Some(tier) = state.tiered() else { return local_start };
         let allowed = match deletion {
-            LocalDeletion::Never | LocalDeletion::StoreMissing => return local_start,
+            LocalDeletion::OnlyToCatchUp | LocalDeletion::Never | LocalDeletion::StoreMissing => {
+                return local_start;
+            }
             LocalDeletion::OnFullDisk if is_disk_full => {
                 tier.lost.first_within(local_start..wanted).unwrap_or(wanted)
             }
@@ -91,8 +94,8 @@ impl Partition {
         pointer.map_or(leader_start, |pointer| leader_start.min(pointer.start))
     }
 
-    /// Whether a follower that has fallen behind its leader's local start may discard its log. It waits while it may
-    /// have the last copy of records that the store is known to have lost.
+    /// Whether a follower that has fallen behind its leader's local start may discard its log. During an outage it needs no
+    /// proof, because producers may be waiting for it, unless it has records that are known to be lost.
     pub(in crate::partition) fn may_discard(&self, log: &Log) -> bool {
         let deletion = *self.shared.tiers.local_deletion.lock();
         let local = log.start()..log.end();
@@ -100,12 +103,11 @@ impl Partition {
         let Some((tier, pointer)) = state.tiered().and_then(|tier| Some((tier, tier.pointer?))) else {
             return true;
         };
-        if deletion == LocalDeletion::StoreMissing {
-            return local.start.max(pointer.start) >= local.end.min(pointer.end);
-        }
-        if tier.lost.first_within(local.clone()).is_none()
-            || tier.proven_end(self.shared.clock.now(), true) >= local.end
-        {
+        let is_outage = matches!(deletion, LocalDeletion::OnlyToCatchUp | LocalDeletion::OnFullDisk);
+        let is_proven = deletion == LocalDeletion::WithProof
+            && tier.proven_end(self.shared.clock.now(), true) >= local.end;
+        let has_uploaded = local.start.max(pointer.start) < local.end.min(pointer.end);
+        if !has_uploaded || is_proven || (is_outage && tier.lost.first_within(local.clone()).is_none()) {
             return true;
         }
         let purpose = ProofPurpose::Discard;

@@ -14,7 +14,7 @@ use cairn_base::{
     ids::{BrokerId, Offset, TopicPartition},
     levels::Feature,
 };
-use cairn_metadata::{ClusterState, TierKind};
+use cairn_metadata::{ClusterState, OffsetSet, TierKind};
 use cairn_objects::ErrorKind;
 use cairn_tier::{
     format::{Kind, ObjectName},
@@ -27,6 +27,8 @@ const GONE: Condition =
     Condition { fault: StoreFault::Rejected(ErrorKind::Rejected), fraction: 1.0, broker: None };
 /// A proof from before a loss has expired after this time, even on a slow clock.
 const PROOF_AGE_MAX: Duration = Duration::from_millis(1_800);
+/// A broker learns within this time that an outage has ended, even if it is paused.
+const OUTAGE_NOTICED_WITHIN: Duration = Duration::from_secs(7);
 /// How long the cluster may take to repair or report every loss, after all faults have ended.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(60);
 
@@ -44,6 +46,8 @@ pub(super) struct Lost {
 pub(in crate::simulator) struct Losses {
     /// Since when the bucket has been gone.
     gone_since: Option<Duration>,
+    /// When requests last went unanswered.
+    outage_at: Duration,
     /// The offsets of each process's replicas at its last event.
     local: BTreeMap<(BrokerId, Incarnation, TopicPartition), Range<Offset>>,
     resolving_since: Option<Duration>,
@@ -91,21 +95,34 @@ impl World {
         let process = broker.and_then(|broker| self.machines.get(&broker)?.process.as_ref());
         let Some(process) = process.filter(|_| self.env.tiering.losses.is_some()) else { return Ok(()) };
         let latest = self.env.quorum.latest();
+        let now = self.env.now();
+        let is_outage = self.env.tiering.bucket.condition.is_some_and(|condition| {
+            matches!(condition.fault, StoreFault::Stalled | StoreFault::Rejected(ErrorKind::Unavailable))
+        });
         for (&id, pointer) in
             latest.tiering.pointers.iter().filter(|(_, pointer)| pointer.kind == TierKind::Tier)
         {
             let Some((log, losses)) = process.replicas.log(id).zip(self.env.tiering.losses.as_mut()) else {
                 continue;
             };
+            if is_outage {
+                losses.outage_at = now;
+            }
+            let may_seem_down = now < losses.outage_at + OUTAGE_NOTICED_WITHIN;
             let key = (process.id, process.incarnation, id);
             let Some(before) = losses.local.insert(key, log.start()..log.end()) else { continue };
             let deleted = before.start.max(pointer.start)..log.start().min(before.end);
-            // A follower that cannot continue its leader's log discards it, unless it knows of a loss. A follower without
+            // During an outage, a follower that cannot continue its leader's log discards it. A follower without
             // a pointer cannot tell freed segments from deleted records.
             let is_discarded = log.start() == log.end() && log.start() >= before.end;
             let has_pointer = process.image.tier_pointer(id).is_some_and(|known| known.manifest.is_some());
+            let knows_losses = process.image.feature_level.allows(Feature::LostObjects);
             let is_rotten = self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.is_at(process.id));
-            if deleted.is_empty() || is_discarded || !has_pointer || is_rotten {
+            if deleted.is_empty()
+                || (is_discarded && (may_seem_down || !knows_losses))
+                || !has_pointer
+                || is_rotten
+            {
                 continue;
             }
             self.require_stored(id, &deleted, &latest).map_err(|error| {
@@ -135,25 +152,22 @@ impl World {
                 && !lost.is_corrupt
                 && is_old(lost.since)
             {
-                let held = self.offsets_of(name, latest)?;
-                ensure!(
-                    held.end.min(offsets.end) <= held.start.max(offsets.start),
-                    "the store has lost {name}"
-                );
+                let is_held = self.offsets_of(name, latest)?.first_within(offsets.clone()).is_some();
+                ensure!(!is_held, "the store has lost {name}");
             }
         }
         Ok(())
     }
 
     /// Returns the offsets within retention for which the committed manifest uses a log object or an index.
-    fn offsets_of(&self, name: &ObjectName, latest: &ClusterState) -> Result<Range<Offset>> {
+    fn offsets_of(&self, name: &ObjectName, latest: &ClusterState) -> Result<OffsetSet> {
         let pointer = latest.tier_pointer(name.partition).filter(|pointer| !pointer.is_empty());
         let Some((pointer, manifest)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
-            return Ok(Range::default());
+            return Ok(OffsetSet::default());
         };
         let entries = Contents::load(&self.env.tiering.bucket, name.partition, manifest)?.entries;
-        let entry = entries.iter().find(|entry| entry.id == name.id);
-        Ok(entry.map(|entry| entry.start.max(pointer.start)..entry.end).unwrap_or_default())
+        let own = entries.iter().filter(|entry| entry.id == name.id);
+        Ok(own.map(|entry| entry.start.max(pointer.start)..entry.end).collect())
     }
 
     /// R10: takes the operator's next step after the last fault. Returns whether the store has every object in use again.
@@ -215,10 +229,10 @@ impl World {
         let mut logs = processes.filter_map(|process| process.replicas.log(id));
         Ok(if offsets.is_empty() {
             None
-        } else if logs.any(|log| log.start() < offsets.end && offsets.end <= log.end()) {
+        } else if logs.any(|log| offsets.first_within(log.start()..log.end()).is_some()) {
             Some("no replica uploads its copy")
         } else {
-            (!reported.covers(&offsets)).then_some("its offsets are not reported")
+            (!offsets.ranges().all(|range| reported.covers(&range))).then_some("its offsets are not reported")
         })
     }
 

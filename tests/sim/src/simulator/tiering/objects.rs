@@ -119,9 +119,13 @@ impl<'a> Contents<'a> {
         let get = |kind| get(self.bucket, self.manifest.partition, kind, entry.id);
         let (batches, index) = (get(Kind::Log)?, Index::decode(&get(Kind::Index)?)?);
         let context = || format!("R2: {} is committed", self.name(Kind::Log, entry.id));
-        // An entry may use only the start of a damaged object.
-        ensure!(index.end >= entry.end, "{}, and ends before its entry", context());
-        let entry = &Entry { end: index.end, ..*entry };
+        // An entry may use only a part of a damaged object.
+        ensure!(
+            index.start <= entry.start && entry.end <= index.end,
+            "{}, and lacks offsets of its entry",
+            context()
+        );
+        let entry = &Entry { start: index.start, end: index.end, ..*entry };
         check_batches(oracle, batches.clone(), Some(entry)).with_context(context)?;
         if oracle.has_transactions {
             let offsets = entry.start.max(self.manifest.start)..entry.end;

@@ -57,7 +57,10 @@ fn proof_ends_with_its_lifetime_or_a_reported_loss() {
 
 #[test]
 fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
-    for is_store_missing in [false, true] {
+    use LocalDeletion::*;
+    for (deletion, is_reported) in
+        [(WithProof, false), (Never, false), (StoreMissing, false), (OnFullDisk, true)]
+    {
         let (mut cluster, partition) = uploaded();
         let follower = cluster.followers(partition)[0];
         cluster.kill(follower);
@@ -67,13 +70,12 @@ fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
         cluster.write_sequences(partition, 7..8);
         cluster.maintain_leader(partition);
         assert_eq!(cluster.starts(cluster.leader(partition), partition), [0, 7]);
-        if !is_store_missing {
+        if is_reported {
             report_lost(&mut cluster, partition, 0..3);
         }
 
         cluster.hung.insert(follower);
         cluster.boot(follower);
-        let deletion = if is_store_missing { LocalDeletion::StoreMissing } else { LocalDeletion::WithProof };
         cluster.member(follower).replicas.set_local_deletion(deletion);
         cluster.hung.clear();
         cluster.apply_images();
