@@ -94,6 +94,7 @@ impl Tier {
             self.reader.run(),
             marker::run(context()).boxed(),
             owner::run(context()).boxed(),
+            owner::fence_earlier_adoptions(context()).boxed(),
             audit::run(context()).boxed(),
             reset::run(context()).boxed(),
             Arc::clone(&self.backups).run(context()).boxed(),

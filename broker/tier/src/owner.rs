@@ -12,7 +12,7 @@ use crate::{
         claims::{self, Chain},
         uses_claims,
     },
-    restore::{RestoreError, commit, predecessor},
+    restore::{RestoreError, commit, fence_adopted, predecessor},
     status::Ownership,
 };
 use bytes::Bytes;
@@ -30,6 +30,8 @@ const CORRUPT_READS_MAX: u32 = 4;
 const FOREIGN_CLAIM: &str = "another copy of this cluster's directories has claimed the store";
 const FOREIGN_BACKUP: &str =
     "the store has a later metadata backup from another copy of this cluster's directories";
+const FOREIGN_EARLIER: &str =
+    "another copy of this cluster's directories has used the store, which has no claim of this one";
 const FOREIGN_HEARTBEAT: &str = "another copy of this cluster's directories is running, at feature level 3";
 
 /// What a running owner keeps changing.
@@ -85,6 +87,20 @@ pub(crate) async fn run(context: Arc<Context>) {
             _ => options.claim_interval,
         };
         host.sleep(delay).await;
+    }
+}
+
+/// Fences the sources that an earlier release adopted without a fence. The controller does so once it owns the store.
+pub(crate) async fn fence_earlier_adoptions(context: Arc<Context>) {
+    let Context { host, options, .. } = &*context;
+    loop {
+        host.sleep(options.claim_interval).await;
+        if host.is_controller() && context.is_store_usable() {
+            match fence_adopted(&context).await {
+                Ok(()) => return std::future::pending().await,
+                Err(error) => tracing::debug!("cannot fence the adopted clusters: {error}"),
+            }
+        }
     }
 }
 
@@ -168,13 +184,7 @@ impl Prover {
         }
         let image = context.host.image();
         if let Some(reason) = reason {
-            self.inherited = claim_number(&context);
-            self.unchanged = None;
-            close(&context, reason);
-            if uses_claims(&image) && !image.tiering.was_deposed {
-                let nonce = image.tiering.claim.map(|claim| claim.nonce);
-                commit(&context, OwnershipChange::Depose { nonce }.into()).await?;
-            }
+            self.depose(reason).await?;
             return Ok(None);
         }
         let chain = Chain::compare(image.tiering.claim, found.highest);
@@ -190,16 +200,38 @@ impl Prover {
         Err(TierError::corrupt(&name, "it fails its checksum").into())
     }
 
+    /// Closes the gate, and records that in the metadata, because the evidence may disappear.
+    async fn depose(&mut self, reason: &str) -> Result<(), RestoreError> {
+        let context = &*self.context;
+        let image = context.host.image();
+        self.inherited = claim_number(context);
+        self.unchanged = None;
+        close(context, reason);
+        if uses_claims(&image) && !image.tiering.was_deposed {
+            let nonce = image.tiering.claim.map(|claim| claim.nonce);
+            commit(context, OwnershipChange::Depose { nonce }.into()).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the evidence that another cluster owns the objects.
     async fn objection(&self, found: &Observation) -> Result<Option<&'static str>, RestoreError> {
         let context = &*self.context;
         if context.gate.is_adopted() {
             return Ok(Some("another cluster has adopted this cluster's objects"));
         }
-        Ok(match Chain::compare(context.host.image().tiering.claim, found.highest) {
+        let image = context.host.image();
+        Ok(match Chain::compare(image.tiering.claim, found.highest) {
             Chain::Foreign => Some(FOREIGN_CLAIM),
+            // A deposed cluster may have deleted topics since, so it continues only in a store that has its own claim.
+            Chain::Unclaimed if image.tiering.was_deposed => Some(FOREIGN_EARLIER),
+            Chain::Pending(own)
+                if image.tiering.was_deposed && !claims::is_followed_by(found.highest, own) =>
+            {
+                Some(FOREIGN_EARLIER)
+            }
             // Without claims, a copy that starts later must not stop a cluster that has passed this check.
-            Chain::Unclaimed if context.gate.ownership() != Ownership::Owner => {
+            _ if found.highest.is_none() && context.gate.ownership() != Ownership::Owner => {
                 predecessor::has_later_backup(context, self.cluster).await?.then_some(FOREIGN_BACKUP)
             }
             _ => None,
@@ -236,9 +268,16 @@ impl Prover {
         let now = context.clock.now();
         let keeps_changing = matches!(activity, Activity::Heartbeat(_))
             && now.since(*self.heartbeat_since.get_or_insert(now)) > 2 * duration;
+        // This cluster's next claim would have a higher number, so another copy is adding these.
+        let is_chain_foreign = matches!((&self.unchanged, &activity), (Some((Activity::Claim(before), _)), Activity::Claim(number))
+            if before < number && number.saturating_add(1) < claim_number(&context));
         let has_watched = self.unchanged_for(activity) >= duration;
+        if is_chain_foreign {
+            self.depose(FOREIGN_CLAIM).await?;
+            return Ok(false);
+        }
         if keeps_changing && !has_watched {
-            close(&context, FOREIGN_HEARTBEAT);
+            self.depose(FOREIGN_HEARTBEAT).await?;
         } else {
             context.gate.close(Ownership::Unproven);
         }

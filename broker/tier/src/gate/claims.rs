@@ -52,6 +52,11 @@ impl Chain {
     }
 }
 
+/// Whether `own` was committed directly after the stored claim.
+pub(crate) fn is_followed_by(stored: Option<StoredClaim>, own: Claim) -> bool {
+    stored.is_some_and(|stored| stored.nonce.is_some() && stored.nonce == own.follows)
+}
+
 pub(crate) fn prefix(cluster: ClusterId) -> String {
     format!("{cluster}/claims/")
 }

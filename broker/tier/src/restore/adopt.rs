@@ -24,6 +24,7 @@ use crate::{
 };
 use accounting::Abandoned;
 use ancestors::Ancestors;
+pub(crate) use ancestors::fence_adopted;
 use cairn_base::ids::{ClusterId, LeaderEpoch, TopicPartition};
 use cairn_metadata::{
     AdoptedPointer, ClusterState, Command, LossEvent, TierCommit, TierKind, TierPointer, TieringChange,
@@ -131,7 +132,13 @@ pub(crate) async fn adopt(
     for &ancestor in &ancestors.owners {
         adopted.abandon(accounting::of_ancestor(context, ancestor).boxed().await?);
     }
-    let has_consent = adopted.abandoned.is_empty() || options.force || options.accept_data_loss;
+    let mut has_consent = adopted.abandoned.is_empty() || options.force || options.accept_data_loss;
+    for &rival in &ancestors.rivals {
+        // Taking the objects needs `force` anyway, so that is no consent to losing these.
+        let uploads = accounting::of_rival(context, rival).boxed().await?;
+        has_consent &= uploads.is_empty() || options.accept_data_loss;
+        adopted.abandon(uploads);
+    }
     let may_apply = has_consent && !options.dry_run;
     if takes_own_prefix {
         let adoption = Adoption { context, cluster, options, on_progress, ancestors, is_deposed };

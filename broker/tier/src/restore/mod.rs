@@ -19,8 +19,8 @@ mod search;
 mod startup;
 mod verify;
 
-pub(crate) use adopt::adopt;
 pub use adopt::{AdoptOptions, Adopted};
+pub(crate) use adopt::{adopt, fence_adopted};
 pub(crate) use backup::Backups;
 pub use backup::{BackupCheck, BackupStatus};
 pub(crate) use call::commit;

@@ -49,6 +49,28 @@ fn foreign_claim_stops_every_change_and_local_deletion() {
 }
 
 #[test]
+fn deposed_cluster_does_not_take_a_store_without_its_claim() {
+    let mut node = owner();
+    ready(node.store.put(&claims::name(node.world.image().cluster.unwrap(), 1 << 40), vec![]));
+    node.run(5);
+    claim_names(&node).iter().for_each(|name| ready(node.store.delete(name)));
+    node.run(60);
+    assert!(matches!(node.tier.status().ownership, Ownership::NotOwner(_)) && claim_names(&node).is_empty());
+}
+
+#[test]
+fn source_that_an_earlier_release_adopted_is_fenced() {
+    let source = cairn_base::ids::ClusterId(cairn_metadata::testing::uuid(50));
+    let marker = cairn_base::ids::StoreId(source.0);
+    let name = crate::format::marker_name(source, marker);
+    let node = Node::start(&[]);
+    ready(node.store.put(&name, vec![crate::format::marker_content(marker).into()]));
+    std::sync::Arc::make_mut(&mut node.world.cluster.lock().state.tiering).adopted.insert(source);
+    ready(crate::restore::fence_adopted(node.tier.context()));
+    assert_eq!(crate::gate::parse_fence(&ready(node.store.get(&name))), node.world.image().cluster);
+}
+
+#[test]
 fn owner_continues_in_an_older_copy_of_its_store_and_keeps_few_claims() {
     let mut node = owner();
     let old = node.store.memory.objects();

@@ -70,7 +70,10 @@ pub(super) async fn newest_upload(
     cluster: ClusterId,
     partition: TopicPartition,
 ) -> Result<Option<Upload>, TierError> {
-    let cleanup = context.host.image().tiering.cleanups.get(&partition.topic).copied();
+    let image = context.host.image();
+    // A deposed copy's deletion says nothing about the owner's records.
+    let cleanup =
+        image.tiering.cleanups.get(&partition.topic).copied().filter(|_| !image.tiering.was_deposed);
     let listing = list(context, cluster, partition).await?;
     let highest = listing.into_keys().rev().find(|(_, kind)| *kind == Kind::Manifest).map(|(id, _)| id);
     let Some(id) = highest.filter(|id| !cleanup.is_some_and(|cleanup| cleanup.covers(id.epoch))) else {
@@ -155,6 +158,21 @@ pub(super) async fn of_ancestor(context: &Context, ancestor: ClusterId) -> Resul
     let backup = catalog::newest(context, ancestor).await?.0.map(|stored| stored.backup);
     let check = |upload| async move { Ok(is_unrestored(context, &upload).await?.then_some(upload)) };
     Ok(find(context, ancestor, backup.as_ref(), check).await?)
+}
+
+/// Lists the uploads of a cluster that has adopted this one's objects, or an ancestor's, beyond what the two share.
+pub(super) async fn of_rival(context: &Context, rival: ClusterId) -> Result<Abandoned, RestoreError> {
+    let backup = catalog::newest(context, rival).await?.0.map(|stored| stored.backup);
+    let image = context.host.image();
+    let check = |upload: Upload| {
+        let known_end = image.tier_pointer(upload.partition).map_or(Offset::ZERO, |known| known.end);
+        // Both may have written other records at the same offsets.
+        let tier = upload.manifest.as_ref().filter(|manifest| !manifest.is_backup);
+        let has_own_records =
+            tier.and_then(|tier| tier.objects.last()).is_some_and(|last| last.id.cluster == rival);
+        std::future::ready(Ok((has_own_records || upload.has_records_from(known_end)).then_some(upload)))
+    };
+    Ok(find(context, rival, backup.as_ref(), check).await?)
 }
 
 async fn is_unrestored(context: &Context, upload: &Upload) -> Result<bool, TierError> {

@@ -33,6 +33,22 @@ async fn adopter_in(context: &Context, marker: &str) -> Result<Option<ClusterId>
     Ok(get(context, marker).await?.and_then(|content| parse_fence(&content)))
 }
 
+/// Fences each adopted cluster whose marker is unchanged.
+pub(crate) async fn fence_adopted(context: &Context) -> Result<(), TierError> {
+    let image = context.host.image();
+    let cluster = image.cluster.ok_or(TierError::NoStore)?;
+    for &source in &image.tiering.adopted {
+        for marker in markers(context, source).await? {
+            let name = marker_name(source, marker);
+            if get(context, &name).await?.is_some_and(|content| content == marker_content(marker)) {
+                context.gate.admit_deletion().await?;
+                context.put_marker(&name, &fence_content(cluster)).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The clusters that lose objects to an adoption.
 #[derive(Default)]
 pub(super) struct Ancestors {
