@@ -8,8 +8,8 @@ use cairn_proto::v1::{PendingAdoption, StoreCondition, StoreReport};
 
 /// Whether another finding already says that nothing reaches the store, and why.
 fn has_known_cause(store: &StoreReport) -> bool {
-    use StoreCondition::{Denied, Down, Full, WrongStore};
-    matches!(store.condition(), Denied | Down | Full | WrongStore)
+    use StoreCondition::{Denied, Down, Full, NotOwner, WrongStore};
+    matches!(store.condition(), Denied | Down | Full | NotOwner | WrongStore)
         || matches!(store.adoption(), PendingAdoption::Recovered | PendingAdoption::Restoring)
 }
 
