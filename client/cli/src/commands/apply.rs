@@ -99,14 +99,20 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
         state.groups = groups::export(session, !args.only.is_empty() && !args.allow_incomplete).await?;
     }
     if args.only.is_empty() {
-        session
-            .output
-            .print_note(&format!("note: an export does not contain: {}", cairn_durable::omitted_by_export()));
+        print_export_note(
+            session,
+            &format!("an export does not contain: {}", cairn_durable::omitted_by_export()),
+        );
     }
     let document = export::document(state);
     let text = export::toml_text(&document)
         .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
     session.output.print(&document, || text)
+}
+
+/// Prints the note as a TOML comment, because a terminal or `2>&1` can merge standard error into the exported file.
+fn print_export_note(session: &Session, note: &str) {
+    session.output.print_note(&format!("# note: {}", printable(note)));
 }
 
 /// Plans the changes, has the broker validate all of them, and then makes them.

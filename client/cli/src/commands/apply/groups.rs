@@ -3,6 +3,7 @@
 use super::{
     difference::{Action, Difference},
     plan::{Plan, Step},
+    print_export_note,
     value::is_default,
 };
 use crate::{
@@ -48,7 +49,7 @@ pub(super) async fn export(session: &Session, is_required: bool) -> Result<Optio
         return Err(Failure::failed(problem)
             .advise("to export what the broker returns anyway, add --allow-incomplete"));
     }
-    session.output.print_note(&format!("note: the export omits settings of queues and groups: {problem}"));
+    print_export_note(session, &format!("the export omits settings of queues and groups: {problem}"));
     Ok(groups)
 }
 
