@@ -186,7 +186,7 @@ pub const STATES: &[State] = &[
         code: &["TieringState.cleanups", "TieringState.borrowed", "TieringState.adopted"],
     },
     State {
-        name: "the store's id, and the state of a restore or a recovery",
+        name: "the store's id, owner and lost objects, and the state of a restore or a recovery",
         backup: Never,
         restore: NotNeeded,
         export: NotNeeded,
