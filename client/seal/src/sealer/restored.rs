@@ -4,7 +4,7 @@
 //! because new records reuse the lost offsets. The directory gets the new cluster's id last, so a crash repeats these steps.
 
 use super::{Interruption, Sealer};
-use crate::{Cause, store::Start};
+use crate::{Cause, SealError, store::Start};
 use cairn_client::Client;
 use tokio::task::block_in_place;
 
@@ -28,10 +28,10 @@ impl Sealer {
         };
         // The records of a rehearsal would fork the trees of the real cluster.
         if !lineage.is_finished || !lineage.is_adopted {
-            return Err(Interruption::retry(format!(
+            return Err(Interruption::Retry(SealError::Invalid(format!(
                 "the evidence belongs to cluster {known}, and this restored copy of it may be a rehearsal: if it replaces \
                  that cluster, run `cairn tier adopt`; to seal a rehearsal, use another key and directory"
-            )));
+            ))));
         }
         let mut starts = Vec::new();
         for (&partition, tree) in &self.appender.store.trees {
