@@ -13,6 +13,7 @@ cairn cluster config set retention.ms=30d
 cairn topic create events ledger tickets payments jobs orders results -p 1 -c remote.storage.enable=true
 cairn topic create table -p 1 -c remote.storage.enable=true -c cleanup.policy=compact
 cairn user create shop
+cairn acl mode audit
 cairn acl allow shop --operation write --topic orders
 cairn quota set --user shop producer_byte_rate=10MiB
 echo '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}]}' >payment.avsc
