@@ -288,7 +288,7 @@ pub(crate) const SCHEMAS: State = State {
 pub(crate) const FUNCTIONS: State = State {
     name: "functions",
     backup: Automatic,
-    restore: Carried(""),
+    restore: Carried("outputs near their positions may be missing or repeated"),
     export: Carried(""),
     apply: Carried(""),
     mirror: Omitted(""),

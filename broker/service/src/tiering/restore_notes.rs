@@ -20,7 +20,7 @@ impl Broker {
     }
 }
 
-fn note(topic: &TopicContents) -> Option<String> {
+pub(super) fn note(topic: &TopicContents) -> Option<String> {
     let name = &topic.name;
     let queues: Vec<&str> = topic.queues.iter().map(String::as_str).collect();
     let contents = TopicRole::of(name, topic.accepts_dead_letters).contents(&queues)?;

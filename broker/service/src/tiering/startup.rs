@@ -1,6 +1,9 @@
 //! Runs the restore that `restore-from` requests, and reports it in the tracing output, in `/readyz` and in the cluster's status.
 
-use super::restore::{Restored, StartupRestore, not_empty_message};
+use super::{
+    restore::{Restored, StartupRestore, not_empty_message},
+    restore_notes,
+};
 use crate::{Broker, Phase, admin::audit::Audit};
 use cairn_proto::tiering::PENDING_RESTORE;
 use cairn_tier::restore::StartupState;
@@ -91,7 +94,8 @@ fn log_result(restored: &Restored) {
     Audit::begin("restore_cluster")
         .detail(format!("from={source} by=restore-from"))
         .finish(&Ok::<(), &str>(()));
-    for note in &restored.notes {
+    for note in restored.notes.iter().cloned().chain(restored.contents.iter().filter_map(restore_notes::note))
+    {
         tracing::info!("restore: {note}");
     }
     for damage in &restored.damaged {
