@@ -297,15 +297,17 @@ pub enum FetchError {
         /// The file and position of the corruption.
         detail: String,
     },
-    /// These offsets are corrupt on this replica, and another in-sync replica has them.
+    /// These offsets are corrupt on this replica, and another in-sync replica or the remote store has them.
     #[error(
-        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica has them: retry"
+        "offsets {from} to {to} (exclusive) are corrupt on this replica, and another replica or the remote store has them: retry"
     )]
     Repairing {
         /// The first corrupt offset.
         from: Offset,
         /// The first readable offset after the corrupt range.
         to: Offset,
+        /// Whether only the remote store has them.
+        is_from_store: bool,
     },
     /// The records are not in memory, or the log is blocked on disk I/O. Repeat the read with
     /// [`Residency::MayBlock`](crate::Residency) on a thread that may block.

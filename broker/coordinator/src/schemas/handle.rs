@@ -262,7 +262,7 @@ impl Inner {
         leadership: Leadership,
         _slot: OwnedSemaphorePermit,
     ) -> Result<Arc<Reader>, RegistryError> {
-        let Host { replicas, clock, images, .. } = &self.host;
+        let Host { clock, images, .. } = &self.host;
         if images.borrow().tiering.is_downloading(leadership.partition) {
             return Err(RegistryError::Unavailable("its topic is being restored, retry later".into()));
         }
@@ -271,7 +271,7 @@ impl Inner {
             Some(Load { result, at, .. }) if clock.now().since(at) < RELOAD_AFTER => return result,
             failed => (Reader::new(leadership), failed.is_some()),
         };
-        let result = reader.catch_up(&|request| replicas.read(request, Residency::MayBlock)).map(Arc::new);
+        let result = reader.catch_up(&|request| self.read_log(request)).map(Arc::new);
         match &result {
             Err(RegistryError::NotLeader) => return result,
             Err(error) if !has_failed => tracing::warn!(topic = SCHEMAS_TOPIC, "{error}"),

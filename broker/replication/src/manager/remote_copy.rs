@@ -63,6 +63,7 @@ impl Replicas {
     /// Makes the store a source of repairs, and starts a round of them. Only the first call has an effect. Never blocks.
     pub fn set_remote_copies(&self, copies: Box<dyn RemoteCopies>) {
         if self.inner.remote_copies.set(copies).is_ok() {
+            self.inner.shared.tiers.repairs_from_store.store(true, Ordering::Relaxed);
             // Wake the repair task, but leave the count of corrupt ranges as it is.
             self.inner.table.damage_events.send_modify(|_| {});
         }

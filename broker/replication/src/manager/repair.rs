@@ -4,7 +4,9 @@
 //! request carries the image's leader epoch. The log accepts only the exact offsets that it lacks. Only a leader repairs a
 //! compacted log from its backup, because a follower's image may predate the backup that let it drop a tombstone.
 
-use crate::{FetchError, Replicas, partition::ranges::Range, protocol::floor::RepairSources};
+use crate::{
+    FetchError, RemoteCopyError, Replicas, partition::ranges::Range, protocol::floor::RepairSources,
+};
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use cairn_metadata::{ClusterState, PartitionRecord, TierKind};
 use cairn_storage::{Log, MissingRange, Repair, RepairError, Residency};
@@ -65,7 +67,13 @@ impl Replicas {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
             let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
             let job = RepairJob { replicas: self, partition: partition.id, record, log, source };
-            if let Err(error) = job.run(image.tier_pointer(partition.id).map(|pointer| pointer.kind)) {
+            let is_leader = record.leader == Some(job.broker());
+            let pointer = image.tier_pointer(partition.id).filter(|_| self.has_remote_copies());
+            let may_use_store = pointer.is_some_and(|pointer| pointer.kind == TierKind::Tier || is_leader);
+            let result = job.run(may_use_store);
+            let is_final = may_use_store && result.as_ref().is_err_and(|error| !error.awaits_store());
+            partition.set_unrepairable_from(log.first_damaged().filter(|_| is_final));
+            if let Err(error) = result {
                 tracing::warn!(event = "repair_postponed", topic_id = %partition.id.topic,
                     partition = partition.id.partition.get(), %error, "cannot repair the corrupt replica yet");
                 damage_remains = true;
@@ -91,7 +99,14 @@ enum RepairJobError {
     #[error(transparent)]
     Log(#[from] RepairError),
     #[error("no replica has offsets {from} to {to}: {failures}", from = .missing.from, to = .missing.to)]
-    NoSource { missing: MissingRange, failures: String },
+    NoSource { missing: MissingRange, failures: String, is_store_unreadable: bool },
+}
+
+impl RepairJobError {
+    /// Whether the store may still supply the records.
+    fn awaits_store(&self) -> bool {
+        matches!(self, Self::NoSource { is_store_unreadable: true, .. } | Self::Log(RepairError::NoSpace(_)))
+    }
 }
 
 /// One corrupt replica and the possible sources for its repair.
@@ -104,10 +119,7 @@ struct RepairJob<'a> {
 }
 
 impl RepairJob<'_> {
-    /// `uploaded` is the kind of the partition's objects, if it has any.
-    fn run(&self, uploaded: Option<TierKind>) -> Result<(), RepairJobError> {
-        let is_leader = self.record.leader == Some(self.broker());
-        let may_use_store = uploaded.is_some_and(|kind| kind == TierKind::Tier || is_leader);
+    fn run(&self, may_use_store: bool) -> Result<(), RepairJobError> {
         if !may_use_store || !self.sources().is_empty() {
             match self.repair(false) {
                 // Start again, because the store may be compacted further than the pieces that replicas have supplied.
@@ -123,7 +135,7 @@ impl RepairJob<'_> {
             let Some(mut repair) = self.log.start_repair()? else { return Ok(()) };
             let mut sources = RepairSources::default();
             // The end of the last range that the store did not complete, and the reason.
-            let mut store_failure: Option<(Offset, String)> = None;
+            let mut store_failure: Option<(Offset, RemoteCopyError)> = None;
             while let Some(missing) = repair.next_missing() {
                 if uses_store && store_failure.as_ref().is_none_or(|(failed_to, _)| *failed_to < missing.to) {
                     // The store may not be compacted at all.
@@ -154,21 +166,21 @@ impl RepairJob<'_> {
         &self,
         repair: &mut Repair,
         missing: MissingRange,
-    ) -> Result<Option<String>, RepairError> {
+    ) -> Result<Option<RemoteCopyError>, RepairError> {
         let copy = match self.replicas.remote_copy(self.partition, self.record.leader_epoch) {
             Ok(copy) => copy,
-            Err(error) => return Ok(Some(error.to_string())),
+            Err(error) => return Ok(Some(error)),
         };
+        let absent = |detail| RemoteCopyError::Absent { end: missing.to, detail };
         let mut from = missing.from;
         while from < missing.to {
             let piece = if from < copy.end() {
-                let read = copy.read(from..missing.to).map_err(|error| error.to_string());
-                read.map(|read| (read.batches, read.next_offset))
+                copy.read(from..missing.to).map(|read| (read.batches, read.next_offset))
             } else {
                 // The range of a compacted log includes intact batches. Those after the backup still have their tombstones.
                 let read = self.log.read(from, missing.to, RANGE_BYTES, Residency::MayBlock).ok();
                 let read = read.filter(|run| run.next_offset > from).map(|run| (run.bytes, run.next_offset));
-                read.ok_or_else(|| format!("its records end at offset {}", copy.end()))
+                read.ok_or_else(|| absent(format!("its records end at offset {}", copy.end())))
             };
             let (batches, next_offset) = match piece {
                 Ok(piece) => piece,
@@ -176,7 +188,7 @@ impl RepairJob<'_> {
             };
             match repair.supply(batches, next_offset) {
                 Err(RepairError::Rejected { offset, detail }) => {
-                    return Ok(Some(format!("{detail} (at {offset})")));
+                    return Ok(Some(absent(format!("{detail} (at {offset})"))));
                 }
                 supplied => supplied?,
             }
@@ -189,7 +201,7 @@ impl RepairJob<'_> {
     fn fetch_range(
         &self,
         missing: MissingRange,
-        store_failure: Option<&String>,
+        store_failure: Option<&RemoteCopyError>,
         accept: &mut dyn FnMut(Range) -> Result<(), RepairError>,
     ) -> Result<(), RepairJobError> {
         let leader_epoch = self.record.leader_epoch;
@@ -212,7 +224,8 @@ impl RepairJob<'_> {
             failures.push("there is no other replica in sync".into());
         }
         failures.extend(store_failure.map(|failure| format!("the remote store: {failure}")));
-        Err(RepairJobError::NoSource { missing, failures: failures.join("; ") })
+        let is_store_unreadable = matches!(store_failure, Some(RemoteCopyError::Unreadable(_)));
+        Err(RepairJobError::NoSource { missing, failures: failures.join("; "), is_store_unreadable })
     }
 
     fn broker(&self) -> BrokerId {

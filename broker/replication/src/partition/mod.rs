@@ -76,6 +76,8 @@ struct State {
     /// `None` unless the topic is tiered or backed up.
     tier: Option<Box<TierState>>,
     alignment: Alignment,
+    /// See [`Partition::set_unrepairable_from`].
+    unrepairable_from: Option<Offset>,
     acks: AckWaiters,
     /// Filled under the state lock, so that responses are in decision order. Drained without that lock.
     outbox: Arc<Outbox>,
@@ -180,8 +182,17 @@ impl Partition {
         let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
         let alignment = Alignment::default();
-        let state =
-            State { role, last_high_watermark, settings, tier: None, alignment, acks, outbox, fetches };
+        let state = State {
+            role,
+            last_high_watermark,
+            settings,
+            tier: None,
+            alignment,
+            unrepairable_from: None,
+            acks,
+            outbox,
+            fetches,
+        };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
         let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
         let traffic = shared.traffic.for_partition(id.topic);

@@ -220,12 +220,15 @@ impl Partition {
         }
     }
 
-    /// Reports corruption to the consumer only if no other replica can serve the records. Otherwise the error is
-    /// retriable, because that replica takes over or repairs this one.
+    /// Reports corruption to the consumer only if neither another replica nor the remote store can supply the records.
+    /// Otherwise the error is retriable, because that replica takes over or this one is repaired.
     fn client_read_error(&self, error: ReadError) -> FetchError {
         match fetch_error(error) {
             FetchError::Damaged { from, to, .. } if self.has_intact_peer() => {
-                FetchError::Repairing { from, to }
+                FetchError::Repairing { from, to, is_from_store: false }
+            }
+            FetchError::Damaged { from, to, .. } if self.awaits_store_repair(from..to) => {
+                FetchError::Repairing { from, to, is_from_store: true }
             }
             error => error,
         }

@@ -9,6 +9,7 @@
 
 mod proof;
 mod rebuild;
+mod repair;
 pub(crate) mod retention;
 mod upload;
 

@@ -57,6 +57,8 @@ pub enum ProofPurpose {
 pub(crate) struct TierSchedule<P> {
     /// Whether the cluster has a remote store.
     pub(crate) has_store: AtomicBool,
+    /// Whether this broker can repair its replicas from that store.
+    pub(crate) repairs_from_store: AtomicBool,
     pub(crate) local_deletion: Mutex<LocalDeletion>,
     /// The stores in which a rejected append can free space.
     pub(crate) stores: Mutex<Option<StoreSet>>,
@@ -84,6 +86,7 @@ impl<P: PartitionHandle> TierSchedule<P> {
     pub(crate) fn new() -> Self {
         Self {
             has_store: AtomicBool::new(false),
+            repairs_from_store: AtomicBool::new(false),
             local_deletion: Mutex::default(),
             stores: Mutex::default(),
             partitions: Mutex::default(),

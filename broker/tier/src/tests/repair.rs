@@ -7,7 +7,10 @@ use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
 use cairn_metadata::{LossCause, LossEvent, testing::topic_id};
 use cairn_objects::{ErrorKind, Store};
 use cairn_record::{Batch, BatchBuilder, BatchOptions};
-use cairn_replication::{Acks, ProduceRequest, Range, RangeRequest, RangeSource, RemoteCopyError, Residency};
+use cairn_replication::{
+    Acks, FetchError, Isolation, ProduceRequest, Range, RangeRequest, RangeSource, ReadRequest,
+    RemoteCopyError, Residency,
+};
 use cairn_storage::Log;
 use futures_util::FutureExt;
 use std::sync::Arc;
@@ -90,6 +93,24 @@ impl Node {
         !context.replicas.repair(&context.host.image(), &NoPeers)
     }
 
+    /// Whether a consumer of the corrupt `offset` retries. Otherwise it learns that the record is lost.
+    fn is_retried(&self, offset: i64) -> bool {
+        let request = ReadRequest {
+            partition: self.partition,
+            offset: Offset(offset),
+            leader_epoch: None,
+            last_epoch: None,
+            bytes_max: 1,
+            from_follower: false,
+            isolation: Isolation::ReadUncommitted,
+        };
+        match self.tier.context().replicas.read(&request, Residency::MayBlock) {
+            Err(FetchError::Repairing { .. }) => true,
+            Err(FetchError::Damaged { .. }) => false,
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// The error of reading the store's copy from `offset` on.
     fn read_error(&self, offset: i64) -> RemoteCopyError {
         let context = self.tier.context();
@@ -106,8 +127,9 @@ fn tiered_batch_is_repaired_once_the_store_responds() {
     node.upload(0);
     let before = node.batches();
     node.corrupt("2");
+    assert!(node.is_retried(2));
     node.store.memory.fail(Some(ErrorKind::Unavailable));
-    assert!(!node.repair());
+    assert!(!node.repair() && node.is_retried(2));
     node.store.memory.fail(None);
     assert!(node.repair());
     assert_eq!(node.batches(), before);
@@ -122,6 +144,7 @@ fn batch_that_is_not_uploaded_stays_corrupt() {
     node.write_keys(2..4);
     node.run(2);
     node.corrupt("2");
+    assert!(!node.is_retried(2));
     assert!(!node.repair() && node.batches().is_none());
 }
 
@@ -175,6 +198,7 @@ fn missing_object_is_absent_only_if_the_store_has_its_marker() {
     };
     delete(&|name| ObjectName::parse(name).is_some_and(|name| name.kind == Kind::Log));
     assert!(matches!(node.read_error(0), RemoteCopyError::Absent { end: Offset(2), .. }));
+    assert!(!node.repair() && !node.is_retried(0));
     delete(&|name| name.contains("marker"));
     assert!(matches!(node.read_error(0), RemoteCopyError::Unreadable(_)));
 }

@@ -1,6 +1,8 @@
 //! A sole replica with corrupt batches, and the schema registry, take them from the store.
 
-use super::{FLAGS, Tiered, compacted_topic, expect_records, value, write_keyed};
+use super::{
+    FLAGS, OFFSETS_TOPIC, Tiered, committed_offset, compacted_topic, expect_records, value, write_keyed,
+};
 use crate::schemas::{Registry, avro};
 use anyhow::{Result, ensure};
 use cairn_tests::{tree, waiting::eventually};
@@ -82,5 +84,24 @@ async fn schema_repair_waits_for_the_store_and_loses_only_what_it_lacks() -> Res
     let report = tiered.run_json("schema repair --accept-data-loss", 0)?;
     assert_eq!(report, json!({"repaired": true, "lost_offsets": 1}));
     assert_eq!(registry.get("/subjects").await?, json!(["local", "uploaded"]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_waits_for_the_repair_of_its_offset() -> Result<()> {
+    let mut tiered = Tiered::start(1, FLAGS).await?;
+    let admin = tiered.client.admin();
+    admin.create_topic(compacted_topic("table")).await?;
+    admin.set_group_offsets("readers", [("table".to_owned(), 0, 7)]).await?;
+    tiered.wait_stored(OFFSETS_TOPIC, 1).await?;
+    // The coordinator begins to load before a repair can succeed.
+    tiered.set_store_up(false)?;
+    tiered.restart_corrupt(&[b"readers"]).await?;
+    let has_failed = async || Ok(tiered.cluster.broker(1)?.output().contains("cannot repair").then_some(()));
+    eventually("the first repair fails", has_failed).await?;
+    tiered.set_store_up(true)?;
+    let offset =
+        eventually("the group is loaded", async || committed_offset(&tiered.client, "table").await.map(Some));
+    assert_eq!(offset.await?, 7);
     Ok(())
 }

@@ -14,9 +14,19 @@ use cairn_replication::{FetchError, Read, ReadRequest, RemoteBatches, RemoteCopy
 use std::cell::Cell;
 
 impl Inner {
+    /// Reads the log. Offsets that only the store has count as corrupt: a load never skips them, and a repair reads the backup.
+    pub(super) fn read_log(&self, request: &ReadRequest) -> Result<Read, FetchError> {
+        self.host.replicas.read(request, Residency::MayBlock).map_err(|error| match error {
+            FetchError::Repairing { from, to, is_from_store: true } => {
+                FetchError::Damaged { from, to, detail: String::new() }
+            }
+            error => error,
+        })
+    }
+
     /// Replays the log without its corrupt offsets, and counts them.
     pub(super) fn scan_log(&self, leadership: Leadership) -> Result<Reader, RegistryError> {
-        skipping(leadership).catch_up(&|request| self.host.replicas.read(request, Residency::MayBlock))
+        skipping(leadership).catch_up(&|request| self.read_log(request))
     }
 
     /// Like [`Self::scan_log`], but prefers the backup if it reaches the corrupt offsets.
@@ -38,9 +48,8 @@ impl Inner {
         };
         let failure = Cell::new(None);
         let read = |request: &ReadRequest| {
-            let read_log = || replicas.read(request, Residency::MayBlock);
             if !(log.start()..backup.end()).contains(&request.offset) {
-                return read_log();
+                return self.read_log(request);
             }
             match backup.read(request.offset..backup.end()) {
                 Ok(RemoteBatches { batches, next_offset, aborted }) => Ok(Read {
@@ -52,7 +61,9 @@ impl Inner {
                     log_start: log.start(),
                     leader_epoch: epoch,
                 }),
-                Err(RemoteCopyError::Absent { end, .. }) => read_log().map_err(|error| ending_at(error, end)),
+                Err(RemoteCopyError::Absent { end, .. }) => {
+                    self.read_log(request).map_err(|error| ending_at(error, end))
+                }
                 Err(RemoteCopyError::Unreadable(cause)) => {
                     failure.set(Some(unreadable(&cause)));
                     Err(FetchError::NotAvailable)

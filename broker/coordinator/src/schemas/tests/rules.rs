@@ -108,7 +108,8 @@ fn external_topic_is_read_only_and_yields_only_committed_valid_records() {
 
 #[test]
 fn corrupt_range_fails_the_load() {
-    let corrupt = |_: &ReadRequest| Err(FetchError::Repairing { from: Offset(0), to: Offset(1) });
+    let corrupt =
+        |_: &ReadRequest| Err(FetchError::Repairing { from: Offset(0), to: Offset(1), is_from_store: false });
     assert_eq!(Fixture::new().reader.catch_up(&corrupt).err().map(|error| error.code()), Some(50001));
 }
 

@@ -1,0 +1,25 @@
+//! Whether readers of corrupt batches wait for their repair from the remote store.
+//!
+//! The group coordinator, queues and mirrors skip offsets that a read reports as corrupt. A read therefore fails with a retriable
+//! error until a repair has found that the store cannot supply the batches.
+
+use crate::partition::Partition;
+use cairn_base::ids::Offset;
+use std::{ops::Range, sync::atomic::Ordering};
+
+impl Partition {
+    /// Whether these corrupt offsets are uploaded, and their repair has not failed for any reason but an unreadable store.
+    pub(in crate::partition) fn awaits_store_repair(&self, offsets: Range<Offset>) -> bool {
+        let state = self.state.lock();
+        let Some(tier) = &state.tier else { return false };
+        self.shared.tiers.repairs_from_store.load(Ordering::Relaxed)
+            && offsets.start < tier.uploaded_end()
+            && state.unrepairable_from.is_none_or(|from| offsets.end <= from)
+    }
+
+    /// Records the first corrupt offset that the store could not repair, if any. Repairs run in the order of the offsets, so
+    /// it also blocks those of later ranges.
+    pub(crate) fn set_unrepairable_from(&self, offset: Option<Offset>) {
+        self.state.lock().unrepairable_from = offset;
+    }
+}
