@@ -136,6 +136,14 @@ fn tiered_batch_is_repaired_once_the_store_responds() {
 }
 
 #[test]
+fn new_store_wakes_the_repair_task_and_counts_no_corruption() {
+    let node = Node::start(&[]);
+    let events = node.tier.context().replicas.damage_events();
+    node.tier.supply_repairs(drop);
+    assert_eq!((events.has_changed().unwrap(), *events.borrow()), (true, 0));
+}
+
+#[test]
 fn batch_that_is_not_uploaded_stays_corrupt() {
     let mut node = Node::start(&[COMPACT]);
     node.write_keys(0..2);

@@ -143,9 +143,9 @@ fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
         return Some(
             finding("has corrupt records")
                 .evidence([count].into_iter().chain(disk.corrupt_examples.iter().cloned()))
-                .impact("these records are unavailable unless another replica has them")
+                .impact("these records are unavailable unless another replica or the remote store has them")
                 .remedy(
-                    "The broker repairs them from an intact replica, so start any stopped ones. If there is none, restore a backup.",
+                    "The broker repairs them from an intact replica or the remote store, so start any stopped brokers. If neither has them, restore a backup.",
                     command,
                 ),
         );
