@@ -38,7 +38,7 @@ impl Inner {
         let replicas = &self.host.replicas;
         let log = replicas.log(partition).ok_or(RegistryError::NotLeader)?;
         let uploaded_end = self.host.images.borrow().tier_pointer(partition).map(|pointer| pointer.end);
-        if !log.first_damaged().zip(uploaded_end).is_some_and(|(corrupt, end)| corrupt < end) {
+        if log.first_damaged().zip(uploaded_end).is_none_or(|(corrupt, end)| corrupt >= end) {
             return self.scan_log(leadership);
         }
         let backup = match replicas.remote_copy(partition, epoch) {

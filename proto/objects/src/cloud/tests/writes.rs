@@ -2,8 +2,11 @@
 
 use super::*;
 
+/// A scheme with credentials, or a status with a body.
+type Pair = (&'static str, &'static str);
+
 /// Each provider with the header of its conditional write, and its response if the name is taken.
-const PROVIDERS: [((&str, &str), &str, (&str, &str)); 3] = [
+const PROVIDERS: [(Pair, &str, Pair); 3] = [
     (S3, "if-none-match: *", ("412", "<Code>PreconditionFailed</Code>")),
     (GCS, "x-goog-if-generation-match: 0", ("412", "<Code>PreconditionFailed</Code>")),
     (AZURE, "if-none-match: *", ("409 \r\nx-ms-error-code: BlobAlreadyExists", "")),
