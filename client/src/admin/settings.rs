@@ -42,7 +42,7 @@ impl SettingsChange {
         self
     }
 
-    /// Also allows the deletion of records as a side effect of a reset or a default.
+    /// Also allows the deletion of records as a side effect of a reset.
     pub fn allow_data_loss(mut self, is_allowed: bool) -> Self {
         self.allow_data_loss = is_allowed;
         self
@@ -70,7 +70,7 @@ impl Admin {
     /// call makes the change without counting or asking for consent, and the result is then empty.
     ///
     /// # Errors
-    /// A reset or a default would delete records without consent, the broker predates dry runs, or see [`AdminError`].
+    /// A reset would delete records without consent, the broker predates dry runs, or see [`AdminError`].
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Vec<RecordDeletion>, AdminError> {
         let SettingsChange { target, dry_run, allow_data_loss } = change;
         let (topic, change) = match &target {

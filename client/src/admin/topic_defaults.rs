@@ -66,10 +66,11 @@ impl Admin {
     }
 
     /// Sets and resets cluster-wide defaults atomically. They apply at once to every topic that does not set the
-    /// setting itself. A name is that of the topic setting, or Kafka's name for its default.
+    /// setting itself, so a shorter retention deletes records. A name is that of the topic setting, or Kafka's name
+    /// for its default.
     ///
     /// # Errors
-    /// The change would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
+    /// A reset would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
     pub async fn alter_topic_defaults(&self, set: &[(&str, &str)], reset: &[&str]) -> Result<(), AdminError> {
         let request = v1::AlterTopicDefaultsRequest {
             set: set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),

@@ -14,7 +14,7 @@ const NAMED_TOPICS_MAX: usize = 5;
 /// The deletions that a request allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consent {
-    /// Those that it asks for, by giving a topic the value that causes them.
+    /// Those that it asks for, by stating the value that causes them.
     Explicit,
     /// Also those that a reset causes. Kafka's protocol has no field for consent, so its requests have this.
     SideEffects,

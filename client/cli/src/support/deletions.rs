@@ -12,7 +12,7 @@ pub(crate) struct ConsentArgs {
     /// Check the change and count the records that it would delete, but change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Allow a reset or a default to delete records
+    /// Allow a reset to delete records
     #[arg(long)]
     pub(crate) allow_data_loss: bool,
 }

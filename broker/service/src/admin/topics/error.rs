@@ -109,7 +109,7 @@ pub enum ConfigChangeError {
     },
     /// A reset would delete records, and the request does not allow that.
     #[error(
-        "the change would delete {deletions}. Nothing was changed: give each topic the value that it should have, or confirm with --allow-data-loss (allow_data_loss in the APIs)"
+        "the change would delete {deletions}. Nothing was changed: set the value instead of resetting it, or confirm with --allow-data-loss (allow_data_loss in the APIs)"
     )]
     NeedsConsent {
         /// A description of the records.
