@@ -112,7 +112,9 @@ pub(in crate::simulator) fn apply_loss(view: &mut View<'_>, elected: &Replica) -
             .is_none_or(|known| known.leader_epoch != header.leader_epoch)
     });
     let shared_end = uncommitted.map_or(status.log_end, |header| Offset(header.base_offset));
-    if shared_end < oracle.high_watermark {
+    // The checks pause during an adoption, so the leader may already have reset the log that its followers still have.
+    let may_be_reset = oracle.tier.prefix.is_some_and(|prefix| status.local_start >= prefix.end);
+    if shared_end < oracle.high_watermark || may_be_reset {
         oracle.tier.diverged.extend(view.record.replicas.iter());
         view.compared.retain(|(_, id), _| *id != view.id);
     }
