@@ -79,7 +79,15 @@ impl Context {
     /// Writes a marker or a fence and reads it back. Neither needs the proof of ownership, which builds on them.
     pub(crate) async fn put_marker(&self, name: &str, content: &str) -> Result<(), TierError> {
         let tail = Bytes::from(content.to_owned());
-        self.gate.ungated.put(name, vec![tail.clone()]).await?;
+        let store = &self.gate.ungated;
+        match store.put(name, vec![tail.clone()]).await {
+            // A store may forbid overwriting.
+            Err(error) if error.kind() == ErrorKind::Denied && store.get(name).await.is_ok() => {
+                store.delete(name).await?;
+                store.create(name, vec![tail.clone()]).await?;
+            }
+            result => result?,
+        }
         self.verify(Receipt { name: name.to_owned(), size: tail.len() as u64, tail }).await
     }
 

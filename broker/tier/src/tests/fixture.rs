@@ -83,10 +83,15 @@ impl Host for World {
 pub(super) struct LossyStore {
     pub(super) memory: MemoryStore,
     pub(super) truncates: Mutex<Option<&'static str>>,
+    /// Whether it denies every write that could replace an object.
+    pub(super) forbids_overwriting: Mutex<bool>,
 }
 
 impl Store for LossyStore {
     fn put<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        if *self.forbids_overwriting.lock() {
+            return async { Err(cairn_objects::Error::new(cairn_objects::ErrorKind::Denied, "")) }.boxed();
+        }
         let mut bytes = parts.concat();
         bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
         self.memory.put(name, vec![bytes.into()])

@@ -81,3 +81,12 @@ fn owner_continues_in_an_older_copy_of_its_store_and_keeps_few_claims() {
     node.upload(10);
     assert_eq!(node.tier.status().ownership, Ownership::Owner);
 }
+
+#[test]
+fn fence_replaces_a_marker_in_a_store_that_forbids_overwriting() {
+    let node = owner();
+    ready(node.store.put("marker", vec!["id".into()]));
+    *node.store.forbids_overwriting.lock() = true;
+    ready(node.tier.context().put_marker("marker", "fence"));
+    assert_eq!(ready(node.store.get("marker")), "fence");
+}

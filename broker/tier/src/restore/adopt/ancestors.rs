@@ -15,8 +15,8 @@ use cairn_base::ids::{ClusterId, StoreId};
 use cairn_metadata::TieringState;
 use std::collections::BTreeSet;
 
-/// Returns the ids of a cluster's markers. The heartbeat of a cluster from before feature level 4 does not name its
-/// marker, and only a listing of all its objects finds it.
+/// Returns the ids of a cluster's markers. An earlier release does not name its marker in the heartbeat, and only a
+/// listing of all the cluster's objects then finds it.
 pub(super) async fn markers(context: &Context, cluster: ClusterId) -> Result<Vec<StoreId>, TierError> {
     if let Some(marker) = heartbeat::read(context, cluster).await?.and_then(|(_, heartbeat)| heartbeat.marker)
         && get(context, &marker_name(cluster, marker)).await?.is_some()
