@@ -86,6 +86,11 @@ impl Connections {
         }
     }
 
+    /// Returns the id of the cluster that calls expect.
+    pub(crate) fn expected_cluster(&self) -> Option<String> {
+        self.cluster.lock().clone()
+    }
+
     /// Makes later calls expect this cluster. Ignores the empty id of a broker that has not joined one.
     pub(crate) fn expect_cluster(&self, cluster: &str) {
         if !cluster.is_empty() {

@@ -2,6 +2,7 @@
 
 use crate::{
     Activity, Event, Loss, LossCause, Mirror, MirrorError, Options, Problem, Side, Status,
+    entry::Clusters,
     error::{Interruption, OnSide as _},
     translation::Ledger,
 };
@@ -12,7 +13,12 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::sleep,
+};
+
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The clients, options and outputs of one mirror.
 pub(crate) struct Context {
@@ -72,6 +78,20 @@ impl Context {
 
     pub(crate) fn client(&self, side: Side) -> &Client {
         if side == Side::Source { &self.source } else { &self.target }
+    }
+
+    /// Returns whether this side's client has left its cluster in `known` for another one at the same addresses.
+    pub(crate) fn has_moved(&self, side: Side, known: &Clusters) -> bool {
+        let known = if side == Side::Source { &known.source } else { &known.target };
+        self.client(side).admin().routed_cluster_id().is_some_and(|current| current != *known)
+    }
+
+    /// Fails if anything that the mirror has read or written so far may belong to other clusters than `known`.
+    pub(crate) fn require_clusters(&self, known: &Clusters) -> Result<(), Interruption> {
+        match [Side::Source, Side::Target].into_iter().find(|side| self.has_moved(*side, known)) {
+            Some(side) => Err(Interruption::Retry(format!("{side}: the addresses lead to another cluster"))),
+            None => Ok(()),
+        }
     }
 
     /// Updates this side's routes, or returns why they may be outdated. A broker that is cut off from its quorum responds with old
@@ -141,6 +161,25 @@ impl Failures {
             context.report(Event::Resumed { activity: self.activity });
         }
     }
+}
+
+/// Repeats `attempt` until it succeeds or fails permanently. Returns `None` if a stop is requested first.
+pub(crate) async fn retry<T>(
+    context: &Context,
+    failures: &mut Failures,
+    mut attempt: impl AsyncFnMut() -> Result<T, Interruption>,
+) -> Result<Option<T>, MirrorError> {
+    let attempts = async {
+        loop {
+            match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(Interruption::Fatal(error)) => return Err(error),
+                Err(error) => failures.on_failure(context, error.to_string()),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    context.unless_stopped(Box::pin(attempts)).await.transpose()
 }
 
 /// Returns the time since the Unix epoch.

@@ -1,12 +1,13 @@
 //! The main loop: one transaction after the other, and a new start from the committed state after any interruption.
 //!
 //! A process takes over the transactional id once and then keeps its producer. If it took the id again after a failure,
-//! it would fence the instance that has replaced it.
+//! it would fence the instance that has replaced it. The exceptions are an expired id and a replaced cluster.
 
 use crate::{
     Activity::{CheckTopic, CopyTopic},
     Event, MirrorError,
-    context::{Context, Failures, millis},
+    Side::{Source, Target},
+    context::{Context, Failures, RETRY_DELAY, millis, retry},
     entry::TopicState,
     error::Interruption,
     goal::Goal,
@@ -19,6 +20,7 @@ use crate::{
     suspension::Suspensions,
     target::{self, Routes},
     transfer::{Pipeline, Topics, Transfer},
+    translation::Ledger,
 };
 use cairn_client::TransactionalProducer;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -27,7 +29,6 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The time between two writes of the offset maps. After a crash, groups repeat the records of at most this time.
 const MAP_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a mirror that ends with an error waits for the abort of its transaction.
@@ -43,10 +44,11 @@ pub(crate) async fn run(
     topics: watch::Receiver<Vec<SourceTopic>>,
 ) -> Result<(), MirrorError> {
     let (mut failures, mut topics) = (Failures::of("copying"), topics);
+    let mut name = None;
     loop {
-        let Some(names) = retry(context, &mut failures, async || Names::resolve(context).await).await? else {
-            break;
-        };
+        let resolve = async || Names::resolve(context, name.as_ref()).await;
+        let Some(names) = retry(context, &mut failures, resolve).await? else { break };
+        name = Some(names.name.clone());
         let Some(mut producer) = retry(context, &mut failures, async || names.fence(context).await).await?
         else {
             break;
@@ -74,6 +76,9 @@ pub(crate) async fn run(
         let ending = Box::pin(copier.run(&names)).await;
         // The target aborts the transaction at its timeout if this fails.
         drop(timeout(ABORT_TIMEOUT, copier.producer.close()).await);
+        if context.has_moved(Target, &copier.store.state.clusters) {
+            *context.translations.lock() = Ledger::default();
+        }
         if ending? == Ending::Finished {
             break;
         }
@@ -81,30 +86,13 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Repeats `attempt` until it succeeds or fails permanently. Returns `None` if a stop is requested first.
-async fn retry<T>(
-    context: &Context,
-    failures: &mut Failures,
-    mut attempt: impl AsyncFnMut() -> Result<T, Interruption>,
-) -> Result<Option<T>, MirrorError> {
-    let attempts = async {
-        loop {
-            match attempt().await {
-                Ok(value) => return Ok(value),
-                Err(Interruption::Fatal(error)) => return Err(error),
-                Err(error) => failures.on_failure(context, error.to_string()),
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    };
-    context.unless_stopped(Box::pin(attempts)).await.transpose()
-}
-
 #[derive(Debug, PartialEq, Eq)]
 enum Ending {
     Finished,
     /// The target has forgotten the transactional id, as it does after seven days without a transaction.
     IdExpired,
+    /// Another cluster has taken over the addresses of the source or the target.
+    ClusterChanged,
 }
 
 struct Copier<'a> {
@@ -137,6 +125,9 @@ impl Copier<'_> {
         loop {
             let interruption = match Box::pin(self.copy()).await {
                 Ok(()) => return Ok(Ending::Finished),
+                Err(interruption) if self.has_cluster_changed(&interruption) => {
+                    return Ok(Ending::ClusterChanged);
+                }
                 Err(Interruption::Reconfigure) => continue,
                 Err(Interruption::Topic { topic, reason, is_permanent }) => {
                     self.suspend(topic, reason, is_permanent);
@@ -158,6 +149,13 @@ impl Copier<'_> {
                 _ => sleep(RETRY_DELAY).await,
             }
         }
+    }
+
+    /// Returns whether the mirror must start over on another cluster. An instance that its own target has fenced must not.
+    fn has_cluster_changed(&self, interruption: &Interruption) -> bool {
+        let has_moved = |side| self.context.has_moved(side, &self.store.state.clusters);
+        has_moved(Target)
+            || (has_moved(Source) && !matches!(interruption, Interruption::Fatal(MirrorError::Fenced)))
     }
 
     /// Copies from the committed state until the mirror is finished or interrupted.
@@ -235,6 +233,7 @@ impl Copier<'_> {
         let context = self.context;
         self.store.resolve(context, &mut self.producer).await?;
         let listing = Listing::fetch(context).await?;
+        context.require_clusters(&self.store.state.clusters)?;
         self.topics.mark_unchanged();
         let active = listing.topics.iter().filter(|topic| !self.suspensions.contains(&topic.name)).collect();
         let (mut routes, mut changes, mut failures) =

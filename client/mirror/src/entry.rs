@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 /// The version of the entries. A mirror rejects a state topic with any other.
 pub(crate) const FORMAT: u32 = 1;
 
+/// Takes the place of the target's id for a topic whose checkpoints an earlier release may have written before or after a restore.
+pub(crate) const UNKNOWN_CLUSTER: &str = "";
+
 /// What the stored positions refer to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {

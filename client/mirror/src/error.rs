@@ -74,6 +74,21 @@ pub enum MirrorError {
         /// The source offset from which [`Options::accept_repeats`](crate::Options::accept_repeats) would copy.
         position: i64,
     },
+    /// A mirror of an earlier release continued on the restored target, and left out the copies that the restore had lost.
+    #[error(
+        "{topic}/{partition}: an earlier release of the mirror ran after the target was restored, and skipped some or all of source \
+         offsets {from} to {}", .to - 1
+    )]
+    SkippedAfterRestore {
+        /// The topic's name on the source.
+        topic: String,
+        /// The partition number.
+        partition: u32,
+        /// The first source offset that the target may lack.
+        from: i64,
+        /// The offset after the last one.
+        to: i64,
+    },
     /// The source that was given for a [`MirrorReport`](crate::MirrorReport) is not that of any selected mirror.
     #[error("the given source is cluster {given}, but mirror '{name}' copies from cluster {source_cluster}")]
     OtherSource {

@@ -114,6 +114,9 @@ async fn sync_topic(
     {
         return Ok(());
     }
+    if context.require_clusters(&state.clusters).is_err() {
+        return Ok(());
+    }
     let current = current.iter().filter(|at| at.topic == copy);
     let current: BTreeMap<_, _> = current.map(|at| (at.partition, (at.offset, at.committed_ms))).collect();
     let previous = context.translations.lock().get(&key);

@@ -45,6 +45,10 @@ impl OffsetMap {
         Self { spans, pushes_since_thinning: 0 }
     }
 
+    pub(crate) fn first(&self) -> Option<Span> {
+        self.spans.first().copied()
+    }
+
     pub(crate) fn last(&self) -> Option<Span> {
         self.spans.last().copied()
     }

@@ -45,7 +45,8 @@ pub struct Options {
     pub refresh_interval: Duration,
     /// Whether a loss ends the mirror. Otherwise the mirror reports it and continues.
     pub stop_on_loss: bool,
-    /// Whether to copy records again if the mirror cannot find its position in a restored target. Otherwise it ends.
+    /// Whether to copy records again if the mirror cannot find its position in a restored target, or if an earlier release left a gap
+    /// there. Otherwise it ends.
     pub accept_repeats: bool,
     /// Whether the mirror ends once it has copied the records that existed at its start.
     pub exit_at_end: bool,

@@ -4,6 +4,7 @@
 //! mirror moves each position to the original of the last restored copy. A restored source reuses the offsets that it has lost,
 //! so the mirror moves back to the restored end and reports a loss.
 
+mod legacy;
 mod search;
 
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
     Side::{Source, Target},
     checkpoint::Checkpoint,
     context::Context,
+    entry::UNKNOWN_CLUSTER,
     error::{Interruption, OnSide as _},
     origin::Route,
     source::SourceTopic,
@@ -36,12 +38,20 @@ pub(crate) async fn correct(
     {
         require_finished(&lineage, "target")?;
         // After two restores in a row, other records may have taken the offsets that a checkpoint names.
-        let is_usable = known.is_some_and(|known| known.clusters.target == lineage.source);
+        let is_legacy = known.is_some_and(|known| known.clusters.target == UNKNOWN_CLUSTER);
+        let is_usable = is_legacy || known.is_some_and(|known| known.clusters.target == lineage.source);
         for key in keys() {
+            let end = lineage.restored_end(key.1);
+            if is_legacy && legacy::has_copied_since(context, state, (&key, route), end).await? {
+                let checkpoint = changes.checkpoint(state, &key);
+                let loss = legacy::close_gap(context, state, (&key, end), checkpoint).await?;
+                changes.losses.extend(loss);
+                continue;
+            }
             if !is_usable {
                 changes.checkpoints.insert(key.clone(), Checkpoint::restarted());
             }
-            let end = lineage.restored_end(key.1);
+            context.translations.lock().cap(&key.0, key.1, end);
             let loss = follow_target(context, (&key, route), end, changes.checkpoint(state, &key)).await?;
             let position = changes.checkpoint(state, &key).position;
             if loss.is_none() && position != state.position(&key) {

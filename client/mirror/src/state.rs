@@ -1,7 +1,7 @@
 //! A mirror's state, and the changes of one transaction. Does no I/O.
 
 use crate::{
-    Loss, Problem,
+    Loss, LossCause, Problem,
     checkpoint::{Checkpoint, StoredMap},
     entry::{Clusters, Entry, Extension, Identity, TopicState},
     offset_map::OffsetMap,
@@ -23,6 +23,8 @@ pub(crate) struct State {
     pub(crate) problems: Arc<Vec<Problem>>,
     /// How many loss events the state partition had when the mirror loaded it. Later ones do not affect the state in memory.
     pub(crate) loss_events: usize,
+    /// The `target_truncated` losses that the state had when the mirror loaded it.
+    pub(crate) target_truncations: Arc<Vec<Loss>>,
     /// The clusters that the mirror is connected to.
     pub(crate) clusters: Clusters,
     /// Whether the stored identity or topics lack a cluster's id, so that the next transaction must write them again.
@@ -48,6 +50,9 @@ impl State {
                     positions.push(((topic, partition), checkpoint, last_span));
                 }
                 Entry::Offsets { topic, partition, spans } => drop(maps.insert((topic, partition), spans)),
+                Entry::Loss { loss, .. } if loss.cause == LossCause::TargetTruncated => {
+                    Arc::make_mut(&mut state.target_truncations).push(loss);
+                }
                 Entry::Loss { .. } => {}
             }
         }

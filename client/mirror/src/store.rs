@@ -4,7 +4,7 @@ use crate::{
     Event, MirrorError, Problem, STATE_TOPIC_PREFIX,
     Side::{Source, Target},
     context::{Context, millis, unix_time},
-    entry::{Clusters, Entry, FORMAT, Identity},
+    entry::{Clusters, Entry, FORMAT, Identity, UNKNOWN_CLUSTER},
     error::{Interruption, OnSide as _},
     state::{Changes, State},
     target::{READ_TIMEOUT, require_proved_end},
@@ -35,7 +35,7 @@ const PROBLEMS_BYTES_MAX: usize = 64 * 1024;
 /// The names under which a mirror runs.
 #[derive(Debug)]
 pub(crate) struct Names {
-    name: String,
+    pub(crate) name: String,
     /// The name of the state topic, and the transactional id.
     pub(crate) state_topic: Arc<str>,
     target_cluster: String,
@@ -45,8 +45,9 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// Looks up both clusters' ids, and checks the options against the clusters.
-    pub(crate) async fn resolve(context: &Context) -> Result<Self, Interruption> {
+    /// Looks up both clusters' ids, and checks the options against the clusters. A mirror that has already run passes its name, so
+    /// that it does not start a new copy from an unrelated cluster.
+    pub(crate) async fn resolve(context: &Context, name: Option<&String>) -> Result<Self, Interruption> {
         let (source, options) = (context.source.admin(), &context.options);
         let source_cluster = source.cluster_status().await.on(Source)?.cluster_id;
         let target_cluster = context.target.admin().cluster_status().await.on(Target)?.cluster_id;
@@ -62,7 +63,7 @@ impl Names {
             return Err(MirrorError::UnknownTopic(missing.clone()).into());
         }
         let source_lineage = Box::pin(source.lineage(None)).await.on(Source)?;
-        let name = match &options.name {
+        let name = match name.or(options.name.as_ref()) {
             Some(name) => name.clone(),
             None => default_name(context, &source_cluster, source_lineage.as_ref()).await?,
         };
@@ -145,13 +146,15 @@ impl Names {
         let mut state = State { loss_events, ..State::from_entries(entries) };
         self.check(&state)?;
         let lineage = Box::pin(context.target.admin().lineage(Some(&self.state_topic))).await.on(Target)?;
-        let restored = lineage.filter(|lineage| last_offset < Some(lineage.restored_end(0)));
+        let last_target = match &lineage {
+            Some(lineage) if last_offset < Some(lineage.restored_end(0)) => &lineage.source,
+            // An earlier release may have continued the restored state without correcting it.
+            Some(lineage) if lineage.restored_end(0) > 0 => UNKNOWN_CLUSTER,
+            _ => &self.target_cluster,
+        };
         let clusters =
             Clusters { source: self.identity.source_cluster.clone(), target: self.target_cluster.clone() };
-        state.set_clusters(
-            clusters,
-            restored.as_ref().map_or(&self.target_cluster, |lineage| &lineage.source),
-        );
+        state.set_clusters(clusters, last_target);
         context.report(Event::Started {
             name: self.name.clone(),
             source_cluster: self.identity.source_cluster.clone(),
@@ -271,6 +274,8 @@ impl<'a> Store<'a> {
             let sent = transaction.send(record).await;
             self.check_result(sent)?;
         }
+        // The positions and losses mean nothing in a cluster that has replaced the known one.
+        context.require_clusters(&self.state.clusters)?;
         self.in_flight = Some(changes);
         let result = transaction.commit().await;
         self.complete(context, result).map(|()| bytes)

@@ -41,6 +41,20 @@ impl Ledger {
         self.unstored.get(key).or_else(|| self.stored.get(key)).cloned().unwrap_or_default()
     }
 
+    /// Lowers the translations in one partition to its restored end, as the restore does with the groups' offsets. Otherwise a capped
+    /// offset would look like one that the group has committed on the target.
+    pub(crate) fn cap(&mut self, topic: &str, partition: u32, end: i64) {
+        let keys = self.stored.keys().chain(self.unstored.keys());
+        let keys: Vec<GroupTopic> = keys.filter(|key| key.1 == topic).cloned().collect();
+        for key in keys {
+            let mut translations = self.get(&key);
+            if let Some(translation) = translations.get_mut(&partition).filter(|found| found.target > end) {
+                translation.target = end;
+                self.unstored.insert(key, translations);
+            }
+        }
+    }
+
     pub(crate) fn on_commit(&mut self, committed: Translations) {
         self.unstored.retain(|key, translations| committed.get(key) != Some(&*translations));
         self.stored.extend(committed);

@@ -55,6 +55,15 @@ impl Answer for LineageResponse {
 }
 
 impl Admin {
+    /// Returns the id of the cluster to which this client sends requests, or `None` if no broker has reported one. Sends no request.
+    ///
+    /// The id changes when another cluster takes over the bootstrap addresses, as a restored one can. It changes before the client
+    /// receives any record of that cluster, so check it after reading and before you store a position.
+    #[must_use]
+    pub fn routed_cluster_id(&self) -> Option<String> {
+        self.handle.core.connections.expected_cluster()
+    }
+
     /// Returns the cluster's origin, with the restored ends of `topic` if one is given. Returns `None` if the cluster was not
     /// restored, or if the broker's version cannot report it.
     ///

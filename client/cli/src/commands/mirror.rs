@@ -119,6 +119,9 @@ impl From<MirrorError> for Failure {
             MirrorError::PositionUnknown { .. } => failure.advise(
                 "add --accept-repeats to continue from that position, or delete the topic on the target to get a new copy",
             ),
+            MirrorError::SkippedAfterRestore { .. } => failure.advise(
+                "delete the topic on the target to get a complete copy in order, or add --accept-repeats to copy again from the first of those offsets",
+            ),
             MirrorError::Loss(loss) => failure
                 .detail("loss", json!(loss))
                 .advise("to accept this and continue, run the mirror without --stop-on-loss"),

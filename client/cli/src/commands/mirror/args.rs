@@ -78,7 +78,7 @@ pub(crate) struct MirrorArgs {
     /// Exit with code 1 when records were deleted or lost, instead of reporting them and continuing
     #[arg(long)]
     stop_on_loss: bool,
-    /// If the end of a restored target's copy cannot be found on the source, continue from an earlier position
+    /// If the end of a restored target's copy cannot be found on the source, or an earlier release left a gap in it, continue from an earlier position
     #[arg(long)]
     accept_repeats: bool,
     /// Exit after copying the records that exist at the start
