@@ -26,6 +26,8 @@ type Divergence = (u32, Result<i64, Interruption>);
 
 /// What a session gives to each of its readers.
 pub(super) struct Context {
+    /// The cluster on which the session began.
+    pub(super) cluster_id: Option<String>,
     pub(super) descriptions: watch::Receiver<TopicDescription>,
     /// The group's offsets at the start of the session, until a reader has compared them with the trees.
     pub(super) committed: Offsets,
@@ -96,6 +98,7 @@ impl<'a> Reader<'a> {
                 Ok(()) = self.context.descriptions.changed() => self.on_description()?,
                 Some(divergence) = self.lookups.next() => self.on_divergence(divergence)?,
                 Some(item) = async { Some(self.consumer.as_mut()?.next_batch().await) } => {
+                    self.require_cluster()?;
                     match item.unwrap_or(Err(ConsumeError::Closed)) {
                         Ok(run) => self.on_run(run)?,
                         Err(error) => self.on_error(error)?,
@@ -104,6 +107,15 @@ impl<'a> Reader<'a> {
             }
         }
         self.publish()
+    }
+
+    /// Ends the session if the client has moved to another cluster, whose log would look like a truncation or a continuation of the
+    /// sealed one. The next session checks that cluster's lineage. Call this before changing a tree.
+    fn require_cluster(&self) -> Result<(), Interruption> {
+        match self.client.admin().routed_cluster_id() == self.context.cluster_id {
+            true => Ok(()),
+            false => Err(Interruption::retry("the addresses lead to another cluster")),
+        }
     }
 
     fn position(&self, partition: u32) -> Option<i64> {
@@ -118,6 +130,7 @@ impl<'a> Reader<'a> {
 
     /// Starts the trees that are missing, and resumes the partitions that are not being read.
     fn on_description(&mut self) -> Result<(), Interruption> {
+        self.require_cluster()?;
         let found = self.context.descriptions.borrow_and_update().partitions.clone();
         let start = |found: &PartitionDescription| {
             let (partition, tree) = (found.partition, self.sealer.appender.store.trees.get(&found.partition));
@@ -245,6 +258,7 @@ impl<'a> Reader<'a> {
     }
 
     fn on_divergence(&mut self, (partition, found): Divergence) -> Result<(), Interruption> {
+        self.require_cluster()?;
         self.diverged.remove(&partition);
         match found {
             Ok(first_offset) if Some(first_offset) < self.position(partition) => {
@@ -266,6 +280,7 @@ impl<'a> Reader<'a> {
 
     /// Publishes the pending leaves, and passes the sealed offsets to the group.
     fn publish(&mut self) -> Result<(), Interruption> {
+        self.require_cluster()?;
         let has_grown = self.sealer.appender.publish()?;
         self.sealer.reporter.resolve(SEALING);
         let trees =

@@ -16,6 +16,15 @@ use tokio::{sync::watch, task::block_in_place, time::sleep};
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(3);
 const DESCRIBING: &str = "describing the topic";
 
+/// What a session starts with.
+struct Begun {
+    cluster_id: Option<String>,
+    description: TopicDescription,
+    group: Group,
+    /// The offsets at which to stop.
+    ends: Option<Offsets>,
+}
+
 impl Sealer {
     /// Returns `Ok` at the end, or after a request to stop.
     pub(super) async fn session(
@@ -23,14 +32,14 @@ impl Sealer {
         client: &Client,
         stop: &watch::Receiver<bool>,
     ) -> Result<(), Interruption> {
-        let (description, group, ends) = tokio::select! {
+        let Begun { cluster_id, description, group, ends } = tokio::select! {
             begun = Box::pin(self.begin(client)) => begun?,
             () = stopped(stop) => return Ok(()),
         };
         let (topic, reporter) = (self.topic.clone(), Arc::clone(&self.reporter));
         let (described, descriptions) = watch::channel(description);
         let (sealed, sealed_offsets) = watch::channel(Offsets::new());
-        let context = Context { descriptions, committed: group.committed.clone(), sealed, ends };
+        let context = Context { cluster_id, descriptions, committed: group.committed.clone(), sealed, ends };
         let mut committing = Box::pin(group.run(sealed_offsets, &reporter));
         tokio::select! {
             // A sealer that has been replaced must learn that before it signs again.
@@ -73,13 +82,11 @@ impl Sealer {
         }
     }
 
-    /// Returns the topic, the joined group, and the offsets at which to stop.
-    async fn begin(
-        &mut self,
-        client: &Client,
-    ) -> Result<(TopicDescription, Group, Option<Offsets>), Interruption> {
+    /// Ties the directory to the cluster, and joins the group.
+    async fn begin(&mut self, client: &Client) -> Result<Begun, Interruption> {
         let admin = client.admin();
         require_current_routes(client, &self.topic).await?;
+        let cluster_id = admin.routed_cluster_id();
         let description = Box::pin(admin.describe_topic(&self.topic)).await?;
         // A cluster without the topic is probably the wrong one, so the directory is not tied to it.
         match Box::pin(admin.cluster_status()).await {
@@ -106,7 +113,7 @@ impl Sealer {
             let found = Box::pin(admin.last_stable_offsets(&self.topic, &partitions)).await?;
             ends = Some(found.iter().map(|end| (end.partition, end.offset.unwrap_or(0))).collect());
         }
-        Ok((description, group, ends))
+        Ok(Begun { cluster_id, description, group, ends })
     }
 }
 
