@@ -74,11 +74,12 @@ async fn run_revision(function: &Function) {
     }
     function.report(EventKind::Started, format!("started version {}", function.definition.version));
     let mut spec = None;
+    let mut checked_cluster = None;
     loop {
         let prepared = tokio::select! {
             biased;
             () = function.ended() => return,
-            prepared = prepare(function, &mut spec, &mut health, &mut policy) => prepared,
+            prepared = prepare(function, &mut spec, &mut checked_cluster, &mut health, &mut policy) => prepared,
         };
         let result = match prepared {
             Ok((spec, consumer)) => {
@@ -97,10 +98,12 @@ async fn run_revision(function: &Function) {
     }
 }
 
-/// Checks the group's offsets, loads the code unless `cached` holds it, and joins the group.
+/// Checks the group's offsets, loads the code unless `cached` holds it, and joins the group. Looks for a restore unless the client
+/// still uses `checked_cluster`.
 async fn prepare(
     function: &Function,
     cached: &mut Option<Spec>,
+    checked_cluster: &mut Option<String>,
     health: &mut Health<'_>,
     policy: &mut Policy,
 ) -> Result<(Spec, GroupConsumer), Failure> {
@@ -119,10 +122,14 @@ async fn prepare(
             let (shared, definition) = (&function.shared, &function.definition);
             let module = load_module(&shared.client, &shared.options.pool, &function.name, definition).await;
             let module = module.map_err(|error| Failure::cannot("load the module", &error))?;
-            restored::warn(function, &offsets).await?;
             cached.insert(Spec::of(&function.name, &definition.spec, module))
         }
     };
+    let cluster = function.shared.client.admin().routed_cluster_id();
+    if cluster != *checked_cluster {
+        restored::warn(function, &offsets).await?;
+        *checked_cluster = cluster;
+    }
     Ok((spec.clone(), join(function).await?))
 }
 
