@@ -1,6 +1,6 @@
 //! Counts the records that a plan deletes, and gets the consent that pruning needs.
 
-use super::plan::Plan;
+use super::{groups::DATA_LOSS_PREFIX, plan::Plan};
 use crate::support::{deletions::Deletion, failure::Failure, prompt, session::Session, table::counted};
 use cairn_client::{Change, SettingsChange};
 use cairn_values::text::{printable, shell_word};
@@ -32,7 +32,13 @@ pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
 }
 
 pub(super) fn warning(plan: &Plan) -> String {
-    format!("pruning can permanently delete the records of {}", counted(plan.data_loss.len() as u64, "topic"))
+    let queues = plan.data_loss.iter().filter(|name| name.starts_with(DATA_LOSS_PREFIX)).count() as u64;
+    let topics = plan.data_loss.len() as u64 - queues;
+    let effects = [
+        (topics > 0).then(|| format!("permanently delete the records of {}", counted(topics, "topic"))),
+        (queues > 0).then(|| format!("make {} discard failed records", counted(queues, "queue"))),
+    ];
+    format!("pruning can {}", effects.into_iter().flatten().collect::<Vec<_>>().join(", and "))
 }
 
 pub(super) fn advice(plan: &Plan) -> String {

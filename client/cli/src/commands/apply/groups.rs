@@ -18,6 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The only setting whose value the broker does not store in lower case, or read in either case.
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
+/// Marks a group in a plan's data loss. No topic's name has a colon, so consent for a queue never covers a topic.
+pub(super) const DATA_LOSS_PREFIX: &str = "group:";
+
 /// Each group's own settings, without units.
 pub(super) type Groups = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -77,6 +80,10 @@ pub(super) fn plan(declared: &Groups, current: &Groups, prune: bool, plan: &mut 
             if prune {
                 reset.push(key.clone());
                 difference.field(key, Some(value), None);
+                if key == DEAD_LETTER_TOPIC && !value.is_empty() {
+                    // A comma would split the name in `--allow-data-loss`.
+                    plan.data_loss.push(format!("{DATA_LOSS_PREFIX}{}", name.replace(',', "%2C")));
+                }
             } else {
                 plan.kept.push(format!("{key} of group {name}"));
             }

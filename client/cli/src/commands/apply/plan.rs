@@ -18,11 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The settings whose defaults may keep fewer records than a topic's own values do. Pruning one needs a confirmation even
 /// if the broker finds no record to delete today, or is too old to count.
-const RETENTION_SETTINGS: [&str; 7] = [
+const RETENTION_SETTINGS: [&str; 8] = [
     "cleanup.policy",
     "delete.retention.ms",
     "deletion.protection",
     "min.compaction.lag.ms",
+    "remote.backup.enable",
     "remote.storage.enable",
     "retention.bytes",
     "retention.ms",
@@ -48,7 +49,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// What the file lacks, and only pruning would delete.
     pub(super) kept: Vec<String>,
-    /// The topics that pruning deletes, or whose retention or tiering it resets.
+    /// The topics that pruning deletes, or whose retention, tiering or backup it resets. Also the queues that lose their dead-letter
+    /// topic, each after [`groups::DATA_LOSS_PREFIX`].
     pub(super) data_loss: Vec<String>,
     /// Why the cluster cannot match the file.
     pub(super) problems: Vec<String>,

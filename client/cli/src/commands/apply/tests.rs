@@ -77,6 +77,21 @@ fn only_pruning_deletes_and_only_in_declared_sections() {
 }
 
 #[test]
+fn pruning_a_backup_or_a_dead_letter_topic_needs_consent() {
+    let current = "topics = [{name = 'jobs', config = {remote.backup.enable = true}}]
+        groups = [{name = 'jobs', config = {errors.deadletterqueue.topic.name = 'dead'}},
+            {name = 'other', config = {share.delivery.count.limit = 2}}]";
+    let declared = "topics = [{name = 'jobs'}]\ngroups = []";
+    assert!(planned(declared, current, false).data_loss.is_empty());
+    let pruned = planned(declared, current, true);
+    assert_eq!(pruned.data_loss, ["jobs", "group:jobs"]);
+    assert_eq!(
+        super::data_loss::warning(&pruned),
+        "pruning can permanently delete the records of 1 topic, and make 1 queue discard failed records"
+    );
+}
+
+#[test]
 fn declared_state_topic_of_a_mirror_keeps_its_settings() {
     let current = "topics = [{name = 'cairn-mirror-edge', config = {cleanup.policy = 'compact'}}]";
     assert!(planned("topics = [{name = 'cairn-mirror-edge'}]", current, true).steps.is_empty());
