@@ -106,7 +106,7 @@ async fn copy_is_detected_at_level_3_and_the_original_survives_the_upgrade() -> 
     original.upload_orders(40, 80).await?;
     original.cluster.kill_all()?;
     for flags in [&held[..], &[]] {
-        original.start_copy(&snapshot, flags).await?.wait_not_owner("later metadata backup").await?;
+        original.start_copy(&snapshot, flags).await?.wait_not_owner("another copy of this cluster").await?;
     }
     let upgraded = original.start_copy(&original.cluster.data(1)?, &[]).await?;
     let claims = original.bucket.join(upgraded.upload_orders(80, 90).await?).join("claims");

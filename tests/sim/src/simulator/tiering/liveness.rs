@@ -32,6 +32,9 @@ impl World {
         if !latest.tiering.accepts_commits() || bucket.late_writes > 0 {
             return Ok(Some("R6: the cluster has not marked or adopted its store".into()));
         }
+        if super::ownership::awaits_backup(&self.env) {
+            return Ok(Some("R6: the store has no backup of the metadata".into()));
+        }
         if let Some(id) = self.partitions().into_iter().find(|id| self.has_backlog(*id, latest) == Some(true))
         {
             return Ok(Some(format!(

@@ -39,6 +39,11 @@ impl Copies {
     }
 }
 
+/// Whether the run must end with a restore, and the store has no backup for it yet.
+pub(super) fn awaits_backup(env: &Env) -> bool {
+    env.tiering.copies.is_enabled && !env.tiering.bucket.objects.keys().any(|name| name.ends_with(".backup"))
+}
+
 /// Only the heartbeat and a marker may be written without the condition that the name is free.
 pub(super) fn check_is_conditional(broker: BrokerId, operation: &Operation) -> Result<()> {
     if let Operation::Put(name, _) = operation {
