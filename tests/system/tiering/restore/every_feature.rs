@@ -85,7 +85,11 @@ async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
     let outcomes = "values results; values double-dead-letters; values jobs.dead";
     let verify = "cairn seal verify events --dir evidence --public-key \"$(cat public)\"";
 
-    run(&main, &format!("{SETUP}N=0{WRITE}{verify} --save saved"))?;
+    // A script has one minute, so each line of the setup runs alone.
+    for line in SETUP.lines() {
+        run(&main, line)?;
+    }
+    run(&main, &format!("N=0{WRITE}{verify} --save saved"))?;
     write_transactions(&main.client, 0).await?;
     work(&main.client, &["bad-0", "good-0"]).await?;
     let worker = Background::start(&main.cairn(), "function worker")?;
