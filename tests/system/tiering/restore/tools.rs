@@ -3,7 +3,8 @@
 use super::{FLAGS, Tiered};
 use crate::function_deploy::Background;
 use anyhow::{Result, ensure};
-use cairn_tests::waiting::eventually;
+use cairn_tests::{mirror::MirrorProcess, sealer::SealerProcess, waiting::eventually};
+use tokio::task::block_in_place;
 
 /// Defines shell functions: `freeze` stops the uploads of topics, `forget` deletes protected ones, `values` prints a topic on
 /// one line, and `fails CODE TEXT COMMAND...` expects a failure.
@@ -25,8 +26,8 @@ async fn mirror_continues_at_the_end_of_a_restored_target_wherever_its_state_end
     // Equal records in one batch have the same timestamp too, so only their count identifies one.
     let prelude = format!(
         r#"{FUNCTIONS}
-        source={} all='ahead behind missing purged'
-        mirror() {{ cairn mirror $1 --name $1 --source $source --target $CAIRN_BROKER -c remote.storage.enable=true -e $2; }}
+        source={} all='ahead behind legacy missing purged'
+        mirror() {{ cairn mirror $1 --name $1 --source $source --target $CAIRN_BROKER -c remote.storage.enable=true --groups "idle-$1" -e $2; }}
         write() {{ for topic in $all; do printf '%s\n' "$@" | cairn -b $source produce $topic >&2; done; }}
         copy() {{ for topic in $all; do mirror $topic >&2; done; }}
         "#,
@@ -37,16 +38,24 @@ async fn mirror_continues_at_the_end_of_a_restored_target_wherever_its_state_end
     lost.wait_all_stored().await?;
     run(
         &lost,
-        "freeze ahead cairn-mirror-behind; write c d d d; copy; forget cairn-mirror-missing cairn-mirror-purged",
+        "freeze ahead legacy cairn-mirror-behind; write c d d d; values ahead -b $source --group idle-ahead
+        copy; forget cairn-mirror-missing cairn-mirror-purged",
     )?;
     let id = lost.lose().await?;
 
     let new = lost.successor(&id).await?;
+    // An earlier release writes entries without cluster ids, and does not correct its position.
+    let legacy = r#"cairn consume cairn-mirror-legacy --from beginning -e | grep '^{"topic"' | tail -1 |
+        sed -n 's|\(.*\),"clusters":{[^}]*}|topic/legacy@\1|p' | grep . >entry
+        cairn produce cairn-mirror-legacy -K @ <entry"#;
+    run(&new, legacy)?;
     let copies = run(
         &new,
-        "all='ahead behind missing'; write d e; copy; copy; for topic in $all; do values $topic; done",
+        "all='ahead behind legacy missing'; write d e; copy; copy; for topic in $all; do values $topic; done",
     )?;
-    assert_eq!(copies, "a b b c d d d d e\n".repeat(3));
+    assert_eq!(copies, "a b b c d d d d e\n".repeat(4));
+    // The restore capped the group's offset, and the mirror has translated it again.
+    assert_eq!(run(&new, "values ahead --group idle-ahead")?, "d e\n");
     let purged = "all=purged; cairn -b $source topic purge purged >&2; write e
         fails 1 accept-repeats mirror purged; mirror purged --accept-repeats >&2; values purged";
     assert_eq!(run(&new, purged)?, "a b b c d d d e\n");
@@ -96,6 +105,52 @@ async fn mirror_and_sealer_follow_a_restored_source_once_it_has_replaced_the_ori
           verify $topic --since saved --accept-loss | grep '4 records verified'
         done";
     run(&new, audit).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_tools_notice_a_restored_cluster_at_the_same_address() -> Result<()> {
+    let target = Tiered::start(1, FLAGS).await?;
+    let mut source = Tiered::start(1, FLAGS).await?;
+    let directory = target.fixture.path();
+    let run = |on: &Tiered, script: &str| on.script(directory, &format!("{FUNCTIONS}{script}"));
+    // The restore gives a compacted topic new epochs, which look like a truncation.
+    let setup = "cairn seal keygen example.com --key seal.key >public
+        cairn topic create table out -p 1 -c remote.storage.enable=true -c cleanup.policy=compact
+        cairn function deploy copy --from table --to out --jq .
+        printf '1:1\n2:2\n' | cairn produce table -K :";
+    run(&source, setup)?;
+    let cairn = source.cairn();
+    let arguments = format!(
+        "mirror table --source {} --target {}",
+        source.cluster.addresses()[0],
+        target.cluster.addresses()[0]
+    );
+    let mut mirror = MirrorProcess::spawn(cairn.command(arguments.split(' ')))?;
+    let _worker = Background::start(&cairn, "function worker")?;
+    let mut sealer = SealerProcess::start(&cairn, directory, "table --dir evidence")?;
+    let verify = r#"cairn seal verify table --dir evidence --public-key "$(cat public)""#;
+    let wait_for =
+        async |on: &Tiered, script: &str| eventually(script, async || run(on, script).map(Some)).await;
+    wait_for(&target, "values table | grep '1 2'").await?;
+    wait_for(&source, &format!("values out | grep '1 2'; {verify} | grep '2 records verified'")).await?;
+
+    let id = source.lose().await?;
+    source.cluster.wipe(1)?;
+    let command = source.cluster.command_of(1)?.argument("--restore-from").argument(id);
+    source.cluster.set_command(1, command)?;
+    block_in_place(|| source.cluster.start_all())?;
+    wait_for(&source, "cairn function logs copy | grep 'continues after the restore'").await?;
+    run(&source, "echo 3:3 | cairn produce table -K :")?;
+    assert_eq!(mirror.exit_code(false).await?, Some(1));
+    ensure!(mirror.output().contains("tier adopt"), "{}", mirror.output());
+    sealer.wait_for("tier adopt").await?;
+
+    run(&source, &format!("cairn tier adopt --force; cairn {arguments} --stop-on-loss -e"))?;
+    assert_eq!(run(&target, "values table")?, "1 2 3\n");
+    wait_for(&source, &format!("{verify} | grep '3 records verified'")).await?;
+    assert_eq!(sealer.exit_code(true).await?, Some(0));
+    ensure!(sealer.events("loss", &[]).is_empty(), "{}", sealer.output());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
