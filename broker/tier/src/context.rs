@@ -13,13 +13,13 @@ use crate::{
 use bytes::Bytes;
 use cairn_base::{
     clock::SharedClock,
-    ids::{BrokerId, TopicPartition},
+    ids::{BrokerId, Offset, TopicPartition},
 };
 use cairn_metadata::Claim;
 use cairn_objects::{ErrorKind, Store};
 use cairn_replication::Replicas;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 /// How much of an object's end is read back after its upload.
 const READ_BACK_BYTES: usize = 16 << 10;
@@ -149,6 +149,20 @@ impl Context {
             result => return result,
         }
         self.put_verified(name, parts).await
+    }
+
+    /// Returns `offsets` without those that are corrupt in this broker's replica.
+    pub(crate) async fn readable_locally(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Vec<Range<Offset>> {
+        let Some(log) = self.replicas.log(partition) else { return Vec::new() };
+        let damaged = self.blocking(move || log.damaged_ranges()).await;
+        let starts = std::iter::once(offsets.start).chain(damaged.iter().map(|range| range.to));
+        let ends = damaged.iter().map(|range| range.from).chain([offsets.end]);
+        let parts = starts.zip(ends).map(|(start, end)| start.max(offsets.start)..end.min(offsets.end));
+        parts.filter(|part| !part.is_empty()).collect()
     }
 
     /// Downloads a manifest.

@@ -26,7 +26,7 @@ use cairn_base::{
 };
 use cairn_metadata::{ClusterState, OffsetSet};
 use cairn_objects::Store;
-use cairn_replication::{LocalDeletion, Replicas};
+use cairn_replication::Replicas;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -80,7 +80,6 @@ impl Tier {
         let status =
             TierStatus { url, upload_interval: options.upload_interval, ..TierStatus::default() }.into();
         let losses = reader.losses();
-        replicas.set_local_deletion(LocalDeletion::Never);
         let context =
             Arc::new(Context { broker, store, host, replicas, clock, options, health, gate, losses, status });
         Self { context, reader, backups: Arc::default() }

@@ -16,11 +16,11 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// When a broker may delete its copy of uploaded records. Total retention and DeleteRecords apply regardless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LocalDeletion {
-    /// Only to catch up with a leader: the broker has no store, or one that does not respond and may lack the marker.
+    /// Never: the broker has no store, has not checked it yet, or is rejected by it.
     #[default]
-    OnlyToCatchUp,
-    /// Never: the store is unchecked, or rejects this broker.
     Never,
+    /// Only to catch up with a leader: the store does not respond, and may lack the marker.
+    OnlyToCatchUp,
     /// Never, even if an outage follows: the bucket, folder or marker is gone.
     StoreMissing,
     /// Against a proof, or without one to keep accepting writes: the store had its marker, and has stopped responding.

@@ -60,8 +60,10 @@ impl Offers {
                 ObjectId { cluster, epoch: leader_epoch, sequence: FIRST_OFFER | (high ^ low) }
             };
             let offsets = entry.start.max(local.start)..entry.end.min(shared_end);
-            let is_useful = lost.first_within(offsets.clone()).is_some();
-            if known.contains(&entry) || (is_useful && upload(context, partition, offsets, new_id).await?) {
+            let readable = context.readable_locally(partition, offsets).await;
+            let useful = readable.into_iter().find(|part| lost.first_within(part.clone()).is_some());
+            let Some(offsets) = useful else { continue };
+            if known.contains(&entry) || upload(context, partition, offsets, new_id).await? {
                 offered.push(entry);
             }
         }

@@ -132,8 +132,12 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
         offers.upload(context, request, &lost).await?;
     }
     // The replica loses nothing by deleting offsets that it cannot read either.
-    let unreadable = if has_lost { unreadable_locally(context, partition).await } else { Vec::new() };
-    let offsets = offsets.start..first_last_copy(&lost, &unreadable, &offsets);
+    let readable = if has_lost {
+        context.readable_locally(partition, offsets.clone()).await
+    } else {
+        vec![offsets.clone()]
+    };
+    let offsets = offsets.start..first_last_copy(&lost, &readable, offsets.end);
     let Some(id) = pointer.manifest.filter(|_| !offsets.is_empty()) else { return Ok(offsets.start) };
     let confirmation = async {
         let manifest = context.manifest(partition, id).await?;
@@ -173,24 +177,12 @@ async fn prove(context: &Context, offers: &Offers, request: &ProofRequest) -> Re
     }
     // Another broker may have reported corruption meanwhile, which these requests do not show.
     let end = missing.map_or(end, |missing| missing.start).min(offsets.end);
-    Ok(first_last_copy(&context.losses.offsets(&image, partition), &unreadable, &(offsets.start..end)))
+    Ok(first_last_copy(&context.losses.offsets(&image, partition), &readable, end))
 }
 
-/// Returns the first of `offsets` that the store has lost and the replica can read, or else their end.
-fn first_last_copy(lost: &OffsetSet, unreadable: &[Range<Offset>], offsets: &Range<Offset>) -> Offset {
-    let first_readable = |lost: Range<Offset>| {
-        let skip = |offset, range: &Range<Offset>| if range.contains(&offset) { range.end } else { offset };
-        Some(unreadable.iter().fold(lost.start, skip)).filter(|offset| *offset < lost.end)
-    };
-    lost.within(offsets.clone()).find_map(first_readable).unwrap_or(offsets.end)
-}
-
-/// Returns the corrupt ranges of this broker's replica, in ascending order.
-async fn unreadable_locally(context: &Context, partition: TopicPartition) -> Vec<Range<Offset>> {
-    let Some(log) = context.replicas.log(partition) else { return Vec::new() };
-    context
-        .blocking(move || log.damaged_ranges().into_iter().map(|range| range.from..range.to).collect())
-        .await
+/// Returns the first offset that the store has lost and the replica can read, if it is below `end`, and otherwise `end`.
+fn first_last_copy(lost: &OffsetSet, readable: &[Range<Offset>], end: Offset) -> Offset {
+    readable.iter().find_map(|part| lost.first_within(part.clone())).map_or(end, |first| first.min(end))
 }
 
 /// Returns the first `count_max` log objects that overlap `offsets`.
@@ -242,15 +234,12 @@ mod tests {
     #[test]
     fn deletion_stops_at_the_first_lost_offset_that_is_readable_locally() {
         let lost = OffsetSet::from_iter([Offset(10)..Offset(20), Offset(30)..Offset(40)]);
-        let stop = |unreadable: &[(i64, i64)], start, end| {
-            let unreadable: Vec<_> = unreadable.iter().map(|(from, to)| Offset(*from)..Offset(*to)).collect();
-            first_last_copy(&lost, &unreadable, &(Offset(start)..Offset(end))).get()
+        let stop = |readable: &[(i64, i64)], end| {
+            let readable: Vec<_> = readable.iter().map(|(from, to)| Offset(*from)..Offset(*to)).collect();
+            first_last_copy(&lost, &readable, Offset(end)).get()
         };
-        assert_eq!(
-            [stop(&[], 0, 8), stop(&[], 0, 50), stop(&[], 15, 50), stop(&[], 20, 30)],
-            [8, 10, 15, 30]
-        );
-        assert_eq!(stop(&[(10, 15)], 0, 50), 15);
-        assert_eq!(stop(&[(10, 15), (15, 22)], 0, 50), 30);
+        assert_eq!([stop(&[(0, 50)], 8), stop(&[(0, 50)], 50), stop(&[(20, 30)], 30)], [8, 10, 30]);
+        assert_eq!(stop(&[(0, 10), (15, 50)], 50), 15);
+        assert_eq!(stop(&[(0, 10), (22, 50)], 50), 30);
     }
 }

@@ -153,6 +153,18 @@ impl Gate {
         let mut numbers: Vec<_> =
             listed.iter().filter_map(|object| claims::parse_name(cluster, &object.name)).collect();
         numbers.sort_unstable();
+        if let Some(own) = self.host.image().tiering.claim.filter(|own| numbers.last() < Some(&own.number)) {
+            // A listing may lag behind a write.
+            for number in own.number.saturating_sub(1)..=own.number.saturating_add(1) {
+                if numbers.last() >= Some(&number) {
+                    continue;
+                }
+                match self.ungated.get(&claims::name(cluster, number)).await {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    result => numbers.push(result.map(|_| number)?),
+                }
+            }
+        }
         let mut highest = None;
         if let Some(&number) = numbers.last() {
             let content = self.ungated.get(&claims::name(cluster, number)).await?;

@@ -253,8 +253,10 @@ impl Repair<'_> {
         // Below this level, a reader rejects an index that reaches beyond its entry.
         let may_shorten = self.job.context().host.image().feature_level.allows(Feature::LostObjects);
         let from = first.max(self.local_start);
-        if (from == first || may_shorten) && self.lost.first_within(from..entry.end).is_some() {
-            let uploaded = self.upload(from..entry.end).await?;
+        let readable = self.job.context().readable_locally(self.job.partition, from..entry.end).await;
+        let useful = readable.into_iter().find(|part| self.lost.first_within(part.clone()).is_some());
+        if let Some(offsets) = useful.filter(|offsets| may_shorten || *offsets == (first..entry.end)) {
+            let uploaded = self.upload(offsets).await?;
             if !uploaded.is_empty() {
                 return Ok(uploaded);
             }
@@ -269,9 +271,7 @@ impl Repair<'_> {
     /// Uploads `offsets` from the local log. Returns no entries if a batch among them is corrupt.
     async fn upload(&self, mut offsets: Range<Offset>) -> Result<Vec<Entry>, TierError> {
         let job = self.job;
-        let log = job.context().replicas.log(job.partition).ok_or(FetchError::UnknownPartition)?;
-        let damaged = job.context().blocking(move || log.damaged_ranges()).await;
-        if damaged.iter().any(|range| range.from < offsets.end && offsets.start < range.to) {
+        if job.context().readable_locally(job.partition, offsets.clone()).await != [offsets.clone()] {
             return Ok(Vec::new());
         }
         let mut entries = Vec::new();

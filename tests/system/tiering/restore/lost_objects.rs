@@ -126,6 +126,8 @@ async fn corrupt_batch_leaves_a_reported_gap_and_later_records_are_uploaded() ->
         }
     }
     tiered.set_store_up(true)?;
+    let command = tiered.cluster.command_of(1)?.expecting_warning("damaged batches are quarantined");
+    tiered.cluster.set_command(1, command)?;
     tiered.start_again().await?;
 
     tiered.wait_remote_only("events", 0, 32).await?;

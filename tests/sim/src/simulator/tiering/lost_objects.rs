@@ -16,6 +16,7 @@ use cairn_base::{
 };
 use cairn_metadata::{ClusterState, OffsetSet, TierKind};
 use cairn_objects::ErrorKind;
+use cairn_storage::Log;
 use cairn_tier::{
     format::{Kind, ObjectName},
     restore::VerifyOptions,
@@ -227,9 +228,15 @@ impl World {
         let offsets = self.offsets_of(name, latest)?;
         let processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
         let mut logs = processes.filter_map(|process| process.replicas.log(id));
+        let can_read = |log: &Log, offset| {
+            let is_corrupt =
+                log.damaged_ranges().iter().any(|range| (range.from..range.to).contains(&offset));
+            (log.start()..log.end()).contains(&offset) && !is_corrupt
+        };
+        let each = || offsets.ranges().flat_map(|range| range.start.get()..range.end.get()).map(Offset);
         Ok(if offsets.is_empty() {
             None
-        } else if logs.any(|log| offsets.first_within(log.start()..log.end()).is_some()) {
+        } else if logs.any(|log| each().any(|offset| can_read(&log, offset))) {
             Some("no replica uploads its copy")
         } else {
             (!offsets.ranges().all(|range| reported.covers(&range))).then_some("its offsets are not reported")
