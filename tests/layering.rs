@@ -94,7 +94,8 @@ const CRATES: &[Layers] = &[
         source_directory: "broker/tier/src/",
         layers: &[
             &["handle"],
-            &["marker", "owner"],
+            &["marker"],
+            &["owner"],
             &["audit"],
             &["upload"],
             &["repair", "reset", "restore"],

@@ -72,7 +72,9 @@ fn export_carries_the_settings_of_queues_and_groups_to_another_cluster() -> Resu
     assert_eq!(text(&target, "export")?, export.text()?);
     ensure!(text(&target, "queue config workers")?.contains("jobs.dead"));
     ensure!(text(&target, "export --only groups")?.contains("consumer.session.timeout.ms"));
-    run_with_input(&target, "apply -f - --prune", "groups = []")?.expect_code(0)?;
+    run_with_input(&target, "apply -f - --prune", "groups = []")?.expect_code(1)?;
+    run_with_input(&target, "apply -f - --prune --allow-data-loss group:workers", "groups = []")?
+        .expect_code(0)?;
     ensure!(!text(&target, "export")?.contains("[[groups]]"));
     stop_cleanly(source_broker)?;
     stop_cleanly(target_broker)

@@ -6,8 +6,6 @@ pub mod balancer;
 pub(super) mod broker_configs;
 pub(super) mod config_changes;
 pub(super) mod configs;
-pub(super) mod consent;
-mod deletion_counts;
 pub(super) mod elections;
 mod group_configs;
 mod kafka_broker_configs;

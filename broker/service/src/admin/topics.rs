@@ -2,6 +2,7 @@
 //! the next request sees it.
 
 mod commands;
+pub(crate) mod consent;
 mod error;
 
 pub use error::{ConfigChangeError, TopicError};

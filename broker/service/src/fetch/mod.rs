@@ -5,6 +5,7 @@
 //! credit), being read from disk, waiting for a download, or waiting to start one. Its offset advances only past returned
 //! records, so none is skipped or repeated. Credit counts batch bytes and is overdrawn by at most one batch.
 
+mod deletion_counts;
 pub(super) mod offsets;
 pub(super) mod once;
 pub(super) mod ready_queue;

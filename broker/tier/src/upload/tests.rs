@@ -52,7 +52,7 @@ fn head(timestamps: &[i64]) -> Head {
     for &max_timestamp_ms in timestamps {
         let (start, end) = (head.manifest.end, head.manifest.end.advance(10));
         let entry = Entry {
-            id: id(0),
+            id: id(start.get().unsigned_abs()),
             start,
             end,
             bytes: 100,

@@ -7,6 +7,7 @@ mod document;
 mod export;
 mod function_entry;
 mod functions;
+mod group_entry;
 mod groups;
 mod parse;
 mod plan;
@@ -23,6 +24,7 @@ use cairn_client::{Change, SettingsChange};
 use cairn_values::text::printable;
 use clap::{Args, ValueEnum as _};
 use functions::FunctionPlan;
+use group_entry::Groups;
 use plan::{Options, Plan, Step};
 use serde_json::json;
 use state::{PasswordSource, Section, State};
@@ -96,7 +98,7 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
         }
     }
     if sections.contains(&Section::Groups) {
-        state.groups = groups::export(session, !args.only.is_empty() && !args.allow_incomplete).await?;
+        state.groups = export_groups(session, !args.only.is_empty() && !args.allow_incomplete).await?;
     }
     if args.only.is_empty() {
         print_export_note(
@@ -108,6 +110,25 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
     let text = export::toml_text(&document)
         .map_err(|error| Failure::failed(format!("cannot write the result as TOML: {error}")))?;
     session.output.print(&document, || text)
+}
+
+/// Reads the settings of groups for an export. Unless `is_required`, it prints a note instead of failing, because an export of the other
+/// sections needs neither this permission nor a broker that has the call.
+async fn export_groups(session: &Session, is_required: bool) -> Result<Option<Groups>, Failure> {
+    let (groups, problem) = match session.client.admin().list_group_settings().await {
+        Ok(list) if !list.has_hidden_groups => return Ok(Some(list.groups)),
+        Ok(list) => {
+            (Some(list.groups), "some groups have settings that this user may not describe".to_owned())
+        }
+        Err(error) if error.retryable() => return Err(error.into()),
+        Err(error) => (None, error.to_string()),
+    };
+    if is_required {
+        return Err(Failure::failed(problem)
+            .advise("to export what the broker returns anyway, add --allow-incomplete"));
+    }
+    print_export_note(session, &format!("the export omits settings of queues and groups: {problem}"));
+    Ok(groups)
 }
 
 /// Prints the note as a TOML comment, because a terminal or `2>&1` can merge standard error into the exported file.

@@ -244,6 +244,7 @@ fn full_disk_keeps_uploaded_segments_that_may_be_the_last_copy() {
         let result = cluster.produce(partition, Acks::All, batch(&["a"]));
         cluster.run_until_idle();
         let is_rejected = matches!(result.lock().as_slice(), [Err(ProduceError::StorageFull(_))]);
-        assert_eq!((is_rejected, cluster.starts(1, partition)), (local_start == 0, [0, local_start]));
+        let starts = cluster.starts(cluster.leader(partition), partition);
+        assert_eq!((is_rejected, starts), (local_start == 0, [0, local_start]));
     }
 }

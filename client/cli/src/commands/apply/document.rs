@@ -1,6 +1,6 @@
 //! The layout of a declaration file, in TOML and JSON. Unknown keys are errors, so that a typo cannot cause a deletion.
 
-use super::{function_entry::FunctionEntry, groups::GroupEntry, value::is_default};
+use super::{function_entry::FunctionEntry, group_entry::GroupEntry, value::is_default};
 use cairn_schema::{Format, Level};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::{Map, Value};

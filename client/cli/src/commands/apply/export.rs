@@ -2,7 +2,7 @@
 
 use super::{
     document::{AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, TopicEntry, UserEntry},
-    groups,
+    group_entry,
     state::{State, Topic, is_managed_setting, is_managed_topic},
 };
 use crate::commands::{quota, topic::config::with_exact_unit};
@@ -22,7 +22,7 @@ pub(super) fn document(state: State) -> Document {
         quotas: section(state.quotas.into_iter().flatten().map(limits).collect()),
         schemas: None,
         functions: section(state.functions.unwrap_or_default()),
-        groups: section(state.groups.into_iter().flatten().map(groups::entry).collect()),
+        groups: section(state.groups.into_iter().flatten().map(group_entry::entry).collect()),
     }
 }
 

@@ -1,18 +1,10 @@
-//! The section `groups`: the settings of queues and consumer groups.
+//! Plans the section `groups`: the settings of queues and consumer groups. Does no I/O.
 
 use super::{
     difference::{Action, Difference},
-    plan::{Plan, Step},
-    print_export_note,
-    value::is_default,
-};
-use crate::{
-    commands::topic::config::with_exact_unit,
-    support::{failure::Failure, session::Session},
+    group_entry::Groups,
 };
 use cairn_client::Change;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The only setting whose value the broker does not store in lower case, or read in either case.
@@ -21,43 +13,19 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// Marks a group in a plan's data loss. No topic's name has a colon, so consent for a queue never covers a topic.
 pub(super) const DATA_LOSS_PREFIX: &str = "group:";
 
-/// Each group's own settings, without units.
-pub(super) type Groups = BTreeMap<String, BTreeMap<String, String>>;
-
-#[derive(Debug, PartialEq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, expecting = "a group with a name")]
-pub(super) struct GroupEntry {
-    pub(super) name: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) config: Map<String, Value>,
+/// The groups' part of a plan.
+#[derive(Default)]
+pub(super) struct GroupPlan {
+    /// One change for each group that differs.
+    pub(super) changes: Vec<(Change, Difference)>,
+    /// The settings that only pruning would reset.
+    pub(super) kept: Vec<String>,
+    /// The queues that lose their dead-letter topic.
+    pub(super) data_loss: Vec<String>,
 }
 
-pub(super) fn entry((name, config): (String, BTreeMap<String, String>)) -> GroupEntry {
-    let config = config.iter().map(|(key, value)| (key.clone(), with_exact_unit(key, value).into()));
-    GroupEntry { name, config: config.collect() }
-}
-
-/// Reads the section for an export. Unless `is_required`, it prints a note instead of failing, because an export of the other
-/// sections needs neither this permission nor a broker that has the call.
-pub(super) async fn export(session: &Session, is_required: bool) -> Result<Option<Groups>, Failure> {
-    let (groups, problem) = match session.client.admin().list_group_settings().await {
-        Ok(list) if !list.has_hidden_groups => return Ok(Some(list.groups)),
-        Ok(list) => {
-            (Some(list.groups), "some groups have settings that this user may not describe".to_owned())
-        }
-        Err(error) if error.retryable() => return Err(error.into()),
-        Err(error) => (None, error.to_string()),
-    };
-    if is_required {
-        return Err(Failure::failed(problem)
-            .advise("to export what the broker returns anyway, add --allow-incomplete"));
-    }
-    print_export_note(session, &format!("the export omits settings of queues and groups: {problem}"));
-    Ok(groups)
-}
-
-/// Adds one step for each group that differs. Call it after planning the topics, because a queue needs its dead-letter topic.
-pub(super) fn plan(declared: &Groups, current: &Groups, prune: bool, plan: &mut Plan) {
+pub(super) fn plan(declared: &Groups, current: &Groups, prune: bool) -> GroupPlan {
+    let mut plan = GroupPlan::default();
     let none = BTreeMap::new();
     for name in declared.keys().chain(current.keys()).collect::<BTreeSet<_>>() {
         let wanted = declared.get(name).unwrap_or(&none);
@@ -89,12 +57,10 @@ pub(super) fn plan(declared: &Groups, current: &Groups, prune: bool, plan: &mut 
             }
         }
         if !difference.fields.is_empty() {
-            plan.steps.push(Step {
-                change: Change::AlterGroup(name.clone(), set, reset),
-                differences: vec![difference],
-            });
+            plan.changes.push((Change::AlterGroup(name.clone(), set, reset), difference));
         }
     }
+    plan
 }
 
 fn is_same_value(key: &str, stored: &str, declared: &str) -> bool {
@@ -117,9 +83,8 @@ mod tests {
 
     fn planned(declared: &str, prune: bool) -> (String, Vec<String>) {
         let groups = |text: &str| parse(text.as_bytes()).unwrap().groups.unwrap();
-        let mut result = Plan::default();
-        plan(&groups(declared), &groups(CURRENT), prune, &mut result);
-        (result.differences().iter().map(ToString::to_string).collect(), result.kept)
+        let result = plan(&groups(declared), &groups(CURRENT), prune);
+        (result.changes.iter().map(|(_, difference)| difference.to_string()).collect(), result.kept)
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::{
         AclEntry, Document, EXPORT_END, EXPORT_START, QuotaEntry, SchemaEntry, TopicEntry, UserEntry,
     },
     function_entry::{FunctionEntry, label},
-    groups::GroupEntry,
+    group_entry::GroupEntry,
     state::{PasswordSource, State, Topic, User},
     unique_keys::UniqueKeys,
     value::text,

@@ -103,7 +103,15 @@ pub(super) fn plan(declared: &State, current: &State, options: &Options<'_>) -> 
         planner.quotas(declared, current);
     }
     if let (Some(declared), Some(current)) = (&declared.groups, &current.groups) {
-        groups::plan(declared, current, options.prune, &mut planner.plan);
+        // These follow the topics, because a queue needs its dead-letter topic.
+        let groups = groups::plan(declared, current, options.prune);
+        let steps = groups
+            .changes
+            .into_iter()
+            .map(|(change, difference)| Step { change, differences: vec![difference] });
+        planner.plan.steps.extend(steps);
+        planner.plan.kept.extend(groups.kept);
+        planner.plan.data_loss.extend(groups.data_loss);
     }
     planner.plan.steps.sort_by_key(|step| phase(&step.change, options.caller));
     planner.plan.data_loss.dedup();

@@ -1,6 +1,6 @@
 //! The topics, users, ACLs and quotas that a file declares or that a cluster has.
 
-use super::{document::SchemaEntry, function_entry::FunctionEntry, groups::Groups};
+use super::{document::SchemaEntry, function_entry::FunctionEntry, group_entry::Groups};
 use crate::commands::{canary, topic::throttles};
 use cairn_client::{Acl, Pattern, QuotaEntity, QuotaKey, ResourceType};
 use std::{

@@ -1,7 +1,8 @@
 //! The one path by which a client's change of settings is committed. It counts the records that the change deletes, and
 //! rejects a deletion that is a side effect unless the request consents to it (decision 078).
 
-use crate::{Broker, ConfigChangeError, TopicError};
+use super::error::{ConfigChangeError, TopicError};
+use crate::Broker;
 use cairn_base::ids::TopicPartition;
 use cairn_metadata::{Command, DeletionRisk, ProposeError, Rejection, Topic};
 use cairn_values::setting::describe_deletion;
@@ -16,7 +17,7 @@ const NAMED_TOPICS_MAX: usize = 5;
 pub enum Consent {
     /// Those that it asks for, by stating the value that causes them.
     Explicit,
-    /// Also those that a reset causes. Kafka's protocol has no field for consent, so its requests have this.
+    /// Also those that a reset causes. Kafka's requests and the older gRPC calls have no field for consent, so they have this.
     SideEffects,
 }
 

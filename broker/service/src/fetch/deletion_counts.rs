@@ -24,7 +24,7 @@ type Query = (TopicPartition, DeletionRule);
 
 impl Broker {
     /// Returns one count for each query; `None` if the partition has no leader, or that one does not respond in time.
-    pub(super) async fn count_deletions(&self, queries: &[Query]) -> Vec<Option<u64>> {
+    pub(crate) async fn count_deletions(&self, queries: &[Query]) -> Vec<Option<u64>> {
         let mut counts = vec![None; queries.len()];
         let count_all = async {
             while self.count_missing(queries, &mut counts).await {
