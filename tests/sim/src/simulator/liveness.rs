@@ -30,6 +30,8 @@ impl World {
             self.partitions().into_iter().try_for_each(|id| self.check_transactions(id, true))?;
             return Ok(true);
         }
+        // Producers start again if the operator recreates their topic.
+        self.env.tiering.idle_since = None;
         if waited > self.env.settings.recovery_timeout {
             bail!("I46: {waited:?} after the last fault: {unmet}");
         }

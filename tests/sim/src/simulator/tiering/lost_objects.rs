@@ -113,13 +113,16 @@ impl World {
             let key = (process.id, process.incarnation, id);
             let Some(before) = losses.local.insert(key, log.start()..log.end()) else { continue };
             let deleted = before.start.max(pointer.start)..log.start().min(before.end);
-            // During an outage, a follower that cannot continue its leader's log discards it. A follower without
+            // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof. A follower without
             // a pointer cannot tell freed segments from deleted records.
             let is_discarded = log.start() == log.end() && log.start() >= before.end;
             let has_pointer = process.image.tier_pointer(id).is_some_and(|known| known.manifest.is_some());
+            let is_disk_full =
+                self.machines.get(&process.id).is_some_and(|machine| machine.disk.has_capacity_limit());
             let knows_losses = process.image.feature_level.allows(Feature::LostObjects);
             let is_rotten = self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.is_at(process.id));
             if deleted.is_empty()
+                || (is_disk_full && may_seem_down)
                 || (is_discarded && (may_seem_down || !knows_losses))
                 || !has_pointer
                 || is_rotten

@@ -50,5 +50,5 @@ pub(super) struct Tiering {
     /// The image whose pointers were checked last.
     checked: Arc<ClusterState>,
     /// When the rest of the cluster had recovered, and the clients had finished.
-    idle_since: Option<Duration>,
+    pub(super) idle_since: Option<Duration>,
 }
