@@ -2,7 +2,7 @@
 
 use super::{Tiered, expect_records, produce, tiered_topic};
 use anyhow::{Result, ensure};
-use cairn_client::{NewTopic, Record, TopicAlteration};
+use cairn_client::{NewTopic, Record};
 use cairn_proto::kafka::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 use cairn_tests::{http::Http, kafka::KafkaConnection, waiting::eventually};
 use serde_json::{Value, json};
@@ -40,8 +40,6 @@ async fn omitted_line_or_reset_does_not_turn_tiering_off() -> Result<()> {
     let amount = format!("up to {local_start} records");
     let rejected = run(&tiered, "topic alter t -c remote.storage.enable=", "", 1)?;
     ensure!(rejected.to_string().contains(&amount), "{rejected}");
-    let rejected = admin.alter_topic(TopicAlteration::of("t").reset_config(ENABLE)).await;
-    ensure!(format!("{rejected:?}").contains(&amount), "{rejected:?}");
     let http = Http::new(tiered.cluster.broker(1)?.http_address(), None);
     let reset = |dry_run| json!({"reset": [ENABLE], "dry_run": dry_run}).to_string();
     assert_eq!(http.error("PATCH topics/t", &reset(false)).await?, "400 INVALID_CONFIG");

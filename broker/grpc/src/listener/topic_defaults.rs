@@ -39,7 +39,7 @@ impl Services {
     ) -> Result<Response<v1::AlterTopicDefaultsResponse>, Status> {
         let context = self.call_context(&request);
         let changes = default_changes(request.into_inner());
-        let altered = self.broker.alter_topic_defaults(&context, changes, Consent::Explicit, false).await;
+        let altered = self.broker.alter_topic_defaults(&context, changes, Consent::SideEffects, false).await;
         let (error, message) = altered.map_or_else(|error| error.code_and_message(), |_| success());
         Ok(Response::new(v1::AlterTopicDefaultsResponse { error, message }))
     }
