@@ -36,9 +36,9 @@ async fn upload_and_deliver(client: &Client) -> Result<()> {
     client.producer().build().await?.send_and_wait(Record::to("jobs").value("one")).await?;
     let is_uploaded = async || {
         let topics = admin.tier_status().await?.topics;
-        anyhow::Ok(
-            topics.iter().any(|topic| topic.name == "jobs" && topic.partitions[0].remote_end == Some(1)),
-        )
+        anyhow::Ok(topics.iter().any(|topic| {
+            topic.name == "jobs" && topic.partitions.first().is_some_and(|first| first.remote_end == Some(1))
+        }))
     };
     while !is_uploaded().await? {
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -90,10 +90,6 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
     let subscribe = m!(Subscribe { topic_id: id.clone(), leader_epoch: -1, last_epoch: -1 });
     let query =
         m!(OffsetQuery { topic_id: id.clone(), leader_epoch: -1, at: v1::offset_query::At::Latest(true) });
-    let reset = m!(AlterTopicRequest { name: TOPIC, reset: ["segment.ms".to_owned()] });
-    let settings = v1::change_settings_request::Change::Topic(reset);
-    let deletion = v1::proposed_change::Kind::DeleteTopic(m!(DeleteTopicRequest { name: TOPIC }));
-    let group_change = m!(GroupOrOtherChange { group: m!(AlterQueueSettingsRequest { group: GROUP }) });
     let retention = [("retention.ms".to_owned(), "86400000".to_owned())];
     Ok(vec![
         rule(
@@ -140,6 +136,22 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             m!(AlterTopicRequest { name: TOPIC, partitions: 2, set: retention }),
             [(Alter, topic), (AlterConfigs, topic)],
         ),
+        rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
+        rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
+        rule("Lineage/GetLineage", m!(LineageRequest { topic: TOPIC }), [(Describe, topic)]),
+        rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),
+        // `permissions` checks that the list is filtered.
+        rule("Admin/ListTopics", (), []),
+    ])
+}
+
+fn setting_rules() -> Vec<Rule> {
+    let topic = &Pattern::topic(TOPIC);
+    let reset = m!(AlterTopicRequest { name: TOPIC, reset: ["segment.ms".to_owned()] });
+    let settings = v1::change_settings_request::Change::Topic(reset);
+    let deletion = v1::proposed_change::Kind::DeleteTopic(m!(DeleteTopicRequest { name: TOPIC }));
+    let group_change = m!(GroupOrOtherChange { group: m!(AlterQueueSettingsRequest { group: GROUP }) });
+    vec![
         rule(
             "Configuration/ValidateChanges",
             m!(ValidateChangesRequest { changes: [m!(ProposedChange { kind: deletion })] }),
@@ -157,13 +169,7 @@ fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
             m!(ChangeSettingsRequest { change: settings, dry_run: true }),
             [(AlterConfigs, topic)],
         ),
-        rule("Configuration/DescribeThrottles", (), [(DescribeConfigs, cluster)]),
-        rule("Admin/DescribeTopic", m!(DescribeTopicRequest { name: TOPIC }), [(Describe, topic)]),
-        rule("Lineage/GetLineage", m!(LineageRequest { topic: TOPIC }), [(Describe, topic)]),
-        rule("Admin/DeleteRecords", m!(DeleteRecordsRequest { name: TOPIC }), [(Delete, topic)]),
-        // `permissions` checks that the list is filtered.
-        rule("Admin/ListTopics", (), []),
-    ])
+    ]
 }
 
 fn group_rules() -> Vec<Rule> {
@@ -419,6 +425,7 @@ async fn every_method_needs_a_login_and_exactly_its_permissions() -> Result<()> 
     let id = Bytes::copy_from_slice(id.as_bytes());
     let rules = [
         topic_rules(&id)?,
+        setting_rules(),
         group_rules(),
         queue_rules(),
         transaction_rules(),
