@@ -116,7 +116,7 @@ fn a_directory_of_a_newer_format_is_refused_and_left_alone() -> Result<()> {
     stop_cleanly(fixture.broker().start()?)?;
     let meta = fixture.data().join("cairn.meta");
     let text = fs::read_to_string(&meta)?;
-    let body = text.rsplit_once("crc32 = ").context("a sealed file")?.0.replace("format 3\n", "format 9\n");
+    let body = text.rsplit_once("crc32 = ").context("a sealed file")?.0.replace("format 4\n", "format 9\n");
     fs::write(&meta, format!("{body}crc32 = {:08x}\n", crc32fast::hash(body.as_bytes())))?;
     let before = listing(&fixture.data())?;
     expect_failure(&fixture.broker(), FREE_PORT, 3, &["cairn.meta", "format 9", "newer"])?;
