@@ -367,8 +367,9 @@ impl Partition {
                     self.retry_later(followed);
                 }
             }
+            // The reset also discards a log that reaches past the leader's start, if it diverges before there.
             PositionRejection::OutOfRange { log_start, .. }
-                if log_start > log.end() && !self.may_discard(log) =>
+                if log_start > log.start() && !self.may_discard(log) =>
             {
                 if let Role::Follower(followed) = &mut self.state.lock().role {
                     self.retry_later(followed);

@@ -49,7 +49,7 @@ pub enum ProofPurpose {
     Free,
     /// The leader has deleted its copy, so it cannot upload them again.
     Follow,
-    /// The follower must discard its log, which ends before the leader's begins. The proof covers all offsets or none.
+    /// The follower must discard its log, which the leader's does not continue. The proof covers all offsets or none.
     Discard,
 }
 

@@ -94,7 +94,7 @@ impl Partition {
         pointer.map_or(leader_start, |pointer| leader_start.min(pointer.start))
     }
 
-    /// Whether a follower that has fallen behind its leader's local start may discard its log. During an outage it needs no
+    /// Whether a follower that cannot continue its leader's local log may discard its log. During an outage it needs no
     /// proof, because producers may be waiting for it, unless it has records that are known to be lost.
     pub(in crate::partition) fn may_discard(&self, log: &Log) -> bool {
         let deletion = *self.shared.tiers.local_deletion.lock();
