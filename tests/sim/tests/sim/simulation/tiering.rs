@@ -62,7 +62,7 @@ fn remote_reads_hide_aborted_transactions() {
 
 #[test]
 fn cut_off_leaders_break_no_invariant() {
-    run_through(Scenario { stale_resolvers: true, ..transactions() }, 3, &[Path::RemoteRead]);
+    run_through(Scenario { stale_resolvers: true, ..transactions() }, 9, &[Path::RemoteRead]);
 }
 
 #[test]
@@ -137,6 +137,13 @@ fn finds_a_second_owner() {
 fn lost_objects_are_uploaded_again_or_reported() {
     let paths = [Path::LossRepaired, Path::LossReported, Path::OfferUsed, Path::BucketGone];
     run_through(Scenario { lossy_store: true, ..tiering() }, 12, &paths);
+}
+
+/// In this seed, a former leader returns with a log that diverges before its leader's local start.
+#[test]
+fn diverged_follower_keeps_records_that_the_store_has_lost() {
+    let scenario = Scenario { lossy_store: true, ..tiering() };
+    simulate(200_712, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
