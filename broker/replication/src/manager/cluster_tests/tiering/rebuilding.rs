@@ -39,6 +39,9 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
         // The first is the retry of a tiered batch.
         cluster.write_sequences(partition, 2..4);
         cluster.advance_time(Duration::from_secs(1));
+        assert_eq!(cluster.starts(other, partition), [0, 0], "the follower waits for a proof");
+        cluster.maintain_with_proofs(other);
+        cluster.advance_time(Duration::from_secs(3));
         assert_eq!([stale, other].map(|broker| cluster.starts(broker, partition)), [[0, 3]; 2]);
         assert_eq!(cluster.bytes(other, partition), cluster.bytes(stale, partition));
         assert_eq!(cluster.record(partition).isr.len(), 2);
