@@ -95,8 +95,13 @@ async fn incomplete_move_is_reported_until_the_rest_is_copied() -> Result<()> {
     fs::rename(&tiered.bucket, &old)?;
     fs::rename(new, &tiered.bucket)?;
     tiered.start_again().await?;
-    let status = expect_status(&tiered, json!({ "/brokers/0/condition": "corrupt" })).await?;
-    ensure!(status["lost_offsets"].as_u64() >= Some(32), "{status}");
+    // A failed proof may report the local offsets before the check of the whole partition has ended.
+    let reported = async || {
+        let status = expect_status(&tiered, json!({ "/brokers/0/condition": "corrupt" })).await?;
+        ensure!(status["lost_offsets"].as_u64() >= Some(32), "{status}");
+        Ok(Some(()))
+    };
+    eventually("the report of all lost offsets", reported).await?;
     let copy_the_rest = async {
         copy_missing(&old, &tiered.bucket)?;
         tiered.wait_intact().await
