@@ -9,7 +9,7 @@ use std::{
 };
 
 /// The target of a directory entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Node {
     /// A file's inode.
     File(u64),
@@ -60,13 +60,12 @@ impl Directory {
         entries
     }
 
-    /// Whether any visible, durable or pending entry refers to `node`.
-    pub(super) fn references(&self, node: Node) -> bool {
-        let pending = self
-            .pending
-            .iter()
-            .any(|change| matches!(change.effect, Effect::Set(set) | Effect::Remove(set) if set == node));
-        pending || self.visible.values().chain(self.durable.values()).any(|other| *other == node)
+    /// The targets of the visible, durable and pending entries, with repetitions.
+    pub(super) fn targets(&self) -> impl Iterator<Item = Node> {
+        let pending = self.pending.iter().map(|change| match change.effect {
+            Effect::Set(node) | Effect::Remove(node) => node,
+        });
+        self.visible.values().chain(self.durable.values()).copied().chain(pending)
     }
 
     fn change(&mut self, number: u64, name: &str, effect: Effect) {

@@ -18,7 +18,7 @@ pub use crash::CrashPolicy;
 pub use faults::{Call, Fault, FaultKind, Observer, Operation};
 
 use cairn_disk::{Disk, DiskError, DiskErrorKind, DiskResult, SharedDisk};
-use directory::Directory;
+use directory::{Directory, Node};
 use inode::Inode;
 use parking_lot::Mutex;
 use rand::SeedableRng;
@@ -152,8 +152,8 @@ impl FaultyDisk {
         while let Some((path, directory)) = todo.pop() {
             for (name, node) in state.entries(directory) {
                 match node {
-                    directory::Node::Directory(inner) => todo.push((path.join(name), *inner)),
-                    directory::Node::File(id) => {
+                    Node::Directory(inner) => todo.push((path.join(name), *inner)),
+                    Node::File(id) => {
                         let length = state.inodes.get(id).map_or(0, Inode::length);
                         found.push((path.join(name), length));
                     }
@@ -214,15 +214,17 @@ impl State {
         self.inodes.entry(id).or_default()
     }
 
+    /// Frees the inodes that no directory entry, possible crash image or handle refers to.
     fn free_unused_inodes(&mut self) {
-        let ids: Vec<u64> = self.inodes.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.free_if_unused(id));
+        let named: BTreeSet<_> = self.directories.iter().flat_map(Directory::targets).collect();
+        self.inodes.retain(|id, inode| inode.handles() > 0 || named.contains(&Node::File(*id)));
     }
 
-    /// Frees the inode unless a directory entry, a possible crash image or a handle refers to it.
+    /// Does the same for one inode.
     fn free_if_unused(&mut self, id: u64) {
-        let named = self.directories.iter().any(|directory| directory.references(directory::Node::File(id)));
-        if !named && self.inodes.get(&id).is_some_and(|inode| inode.handles() == 0) {
+        if self.inodes.get(&id).is_some_and(|inode| inode.handles() == 0)
+            && !self.directories.iter().flat_map(Directory::targets).any(|node| node == Node::File(id))
+        {
             self.inodes.remove(&id);
         }
     }
