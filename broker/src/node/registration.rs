@@ -17,8 +17,9 @@ use uuid::Uuid;
 /// The interval between log lines while startup waits for the quorum.
 pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a new broker waits for the feature level of a new cluster.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new broker waits for the feature level of a new cluster. It covers several elections of a controller, and
+/// otherwise expires only if another broker is down or holds the level.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The broker is registered and may lead.
 pub(super) struct Registered {
@@ -92,14 +93,16 @@ pub(super) async fn register(
     Ok(Registered { directory, extra, epoch, is_first, image: opened.metadata.image() })
 }
 
-/// Waits briefly until a new cluster has left the feature level at which it formed, so that the first clients are not
-/// told to upgrade it. If the controller can raise the level, it does so before it unfences the last voter.
+/// Waits until a new cluster has left the feature level at which it formed, so that the first clients are not told to
+/// upgrade it. Unfenced voters do not show that the level is final: a new controller unfences each broker at its first
+/// heartbeat, but raises the level only when it has had one from all of them.
 pub(super) async fn wait_for_level(metadata: &Handle, mut images: AppliedImages) {
-    let voters = metadata.voter_ids();
-    let is_settled = |image: &Arc<ClusterState>| {
-        image.feature_level > FeatureLevel::FIRST
-            || voters.iter().all(|voter| image.broker(*voter).is_some_and(|record| !record.fenced))
-    };
+    if metadata.level_limit() == FeatureLevel::FIRST {
+        return;
+    }
+    // A cluster that has topics is not new: an older broker holds it at its level.
+    let is_settled =
+        |image: &Arc<ClusterState>| image.feature_level > FeatureLevel::FIRST || !image.topics.is_empty();
     let _ = tokio::time::timeout(LEVEL_TIMEOUT, images.wait_for(is_settled)).await;
 }
 

@@ -3,7 +3,7 @@
 use super::{TIMEOUT, create_replicated, eventually, fixture, start_three};
 use anyhow::{Context as _, Result};
 use cairn_access::AclMode;
-use cairn_client::{Client, NewTopic, Record};
+use cairn_client::{AdminError, Client, NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     relay::Relay,
@@ -70,7 +70,12 @@ async fn first_request_to_a_new_cluster_may_need_the_latest_level() -> Result<()
     for address in cluster.addresses() {
         requests.spawn(async move {
             let client = Client::builder(address).wait_for_broker(TIMEOUT).build().await?;
-            anyhow::Ok(client.admin().set_acl_mode(AclMode::Off).await?)
+            match client.admin().set_acl_mode(AclMode::Off).await {
+                // The broker stalled, or the controller changed. A rejection still fails the test.
+                Err(AdminError::OutcomeUnknown { .. }) => client.admin().set_acl_mode(AclMode::Off).await?,
+                result => result?,
+            }
+            anyhow::Ok(())
         });
     }
     block_in_place(|| cluster.start_all())?;
