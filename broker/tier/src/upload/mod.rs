@@ -180,8 +180,8 @@ impl Uploader {
 
     /// Plans a partition's next job, if both the image and the replica say that this broker leads it in the same epoch.
     fn plan(&mut self, id: TopicPartition, time: &Time) -> Option<()> {
-        let (Context { broker, replicas, losses, options, .. }, image) =
-            (&*self.shared.context, &*self.image);
+        let Context { broker, replicas, losses, options, .. } = &*self.shared.context;
+        let image = &*self.image;
         let record = image.partition(id).filter(|record| record.leader == Some(*broker))?;
         let settings = (*self.settings.entry(id.topic).or_insert_with(|| settings(image, id.topic)))?;
         let partition = self.partitions.entry(id).or_insert_with(|| {

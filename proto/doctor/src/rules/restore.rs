@@ -1,4 +1,4 @@
-//! Rules for a restore that the brokers wait for, and for a backup that nobody has restored.
+//! Reports a restore that blocks the brokers' startup, and an unrestored backup in a new cluster's store.
 
 use crate::{
     finding::{Finding, FindingId, Severity},

@@ -50,7 +50,8 @@ pub(super) fn advice(plan: &Plan) -> String {
 
 /// No option confirms for all topics, because a script would keep it and one day apply a wrong or truncated file.
 pub(super) async fn confirm(plan: &Plan, deletions: &[Deletion]) -> Result<(), Failure> {
-    let (warning, names) = (warning(plan), printable(&plan.data_loss.join(", ")));
+    let warning = warning(plan);
+    let names = printable(&plan.data_loss.join(", "));
     if prompt::is_interactive()
         && prompt::confirm(format!("warning: {warning}: {names}\nContinue? [y/N] ")).await
     {

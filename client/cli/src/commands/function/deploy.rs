@@ -65,7 +65,8 @@ impl DeployArgs {
                 .unwrap_or(default.max_consecutive_failures),
             ..default
         };
-        let (pool, name) = (self.pool.pool.clone(), self.name.clone());
+        let pool = self.pool.pool.clone();
+        let name = self.name.clone();
         let deployment = Deployment { pool, name, spec, module: loaded.module, start: self.start };
         deployment.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
         Ok(deployment)

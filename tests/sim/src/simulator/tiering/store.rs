@@ -165,10 +165,8 @@ impl World {
         request: StoreRequest,
     ) -> Result<Option<BrokerId>> {
         let StoreRequest { caller: (broker, incarnation), operation, fault, responder } = request;
-        let (is_put, is_delete) = (
-            matches!(operation, Operation::Put(..) | Operation::Create(..)),
-            matches!(operation, Operation::Delete(_)),
-        );
+        let is_put = matches!(operation, Operation::Put(..) | Operation::Create(..));
+        let is_delete = matches!(operation, Operation::Delete(_));
         if is_put || is_delete {
             self.interrupt_writer(broker);
         }

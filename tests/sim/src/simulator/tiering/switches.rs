@@ -100,7 +100,8 @@ impl World {
 /// R7: once tiering is off, every electable replica has all records that the leader had then. Only a deletion or a new
 /// upload lets it start later.
 pub(in crate::simulator) fn check_kept_start(view: &mut View<'_>) -> Result<()> {
-    let (record, tier) = (&view.record, &mut view.oracle.tier);
+    let record = &view.record;
+    let tier = &mut view.oracle.tier;
     let released = tier.requested_to.max(tier.start_max).max(tier.end());
     let Some(turned_off) = tier.turned_off.as_mut().filter(|_| record.loss_events.is_empty()) else {
         return Ok(());
