@@ -6,8 +6,10 @@ use std::ops::Range;
 /// The class of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ErrorKind {
-    /// The store exists, and the object does not. A missing bucket or folder is [`Self::Rejected`].
+    /// The store exists, and the object does not. A missing bucket or folder is [`Self::NoBucket`].
     NotFound,
+    /// The bucket or folder does not exist.
+    NoBucket,
     /// The credentials are missing or wrong, or lack a permission, or the store cannot use its encryption key.
     Denied,
     /// The store is out of space or over its quota.
@@ -18,7 +20,7 @@ pub enum ErrorKind {
     Corrupt,
     /// The store is unreachable or overloaded.
     Unavailable,
-    /// The bucket or folder does not exist, or the store rejected the request for a reason that has no other kind.
+    /// The store rejected the request for a reason that has no other kind.
     Rejected,
     /// [`Store::create`](crate::Store::create) found an object of that name.
     Exists,
@@ -26,8 +28,9 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// Every kind.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::NotFound,
+        Self::NoBucket,
         Self::Denied,
         Self::Full,
         Self::Timeout,
@@ -46,6 +49,7 @@ impl ErrorKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotFound => "not_found",
+            Self::NoBucket => "no_bucket",
             Self::Denied => "denied",
             Self::Full => "full",
             Self::Timeout => "timeout",

@@ -139,7 +139,7 @@ fn check_root(root: &Path) -> Result<(), Error> {
     match if_exists(fs::metadata(root)).map_err(classify)? {
         Some(metadata) if metadata.is_dir() => Ok(()),
         _ => Err(Error::new(
-            ErrorKind::Rejected,
+            ErrorKind::NoBucket,
             format!("the folder {} does not exist: create or mount it", root.display()),
         )),
     }

@@ -288,6 +288,7 @@ fn condition(status: &TierStatus, fault: Option<(Fault, String)>) -> (StoreCondi
     match (fault, status.marker) {
         (Some((Fault::Down, detail)), _) => (StoreCondition::Down, detail),
         (Some((Fault::Denied, detail)), _) => (StoreCondition::Denied, detail),
+        (Some((Fault::Missing, detail)), _) => (StoreCondition::WrongStore, detail),
         (_, MarkerState::Mismatch) => (StoreCondition::WrongStore, marker_error()),
         (Some((Fault::Full, detail)), _) => (StoreCondition::Full, detail),
         (Some((Fault::Corrupt, detail)), _) => (StoreCondition::Corrupt, detail),

@@ -26,7 +26,9 @@ pub(crate) fn local_deletion(before: LocalDeletion, marker: &Result<(), TierErro
             LocalDeletion::Never => LocalDeletion::OnlyToCatchUp,
             unchanged => unchanged,
         },
-        Err(TierError::Store(error)) if error.kind() == ErrorKind::Rejected => LocalDeletion::StoreMissing,
+        Err(TierError::Store(error)) if matches!(error.kind(), ErrorKind::NoBucket | ErrorKind::Rejected) => {
+            LocalDeletion::StoreMissing
+        }
         Err(TierError::MarkerMissing(_)) => LocalDeletion::StoreMissing,
         Err(_) if before == LocalDeletion::StoreMissing => before,
         Err(_) => LocalDeletion::Never,
@@ -94,6 +96,7 @@ mod tests {
         assert_eq!(after(&[None, Some(ErrorKind::Denied), silent]), OnlyToCatchUp);
         assert_eq!(after(&[None, Some(ErrorKind::Denied)]), Never);
         assert_eq!(after(&[None, Some(ErrorKind::Rejected), silent]), StoreMissing);
+        assert_eq!(after(&[None, Some(ErrorKind::NoBucket), silent]), StoreMissing);
         assert_eq!(after(&[Some(ErrorKind::Rejected), None]), WithProof);
     }
 }

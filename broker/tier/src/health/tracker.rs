@@ -52,6 +52,8 @@ pub enum Fault {
     Slow,
     /// Requests time out, or fail for a reason that has no variant.
     Down,
+    /// The bucket or folder does not exist.
+    Missing,
     /// The store has no space.
     Full,
     /// The store rejects the credentials.
@@ -65,6 +67,7 @@ impl Fault {
         match self {
             Self::Slow => "slow",
             Self::Down => "down",
+            Self::Missing => "missing",
             Self::Full => "full",
             Self::Denied => "denied",
             Self::Corrupt => "corrupt",
@@ -75,6 +78,7 @@ impl Fault {
         match error.kind() {
             // Only the caller knows whether the object should exist.
             ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Exists => None,
+            ErrorKind::NoBucket => Some(Self::Missing),
             ErrorKind::Denied => Some(Self::Denied),
             ErrorKind::Full => Some(Self::Full),
             ErrorKind::Timeout | ErrorKind::Unavailable | ErrorKind::Rejected => Some(Self::Down),
@@ -245,6 +249,15 @@ mod tests {
         assert_eq!(tracker.run(List, Some(ErrorKind::Unavailable), 0), Some(Fault::Down));
         assert_eq!(tracker.run(Get, Some(ErrorKind::Timeout), 1), Some(Fault::Down));
         assert_eq!(tracker.run(Get, Some(ErrorKind::NotFound), 2), None);
+    }
+
+    #[test]
+    fn missing_bucket_is_no_outage() {
+        let mut tracker = Tracker::default();
+        tracker.run(Get, None, 0);
+        assert_eq!(tracker.run(List, Some(ErrorKind::NoBucket), 1), Some(Fault::Missing));
+        assert_eq!(tracker.run(Get, Some(ErrorKind::NoBucket), 2), Some(Fault::Missing));
+        assert_eq!(tracker.run(Get, None, 3), None);
     }
 
     #[test]

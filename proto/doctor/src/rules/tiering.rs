@@ -64,7 +64,7 @@ const CAUSES: &[Cause] = &[
         severity: Severity::Critical,
         summary: "the cluster's marker object is not in the remote store of",
         impact: NO_ACCESS,
-        advice: "Give every broker the same remote-store. With file://, mount the same folder on every host.",
+        advice: "Give every broker the same remote-store, and check that its bucket exists. With file://, mount the same folder on every host.",
     },
     Cause {
         applies: |store| store.condition() == StoreCondition::NoStore && store.is_needed,

@@ -87,7 +87,7 @@ fn classify(sent: Sent, status: u16, code: &str) -> (ErrorKind, &'static str) {
         (404, "NoSuchKey" | "BlobNotFound") => (ErrorKind::NotFound, ""),
         (304 | 412, _) | (409, "BlobAlreadyExists") if sent.is_conditional => (ErrorKind::Exists, ""),
         (404, "NoSuchBucket" | "ContainerNotFound") => {
-            (ErrorKind::Rejected, "; create the bucket, or correct the URL")
+            (ErrorKind::NoBucket, "; create the bucket, or correct the URL")
         }
         (300..=399 | 404, _) | (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
             (ErrorKind::Rejected, "; check the URL's region and endpoint")

@@ -132,7 +132,7 @@ async fn rejections_are_classified_and_quote_no_credentials() {
         for (status, code, kind) in [
             ("404", "NoSuchKey", ErrorKind::NotFound),
             ("404 \r\nx-ms-error-code: BlobNotFound", "", ErrorKind::NotFound),
-            ("404", "NoSuchBucket", ErrorKind::Rejected),
+            ("404", "NoSuchBucket", ErrorKind::NoBucket),
             ("404", "", ErrorKind::Rejected),
             ("403", "SignatureDoesNotMatch", ErrorKind::Denied),
             ("403", "QuotaExceeded", ErrorKind::Full),

@@ -46,7 +46,7 @@ async fn missing_root_is_no_outage_and_is_not_created() {
         store.list_prefixes("a").await.unwrap_err(),
         store.delete("a/b").await.unwrap_err(),
     ];
-    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::Rejected; 5]);
+    assert_eq!(errors.map(|error| error.kind()), [ErrorKind::NoBucket; 5]);
     assert!(!store.root.exists());
 }
 
@@ -82,7 +82,7 @@ async fn hung_call_times_out_and_keeps_its_slot() {
     assert_eq!(limit.admit().await.unwrap_err().kind(), ErrorKind::Timeout);
 }
 
-/// No file system links a directory, so one stands in for a file on a file system without hard links.
+/// A directory cannot be hard-linked, so the test uses one to imitate a file system without hard links.
 #[test]
 fn create_without_hard_links_renames_only_to_a_free_name() {
     let root = tempfile::tempdir().unwrap();

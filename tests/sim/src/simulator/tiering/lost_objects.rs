@@ -25,7 +25,7 @@ use rand::{Rng, seq::IteratorRandom};
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 const GONE: Condition =
-    Condition { fault: StoreFault::Rejected(ErrorKind::Rejected), fraction: 1.0, broker: None };
+    Condition { fault: StoreFault::Rejected(ErrorKind::NoBucket), fraction: 1.0, broker: None };
 /// A proof from before a loss has expired after this time, even on a slow clock.
 const PROOF_AGE_MAX: Duration = Duration::from_millis(1_800);
 /// A broker learns within this time that an outage has ended, even if it is paused.
