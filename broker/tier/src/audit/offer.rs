@@ -52,14 +52,14 @@ impl Offers {
         entries.retain(|entry| entry.end <= local.end || request.purpose == ProofPurpose::Discard);
         let known = self.0.lock().get(&partition).filter(|(epoch, _)| *epoch == leader_epoch).cloned();
         let known = known.map(|(_, entries)| entries).unwrap_or_default();
-        let shared_end = shared_end(context, &manifest).await.unwrap_or_default();
+        let stable_end = shared(context, &manifest).await.unwrap_or_default().stable_end;
         let mut offered = Vec::new();
         for entry in entries {
             let new_id = || {
                 let (high, low) = context.host.random_id().as_u64_pair();
                 ObjectId { cluster, epoch: leader_epoch, sequence: FIRST_OFFER | (high ^ low) }
             };
-            let offsets = entry.start.max(local.start)..entry.end.min(shared_end);
+            let offsets = entry.start.max(local.start)..entry.end.min(stable_end);
             let readable = context.readable_locally(partition, offsets).await;
             let useful = readable.into_iter().find(|part| lost.first_within(part.clone()).is_some());
             let Some(offsets) = useful else { continue };
@@ -76,10 +76,36 @@ impl Offers {
     }
 }
 
-/// Returns the end of the records that this broker's replica shares with the manifest, and whose transactions it has seen end.
+/// Returns the first `lost` offset within the request that this replica has, but cannot offer. An offer needs feature level 4,
+/// and its index needs the outcome of each transaction.
+pub(super) async fn first_unofferable(
+    context: &Context,
+    request: &ProofRequest,
+    lost: &OffsetSet,
+) -> Result<Option<Offset>, TierError> {
+    let partition = request.partition;
+    let image = context.host.image();
+    let Some(pointer) = image.tier_pointer(partition) else { return Ok(None) };
+    let Some(id) = pointer.manifest else { return Ok(None) };
+    let shared = shared(context, &context.manifest(partition, id).await?).await.unwrap_or_default();
+    let may_offer = image.feature_level.allows(Feature::LostObjects);
+    let offered_end = if may_offer { shared.stable_end } else { Offset::ZERO };
+    let start = request.offsets.start.max(pointer.start).max(offered_end);
+    let readable = context.readable_locally(partition, start..shared.end).await;
+    Ok(readable.into_iter().find_map(|part| lost.first_within(part)))
+}
+
+/// The records that a replica shares with a manifest.
+#[derive(Default)]
+struct Shared {
+    end: Offset,
+    /// The replica has seen the end of every transaction below this offset.
+    stable_end: Offset,
+}
+
 /// A follower that was offline does not know what is committed, but two logs with the same epoch at an offset are equal up to
 /// there.
-async fn shared_end(context: &Context, manifest: &Manifest) -> Option<Offset> {
+async fn shared(context: &Context, manifest: &Manifest) -> Option<Shared> {
     let log = context.replicas.log(manifest.partition)?;
     let high_watermark = context.replicas.describe(manifest.partition)?.high_watermark;
     let ends = manifest.epochs.iter().skip(1).map(|next| next.start).chain([manifest.end]);
@@ -90,7 +116,7 @@ async fn shared_end(context: &Context, manifest: &Manifest) -> Option<Offset> {
             let end = end.min(local_end);
             (epoch == uploaded.epoch && log.epoch_before(end) == Some(epoch)).then_some(end)
         })?;
-        Some(log.stable_offset(shared.max(high_watermark)).min(shared))
+        Some(Shared { end: shared, stable_end: log.stable_offset(shared.max(high_watermark)).min(shared) })
     };
     context.blocking(search).await
 }

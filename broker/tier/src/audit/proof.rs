@@ -1,6 +1,6 @@
 //! Serves the replicas' requests for a proof that the store has the records which they are about to delete.
 
-use super::offer::Offers;
+use super::offer::{Offers, first_unofferable};
 use crate::{
     context::Context,
     error::TierError,
@@ -116,8 +116,22 @@ async fn prove_whole(
     }
     missing.within(offsets.clone()).for_each(|offsets| context.losses.suspect(&image, partition, offsets));
     let lost = context.losses.offsets(&image, partition);
-    let is_needed = lost.first_within(offsets).is_some() && offers.upload(context, request, &lost).await?;
-    Ok(if is_needed { Offset::ZERO } else { request.offsets.end })
+    if lost.first_within(offsets).is_none() {
+        return Ok(request.offsets.end);
+    }
+    if offers.upload(context, request, &lost).await? {
+        return Ok(Offset::ZERO);
+    }
+    let Some(offset) = first_unofferable(context, request, &lost).await? else {
+        return Ok(request.offsets.end);
+    };
+    tracing::warn!(
+        %partition,
+        offset = offset.get(),
+        "this replica has records that the store has lost, and cannot upload them: it keeps its log and stays out of sync \
+         until you put their objects back, or give them up with `cairn topic delete-records`"
+    );
+    Ok(Offset::ZERO)
 }
 
 /// Returns the end of the requested offsets that the replica may delete.

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::tiering::faults::expect_status;
 use anyhow::{Context as _, Result, ensure};
+use cairn_client::Record;
 use cairn_tests::{doctor::Doctor, tree, waiting::eventually};
 use serde_json::json;
 use std::{fs, path::Path};
@@ -75,6 +76,53 @@ async fn returning_replica_uploads_what_only_it_has() -> Result<()> {
     block_in_place(|| tiered.cluster.start_one(follower))?;
     expect_records(&tiered.client, "events", 0..128).await?;
     tiered.wait_intact().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<()> {
+    const WARNING: &str = "it keeps its log and stays out of sync";
+    for is_in_transaction in [true, false] {
+        let level = if is_in_transaction { "4" } else { "3" };
+        let mut tiered = Tiered::start(3, &[FLAGS, &[("--feature-level-max", level)]].concat()).await?;
+        let client = tiered.client.clone();
+        client.admin().create_topic(tiered_topic("events").config("local.retention.bytes", "200000")).await?;
+        let mut producer = client.producer().transactional("open").build().await?;
+        let mut transaction = producer.begin();
+        if is_in_transaction {
+            transaction.send(Record::to("events").value("first")).await?;
+            transaction.flush().await?;
+        }
+        produce(&client, "events", 0, 0..16).await?;
+        let partition = client.admin().describe_topic("events").await?.partitions.remove(0);
+        let follower =
+            *partition.replicas.iter().rfind(|id| Some(**id) != partition.leader).context("no follower")?;
+        let follower = u8::try_from(follower)?;
+        block_in_place(|| tiered.cluster.stop(follower))?;
+        transaction.commit().await?;
+        produce(&client, "events", 0, 16..128).await?;
+        tiered.wait_remote_only("events", 0, 32).await?;
+
+        let saved = tiered.fixture.path().join("saved");
+        let folder = tiered.folder_of("events").await?;
+        fs::create_dir(&saved)?;
+        for object in files(&folder, "log")? {
+            fs::rename(&object, saved.join(object.file_name().context("no name")?))?;
+        }
+        tiered
+            .cluster
+            .set_command(follower, tiered.cluster.command_of(follower)?.expecting_warning(WARNING))?;
+        block_in_place(|| tiered.cluster.start_one(follower))?;
+        let waits = async || Ok(tiered.cluster.broker(follower)?.output().contains(WARNING).then_some(()));
+        eventually("the follower reports that it waits", waits).await?;
+        let isr =
+            async || anyhow::Ok(client.admin().describe_topic("events").await?.partitions.remove(0).isr);
+        assert_eq!(isr().await?.len(), 2);
+
+        copy_missing(&saved, &folder)?;
+        tiered.wait_intact().await?;
+        eventually("the follower is in sync", async || Ok((isr().await?.len() == 3).then_some(()))).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -113,17 +113,16 @@ impl World {
             let key = (process.id, process.incarnation, id);
             let Some(before) = losses.local.insert(key, log.start()..log.end()) else { continue };
             let deleted = before.start.max(pointer.start)..log.start().min(before.end);
-            // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof. A follower without
-            // a pointer cannot tell freed segments from deleted records.
+            // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof, unless the
+            // loss is reported. A follower without a pointer cannot tell freed segments from deleted records.
             let is_discarded = log.start() == log.end() && log.start() >= before.end;
             let has_pointer = process.image.tier_pointer(id).is_some_and(|known| known.manifest.is_some());
             let is_disk_full =
                 self.machines.get(&process.id).is_some_and(|machine| machine.disk.has_capacity_limit());
-            let knows_losses = process.image.feature_level.allows(Feature::LostObjects);
+            let is_reported = process.image.lost_offsets(id).first_within(deleted.clone()).is_some();
             let is_rotten = self.nemesis.bit_rot.is_some_and(|bit_rot| bit_rot.is_at(process.id));
             if deleted.is_empty()
-                || (is_disk_full && may_seem_down)
-                || (is_discarded && (may_seem_down || !knows_losses))
+                || (may_seem_down && (is_disk_full || is_discarded) && !is_reported)
                 || !has_pointer
                 || is_rotten
             {
@@ -231,15 +230,16 @@ impl World {
         let offsets = self.offsets_of(name, latest)?;
         let processes = self.machines.values().filter_map(|machine| machine.process.as_ref());
         let mut logs = processes.filter_map(|process| process.replicas.log(id));
-        let can_read = |log: &Log, offset| {
+        // A follower cannot upload a transaction whose end it has not seen. R9 makes it keep those records.
+        let can_upload = |log: &Log, offset| {
             let is_corrupt =
                 log.damaged_ranges().iter().any(|range| (range.from..range.to).contains(&offset));
-            (log.start()..log.end()).contains(&offset) && !is_corrupt
+            (log.start()..log.stable_offset(log.end())).contains(&offset) && !is_corrupt
         };
         let each = || offsets.ranges().flat_map(|range| range.start.get()..range.end.get()).map(Offset);
         Ok(if offsets.is_empty() {
             None
-        } else if logs.any(|log| each().any(|offset| can_read(&log, offset))) {
+        } else if logs.any(|log| each().any(|offset| can_upload(&log, offset))) {
             Some("no replica uploads its copy")
         } else {
             (!offsets.ranges().all(|range| reported.covers(&range))).then_some("its offsets are not reported")
