@@ -65,7 +65,10 @@ impl Replicas {
         let mut damage_remains = false;
         for partition in self.inner.table.all() {
             let log = partition.log.as_ref().filter(|log| log.first_damaged().is_some());
-            let (Some(log), Some(record)) = (log, image.partition(partition.id)) else { continue };
+            let (Some(log), Some(record)) = (log, image.partition(partition.id)) else {
+                partition.set_unrepairable_from(None);
+                continue;
+            };
             let job = RepairJob { replicas: self, partition: partition.id, record, log, source };
             let is_leader = record.leader == Some(job.broker());
             let pointer = image.tier_pointer(partition.id).filter(|_| self.has_remote_copies());

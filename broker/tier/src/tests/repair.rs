@@ -4,7 +4,7 @@ use super::{COMPACT, fixture::Node};
 use crate::format::{Kind, ObjectName};
 use bytes::Bytes;
 use cairn_base::ids::{BrokerId, LeaderEpoch, Offset};
-use cairn_metadata::{LossCause, LossEvent, testing::topic_id};
+use cairn_metadata::{Command, LossCause, LossEvent, TierStart, testing::topic_id};
 use cairn_objects::{ErrorKind, Store};
 use cairn_record::{Batch, BatchBuilder, BatchOptions};
 use cairn_replication::{
@@ -209,6 +209,26 @@ fn missing_object_is_absent_only_if_the_store_has_its_marker() {
     assert!(!node.repair() && !node.is_retried(0));
     delete(&|name| name.contains("marker"));
     assert!(matches!(node.read_error(0), RemoteCopyError::Unreadable(_)));
+}
+
+#[test]
+fn deleted_unrepairable_batch_does_not_make_readers_skip_a_later_one() {
+    let mut node = Node::start(&[]);
+    node.write_keys(0..2);
+    node.upload(0);
+    let lost = node.store.memory.objects().into_keys().filter(|name| name.contains(".log"));
+    node.write_keys(2..5);
+    node.upload(0);
+    lost.for_each(|name| node.store.delete(&name).now_or_never().unwrap().unwrap());
+    node.corrupt("0");
+    node.corrupt("3");
+    assert!(!node.repair() && !node.is_retried(0));
+    let leader_epoch = node.tier.context().host.image().partition(node.partition).unwrap().leader_epoch;
+    let starts = vec![TierStart { partition: node.partition, leader_epoch, start: Offset(2) }];
+    node.apply(Command::RaiseTierStarts { broker: BrokerId(1), starts });
+    node.run_until(|node| node.local_start() == 2);
+    assert!(node.is_retried(3));
+    assert!(node.repair());
 }
 
 #[test]

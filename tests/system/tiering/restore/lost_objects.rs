@@ -108,9 +108,6 @@ async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<
         for object in files(&folder, "log")? {
             fs::rename(&object, saved.join(object.file_name().context("no name")?))?;
         }
-        tiered
-            .cluster
-            .set_command(follower, tiered.cluster.command_of(follower)?.expecting_warning(WARNING))?;
         block_in_place(|| tiered.cluster.start_one(follower))?;
         let waits = async || Ok(tiered.cluster.broker(follower)?.output().contains(WARNING).then_some(()));
         eventually("the follower reports that it waits", waits).await?;

@@ -5,20 +5,22 @@
 
 use crate::partition::Partition;
 use cairn_base::ids::Offset;
+use cairn_storage::Log;
 use std::{ops::Range, sync::atomic::Ordering};
 
 impl Partition {
     /// Whether these corrupt offsets are uploaded, and their repair has not failed for any reason but an unreadable store.
     pub(in crate::partition) fn awaits_store_repair(&self, offsets: Range<Offset>) -> bool {
+        let log_start = self.log.as_ref().map_or(Offset::ZERO, Log::start);
         let state = self.state.lock();
         let Some(tier) = &state.tier else { return false };
         self.shared.tiers.repairs_from_store.load(Ordering::Relaxed)
             && offsets.start < tier.uploaded_end()
-            && state.unrepairable_from.is_none_or(|from| offsets.end <= from)
+            && state.unrepairable_from.is_none_or(|from| offsets.end <= from || from < log_start)
     }
 
     /// Records the first corrupt offset that the store could not repair, if any. Repairs run in the order of the offsets, so
-    /// it also blocks those of later ranges.
+    /// it also blocks those of later ranges, until it is deleted.
     pub(crate) fn set_unrepairable_from(&self, offset: Option<Offset>) {
         self.state.lock().unrepairable_from = offset;
     }
