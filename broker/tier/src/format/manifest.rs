@@ -7,6 +7,7 @@ use super::{
 use bytes::{BufMut, Bytes};
 use cairn_base::ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use cairn_metadata::{TierKind, TierPointer};
+use std::collections::BTreeMap;
 
 const MANIFEST_MAGIC: [u8; 4] = *b"CTMF";
 const PAGE_MAGIC: [u8; 4] = *b"CTPG";
@@ -49,6 +50,18 @@ impl Entry {
     pub(crate) fn gap(id: ObjectId, start: Offset, next: &Self) -> Self {
         // A listing finds the loss by comparing the size of the index.
         Self { id, start, end: next.start, bytes: 0, index_bytes: 1, max_timestamp_ms: -1, ..*next }
+    }
+
+    /// Returns the bytes that the store frees when each of these log entries is dropped, oldest first. An object with several
+    /// entries counts once, at its last.
+    pub(crate) fn stored_bytes(objects: &[Self]) -> impl Iterator<Item = u64> {
+        let may_repeat = !objects.is_sorted_by(|earlier, later| earlier.id < later.id);
+        let last_starts: BTreeMap<_, _> =
+            objects.iter().filter(|_| may_repeat).map(|entry| (entry.id, entry.start)).collect();
+        objects.iter().map(move |entry| match last_starts.get(&entry.id) {
+            Some(last) if *last != entry.start => 0,
+            _ => entry.bytes,
+        })
     }
 
     /// Whether the records were never uploaded, because they were corrupt on the leader's disk.
@@ -118,7 +131,7 @@ impl Manifest {
 
     /// Returns the size of all log objects.
     pub fn bytes(&self) -> u64 {
-        self.entries().map(|entry| entry.bytes).sum()
+        self.pages.iter().map(|page| page.bytes).chain(Entry::stored_bytes(&self.objects)).sum()
     }
 
     /// Returns the leader epoch of the last batch.

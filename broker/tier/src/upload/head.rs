@@ -109,7 +109,7 @@ fn summary(id: ObjectId, page_bytes: u64, objects: &[Entry]) -> Option<Entry> {
         id,
         start: objects.first()?.start,
         end: objects.last()?.end,
-        bytes: objects.iter().map(|object| object.bytes).sum(),
+        bytes: Entry::stored_bytes(objects).sum(),
         index_bytes: page_bytes,
         max_timestamp_ms: objects.iter().map(|object| object.max_timestamp_ms).max()?,
         last_append_ms: objects.iter().map(Entry::newest_ms).max()?,

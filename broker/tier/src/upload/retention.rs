@@ -66,10 +66,13 @@ impl Retention<'_> {
 }
 
 fn spans(head: &Head) -> impl Iterator<Item = Span> {
-    let object =
-        |entry: &Entry| Span { end: entry.end, bytes: entry.bytes, newest_ms: Some(entry.newest_ms()) };
     let page =
         |entry: &Entry| Span { end: entry.end, bytes: entry.bytes, newest_ms: Some(entry.last_append_ms) };
     let pages = head.manifest.pages.iter().skip(usize::from(!head.first_page.is_empty()));
-    head.first_page.iter().map(object).chain(pages.map(page)).chain(head.manifest.objects.iter().map(object))
+    object_spans(&head.first_page).chain(pages.map(page)).chain(object_spans(&head.manifest.objects))
+}
+
+fn object_spans(objects: &[Entry]) -> impl Iterator<Item = Span> {
+    let sizes = objects.iter().zip(Entry::stored_bytes(objects));
+    sizes.map(|(entry, bytes)| Span { end: entry.end, bytes, newest_ms: Some(entry.newest_ms()) })
 }

@@ -127,6 +127,20 @@ fn retention_by_size_counts_each_byte_once() {
 }
 
 #[test]
+fn retention_by_size_counts_a_partly_replaced_object_once() {
+    let mut head = head(&[1, 2]);
+    let damaged = head.manifest.objects.pop().unwrap();
+    head.manifest.objects.extend([
+        Entry { end: Offset(13), ..damaged },
+        Entry { id: id(99), start: Offset(13), end: Offset(14), bytes: 10, ..damaged },
+        Entry { start: Offset(14), ..damaged },
+    ]);
+    assert_eq!(head.pointer().bytes, 210);
+    let by_size = |limit| retained(&head, backlog(20, 0), Some(limit), 0)[0];
+    assert_eq!([by_size(111), by_size(110)], [0, 13]);
+}
+
+#[test]
 fn expired_local_segment_does_not_delete_newer_remote_records() {
     let backlog = Backlog { expired_below: Some(Offset(70)), ..backlog(50, 50) };
     let by_age = |before_ms| retained(&head(&[1, 500, 3, -1, 5]), backlog, None, before_ms);
