@@ -83,8 +83,14 @@ impl Context {
         match store.put(name, vec![tail.clone()]).await {
             // A store may forbid overwriting.
             Err(error) if error.kind() == ErrorKind::Denied && store.get(name).await.is_ok() => {
+                // The store may also deny all writes, so a stand-in comes first. If the call is interrupted, the next
+                // adoption takes the marker's name from it.
+                let stand_in = format!("{name}{MARKER_STAND_IN}");
+                store.delete(&stand_in).await?;
+                store.create(&stand_in, vec![tail.clone()]).await?;
                 store.delete(name).await?;
                 store.create(name, vec![tail.clone()]).await?;
+                store.delete(&stand_in).await?;
             }
             result => result?,
         }
@@ -229,6 +235,9 @@ impl Context {
         Ok(value)
     }
 }
+
+/// The suffix of the object that exists while a marker is deleted and created again.
+pub(crate) const MARKER_STAND_IN: &str = ".new";
 
 async fn create(store: &dyn Store, name: String, parts: Vec<Bytes>) -> Result<Receipt, TierError> {
     let size = parts.iter().map(|part| part.len() as u64).sum();

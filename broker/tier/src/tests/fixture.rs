@@ -85,6 +85,8 @@ pub(super) struct LossyStore {
     pub(super) truncates: Mutex<Option<&'static str>>,
     /// Whether it denies every write that could replace an object.
     pub(super) forbids_overwriting: Mutex<bool>,
+    /// Whether it denies every conditional write.
+    pub(super) forbids_creating: Mutex<bool>,
 }
 
 impl Store for LossyStore {
@@ -97,6 +99,9 @@ impl Store for LossyStore {
         self.memory.put(name, vec![bytes.into()])
     }
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> StoreFuture<'a, ()> {
+        if *self.forbids_creating.lock() {
+            return async { Err(cairn_objects::Error::new(cairn_objects::ErrorKind::Denied, "")) }.boxed();
+        }
         let mut bytes = parts.concat();
         bytes.pop_if(|_| self.truncates.lock().is_some_and(|suffix| name.ends_with(suffix)));
         self.memory.create(name, vec![bytes.into()])

@@ -90,3 +90,14 @@ fn fence_replaces_a_marker_in_a_store_that_forbids_overwriting() {
     ready(node.tier.context().put_marker("marker", "fence"));
     assert_eq!(ready(node.store.get("marker")), "fence");
 }
+
+#[test]
+fn marker_stays_in_a_store_that_denies_all_writes() {
+    let node = owner();
+    ready(node.store.put("marker", vec!["id".into()]));
+    *node.store.forbids_overwriting.lock() = true;
+    *node.store.forbids_creating.lock() = true;
+    let fenced = futures_util::FutureExt::now_or_never(node.tier.context().put_marker("marker", "fence"));
+    assert!(fenced.unwrap().is_err());
+    assert_eq!(ready(node.store.get("marker")), "id");
+}

@@ -1,7 +1,7 @@
 //! The other clusters that an adoption affects: it checks that they no longer need the objects, and fences them.
 
 use crate::{
-    context::Context,
+    context::{Context, MARKER_STAND_IN},
     error::TierError,
     format::{marker_content, marker_name},
     gate::{fence_content, parse_fence},
@@ -26,7 +26,10 @@ pub(super) async fn markers(context: &Context, cluster: ClusterId) -> Result<Vec
     let root = cluster.to_string();
     let objects = retry(context, || context.store.list(&root)).await?;
     let parse = |name: &str| name.strip_prefix(&root)?.strip_prefix("/marker-")?.parse().ok().map(StoreId);
-    Ok(objects.iter().filter_map(|object| parse(&object.name)).collect())
+    let names = objects.iter().map(|object| object.name.trim_end_matches(MARKER_STAND_IN));
+    let mut markers: Vec<_> = names.filter_map(parse).collect();
+    markers.dedup();
+    Ok(markers)
 }
 
 async fn adopter_in(context: &Context, marker: &str) -> Result<Option<ClusterId>, TierError> {
