@@ -179,7 +179,10 @@ impl fmt::Display for Loss {
                  to repair the copy, delete it"
             ),
             LossCause::StateLost => {
-                write!(f, "the mirror's state topic has lost records, so {offsets} may be copied twice")
+                write!(
+                    f,
+                    "the mirror's stored position does not match the target, so {offsets} may be copied twice"
+                )
             }
             LossCause::MissingKey => {
                 write!(f, "records without a key in {offsets} cannot be copied to a compacted topic")

@@ -51,6 +51,9 @@ pub(crate) async fn correct(
             if !is_usable {
                 changes.checkpoints.insert(key.clone(), Checkpoint::restarted());
             }
+            if is_legacy {
+                legacy::cap_groups(context, &key, route, end).await?;
+            }
             context.translations.lock().cap(&key.0, key.1, end);
             let loss = follow_target(context, (&key, route), end, changes.checkpoint(state, &key)).await?;
             let position = changes.checkpoint(state, &key).position;

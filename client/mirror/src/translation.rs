@@ -41,17 +41,21 @@ impl Ledger {
         self.unstored.get(key).or_else(|| self.stored.get(key)).cloned().unwrap_or_default()
     }
 
+    /// Returns the groups whose translation in one partition is above `end`, each with that offset.
+    pub(crate) fn above(&self, topic: &str, partition: u32, end: i64) -> BTreeMap<String, i64> {
+        let keys = self.stored.keys().chain(self.unstored.keys()).filter(|key| key.1 == topic);
+        let offsets = keys.filter_map(|key| Some((key.0.clone(), self.get(key).get(&partition)?.target)));
+        offsets.filter(|(_, offset)| *offset > end).collect()
+    }
+
     /// Lowers the translations in one partition to its restored end, as the restore does with the groups' offsets. Otherwise a capped
     /// offset would look like one that the group has committed on the target.
     pub(crate) fn cap(&mut self, topic: &str, partition: u32, end: i64) {
-        let keys = self.stored.keys().chain(self.unstored.keys());
-        let keys: Vec<GroupTopic> = keys.filter(|key| key.1 == topic).cloned().collect();
-        for key in keys {
+        for group in self.above(topic, partition, end).into_keys() {
+            let key = (group, topic.to_owned());
             let mut translations = self.get(&key);
-            if let Some(translation) = translations.get_mut(&partition).filter(|found| found.target > end) {
-                translation.target = end;
-                self.unstored.insert(key, translations);
-            }
+            translations.entry(partition).and_modify(|translation| translation.target = end);
+            self.unstored.insert(key, translations);
         }
     }
 
@@ -108,6 +112,17 @@ mod tests {
     }
 
     const WRITTEN: Option<Translation> = Some(Translation { source: 50, target: 55 });
+
+    #[test]
+    fn cap_lowers_only_the_translations_above_the_restored_end() {
+        let key = |group: &str, topic: &str| (group.to_owned(), topic.to_owned());
+        let at = |target| TopicTranslations::from([(0, Translation { source: 1, target })]);
+        let mut ledger = Ledger::default();
+        ledger.on_commit([(key("a", "t"), at(57)), (key("b", "t"), at(20)), (key("a", "u"), at(57))].into());
+        assert_eq!(ledger.above("t", 0, 20), [("a".to_owned(), 57)].into());
+        ledger.cap("t", 0, 20);
+        assert_eq!(ledger.unstored, [(key("a", "t"), at(20))].into());
+    }
 
     #[test]
     fn own_offset_follows_the_source_in_both_directions() {

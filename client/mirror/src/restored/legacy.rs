@@ -12,7 +12,7 @@ use crate::{
     origin::Route,
     state::{PartitionKey, State},
 };
-use cairn_client::OffsetAt;
+use cairn_client::{GroupError, OffsetAt};
 use std::ops::Range;
 
 /// Returns whether the checkpoint's last copy was written after the restored `end`.
@@ -29,6 +29,33 @@ pub(super) async fn has_copied_since(
     // A deposed leader's log would look too short.
     context.require_current_routes(Target, &route.target_topic).await?;
     Ok(target_end <= look_up(context, Target, (&route.target_topic, key.1), OffsetAt::Latest).await?)
+}
+
+/// Moves back to the restored `end` each group that the earlier release has since moved past it, by an outdated offset map. The
+/// group would skip the records that get those offsets.
+pub(super) async fn cap_groups(
+    context: &Context,
+    key: &PartitionKey,
+    route: &Route,
+    end: i64,
+) -> Result<(), Interruption> {
+    let admin = context.target.admin();
+    let translated = context.translations.lock().above(&key.0, key.1, end);
+    for (group, translation) in translated {
+        let offsets = match admin.describe_group(&group).await {
+            Err(GroupError::Unknown { .. }) => continue,
+            described => described.on(Target)?.offsets,
+        };
+        let topic = route.target_topic.to_string();
+        if offsets.iter().any(|at| at.topic == topic && at.partition == key.1 && at.offset == translation) {
+            match admin.set_group_offsets(&group, vec![(topic, key.1, end)]).await {
+                // Members find the offset out of range while the partition is this short.
+                Err(GroupError::NotEmpty { .. } | GroupError::OtherKind { .. }) => {}
+                result => result.on(Target)?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the target lacks records that the source still has. Returns a loss if the operator has accepted that records repeat
