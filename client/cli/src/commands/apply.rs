@@ -90,9 +90,7 @@ pub(crate) async fn run_export(args: &ExportArgs, session: &Session) -> Result<(
             Ok(entries) => state.functions = Some(entries),
             // The other sections need no permission to read records. A file without this section prunes no function.
             Err(failure) if args.only.is_empty() && failure.exit == Exit::Failed => {
-                session
-                    .output
-                    .print_note(&format!("note: the export omits the functions: {}", failure.message));
+                print_export_note(session, &format!("the export omits the functions: {}", failure.message));
             }
             Err(failure) => return Err(failure),
         }

@@ -14,8 +14,8 @@ pub(super) async fn count(plan: &mut Plan, session: &Session) -> Vec<Deletion> {
             Change::DeleteTopic(name) => deletions.extend(Deletion::of_topic(name, session).await),
             Change::AlterTopic(alteration) => {
                 let preview = SettingsChange::topic(alteration.clone()).dry_run(true);
-                // The plan is valid. This can still fail, as when an earlier step grants the permission, and the broker
-                // checks the consent again when it makes the change.
+                // The plan is valid. This can still fail, as when an earlier step grants the permission. The plan's
+                // own list of settings then decides the consent.
                 let previewed = session.client.admin().change_settings(preview).await;
                 deletions.extend(previewed.into_iter().flatten().map(Deletion::from));
             }

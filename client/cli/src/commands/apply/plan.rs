@@ -18,10 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The settings whose defaults may keep fewer records than a topic's own values do. Pruning one needs a confirmation even
 /// if the broker finds no record to delete today, or is too old to count.
-const RETENTION_SETTINGS: [&str; 8] = [
+const RETENTION_SETTINGS: [&str; 9] = [
     "cleanup.policy",
     "delete.retention.ms",
     "deletion.protection",
+    "errors.deadletterqueue.group.enable",
     "min.compaction.lag.ms",
     "remote.backup.enable",
     "remote.storage.enable",
