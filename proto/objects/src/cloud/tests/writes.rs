@@ -49,6 +49,30 @@ async fn repeated_create_succeeds_only_if_it_finds_its_own_bytes() {
 }
 
 #[tokio::test]
+async fn store_that_fails_every_tenth_request_receives_at_most_a_fifth_more_bytes() {
+    const OBJECTS: usize = 27;
+    let fixture = Fixture::new(S3, "").await;
+    let body = "0123456789".repeat(100);
+    let mut received = 0;
+    let server = async {
+        for number in 1_usize.. {
+            let status = if number % 10 == 1 { "503" } else { "200" };
+            received += fixture.respond(status, "").await.matches(&body).count();
+        }
+    };
+    let uploads = async {
+        for number in 0..OBJECTS {
+            fixture.store.create(&number.to_string(), vec![body.clone().into()]).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = uploads => {}
+        () = server => unreachable!("the server never stops"),
+    }
+    assert!(received > OBJECTS && received * 5 <= OBJECTS * 6, "{received}");
+}
+
+#[tokio::test]
 async fn conflict_or_damaged_transfer_is_repeated_with_the_condition() {
     let fixture = Fixture::new(S3, "").await;
     for failure in [("409", "<Code>ConditionalRequestConflict</Code>"), ("400", "<Code>BadDigest</Code>")] {
