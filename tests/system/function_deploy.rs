@@ -61,7 +61,7 @@ impl Drop for Background {
 }
 
 /// Writes a module that copies each record. A custom section of `padding` bytes sets its size and digest.
-fn write_module(path: &Path, padding: usize) -> Result<()> {
+pub(crate) fn write_module(path: &Path, padding: usize) -> Result<()> {
     let (pointers, zeros) = (" i32".repeat(10), "(i32.const 0)".repeat(10));
     let text = format!(
         r#"(module

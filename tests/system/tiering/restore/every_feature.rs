@@ -1,7 +1,7 @@
 //! A cluster that uses every feature loses all of its disks, and `restore-from` brings each feature back where it left off.
 
 use super::{Tiered, tools::FUNCTIONS};
-use crate::function_deploy::Background;
+use crate::function_deploy::{Background, write_module};
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, Record};
 use cairn_tests::waiting::eventually;
@@ -10,7 +10,7 @@ use tokio::task::block_in_place;
 /// Uploads of the tools' own topics and of the dead letters are left to the brokers.
 const SETUP: &str = r#"
 cairn cluster config set retention.ms=30d
-cairn topic create events ledger tickets payments jobs orders results -p 1 -c remote.storage.enable=true
+cairn topic create events ledger tickets payments jobs orders results copies -p 1 -c remote.storage.enable=true
 cairn topic create table -p 1 -c remote.storage.enable=true -c cleanup.policy=compact
 cairn user create shop
 cairn acl mode audit
@@ -20,6 +20,7 @@ echo '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type":
 cairn schema register payments-value payment.avsc
 cairn queue config workers --dead-letter-topic jobs.dead --set share.auto.offset.reset=earliest
 cairn function deploy double --from orders --to results --jq '. * 2'
+cairn function deploy copy --from tickets --to copies --wasm copy.wasm
 cairn seal keygen example.com --key key >public
 cairn -b $OTHER topic create remote -p 1
 "#;
@@ -82,9 +83,10 @@ async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
         };
         eventually(script, poll).await
     };
-    let outcomes = "values results; values double-dead-letters; values jobs.dead";
+    let outcomes = "values results; values double-dead-letters; values jobs.dead; values copies";
     let verify = "cairn seal verify events --dir evidence --public-key \"$(cat public)\"";
 
+    write_module(&other.fixture.path().join("copy.wasm"), 1)?;
     // A script has one minute, so each line of the setup runs alone.
     for line in SETUP.lines() {
         run(&main, line)?;
@@ -93,7 +95,7 @@ async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
     write_transactions(&main.client, 0).await?;
     work(&main.client, &["bad-0", "good-0"]).await?;
     let worker = Background::start(&main.cairn(), "function worker")?;
-    expect(&main, outcomes, "2\nbroken-0\nbad-0\n").await?;
+    expect(&main, outcomes, "2\nbroken-0\nbad-0\nticket-0\n").await?;
     drop(worker);
     assert_eq!(run(&main, "cairn consume events --group readers --from beginning --count 1")?, "first-0\n");
     let settings = run(&main, &format!("echo 5 | cairn produce orders >&2; {SETTINGS}"))?;
@@ -125,7 +127,7 @@ async fn every_feature_continues_after_a_restore_at_startup() -> Result<()> {
     run(&main, &format!("N=1{WRITE}{verify} --since saved | grep '4 records verified'"))?;
     write_transactions(&main.client, 1).await?;
     work(&main.client, &["waiting-0", "bad-1", "good-1"]).await?;
-    expect(&main, outcomes, "2 10 4\nbroken-0 broken-1\nbad-0 bad-1\n").await?;
+    expect(&main, outcomes, "2 10 4\nbroken-0 broken-1\nbad-0 bad-1\nticket-0 ticket-1\n").await?;
     for (script, expected) in [
         ("cairn consume events --group readers --count 3 | paste -sd' '", "second-0 first-1 second-1"),
         ("values table", "0 1"),
