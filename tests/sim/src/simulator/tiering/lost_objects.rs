@@ -7,11 +7,11 @@ use super::{
     objects::Contents,
     store::{Condition, StoreFault, Stored},
 };
-use crate::simulator::{event::Incarnation, world::World};
+use crate::simulator::{event::Incarnation, oracle::PartitionOracle, world::World};
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use cairn_base::{
-    ids::{BrokerId, Offset, TopicPartition},
+    ids::{BrokerId, LeaderEpoch, Offset, TopicPartition},
     levels::Feature,
 };
 use cairn_metadata::{ClusterState, OffsetSet, TierKind};
@@ -49,9 +49,21 @@ pub(in crate::simulator) struct Losses {
     gone_since: Option<Duration>,
     /// When requests last went unanswered.
     outage_at: Duration,
-    /// The offsets of each process's replicas at its last event.
+    /// The offsets of each process's replicas at its last event, without a tail that diverges from the committed records.
     local: BTreeMap<(BrokerId, Incarnation, TopicPartition), Range<Offset>>,
     resolving_since: Option<Duration>,
+}
+
+/// Returns the log's end, or the offset from which it has other records than the committed ones.
+fn copies_end(log: &Log, oracle: &PartitionOracle) -> Offset {
+    let mut end = log.end();
+    for (_, batch) in oracle.committed.range(log.start().get()..end.get()).rev() {
+        if log.epoch_before(Offset(batch.base_offset + 1)) == Some(LeaderEpoch(batch.leader_epoch)) {
+            break;
+        }
+        end = Offset(batch.base_offset);
+    }
+    end
 }
 
 impl World {
@@ -111,7 +123,9 @@ impl World {
             }
             let may_seem_down = now < losses.outage_at + OUTAGE_NOTICED_WITHIN;
             let key = (process.id, process.incarnation, id);
-            let Some(before) = losses.local.insert(key, log.start()..log.end()) else { continue };
+            let copies_end =
+                self.env.oracle.partitions.get(&id).map_or(log.end(), |oracle| copies_end(&log, oracle));
+            let Some(before) = losses.local.insert(key, log.start()..copies_end) else { continue };
             let deleted = before.start.max(pointer.start)..log.start().min(before.end);
             // During an outage, neither a full disk nor a follower that cannot continue its leader's log needs a proof, unless the
             // loss is reported. A follower without a pointer cannot tell freed segments from deleted records.
