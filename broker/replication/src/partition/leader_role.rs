@@ -105,11 +105,12 @@ impl Partition {
         let own = if written_counts { log.written() } else { log.durable() };
         // Read the log end last, so that it is at least `own`.
         let ends = LeaderOffsets { log: log.end(), own };
+        let deleted_below = state.deleted_below(log.start());
         if let Role::Leader(leading) = &mut state.role {
             leading.state.update_metadata(metadata, ends, now);
             if update == MetadataUpdate::NewEpoch && !record.unaligned.is_empty() {
                 // Tiering is off, so a follower that starts earlier would bring records back.
-                leading.state.on_deleted(log.start());
+                leading.state.on_deleted(deleted_below);
             }
             self.watch_for_joiners(leading);
         } else {
@@ -144,7 +145,7 @@ impl Partition {
         leave_role(state, Role::Idle, effects, "the partition's leadership changed");
         let known = state.last_high_watermark.max(start);
         let mut leader = LeaderState::become_leader(self.shared.broker, metadata, ends, known, now);
-        leader.on_deleted(start);
+        leader.on_deleted(state.deleted_below(start));
         #[cfg(feature = "planted-bugs")]
         let leader = leader.planted(self.shared.plant);
         let leading = LeaderRole {

@@ -70,6 +70,13 @@ impl State {
         }
     }
 
+    /// Returns how much of a leader's `local_start` is permanently deleted, and not only freed. Without a pointer, the start may
+    /// come from a deletion before the topic was tiered.
+    pub(super) fn deleted_below(&self, local_start: Offset) -> Offset {
+        let pointer = self.tiered().and_then(|tier| tier.pointer);
+        pointer.map_or(local_start, |pointer| local_start.min(pointer.start))
+    }
+
     pub(super) fn is_restoring(&self) -> bool {
         self.tier.as_ref().is_some_and(|tier| tier.restoring.is_some())
     }

@@ -89,9 +89,7 @@ impl Partition {
 
     /// Returns how much of its leader's local start a follower may adopt at once. Local retention adopts the rest.
     pub(in crate::partition) fn start_without_proof(&self, leader_start: Offset) -> Offset {
-        // Without a pointer, the start may come from a deletion before the topic was tiered.
-        let pointer = self.state.lock().tiered().and_then(|tier| tier.pointer);
-        pointer.map_or(leader_start, |pointer| leader_start.min(pointer.start))
+        self.state.lock().deleted_below(leader_start)
     }
 
     /// Whether a follower that cannot continue its leader's local log may discard its log. During an outage it needs no

@@ -146,6 +146,12 @@ fn diverged_follower_keeps_records_that_the_store_has_lost() {
     simulate(200_712, &scenario).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// In this seed, a follower returns to a new leader with a higher local start, while the store is down.
+#[test]
+fn follower_joins_the_isr_without_a_proof() {
+    simulate(200_473, &tiering()).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn finds_a_local_deletion_without_a_proof() {
     let plants = in_replicas(|options| options.plant = Some(ReplicationPlant::DeletionWithoutProof));

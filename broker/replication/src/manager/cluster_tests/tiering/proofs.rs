@@ -92,3 +92,25 @@ fn lagging_follower_keeps_its_log_while_it_may_be_the_last_copy() {
         assert_eq!(cluster.starts(follower, partition), [0, 7]);
     }
 }
+
+#[test]
+fn follower_without_a_proof_joins_a_new_leader_that_has_freed_segments() {
+    let mut cluster = Cluster::start(3);
+    let partition = cluster.create_tiered(SHORT_LOCAL);
+    let [next_leader, waiting] = cluster.followers(partition)[..] else { panic!("two followers") };
+    cluster.write_sequences(partition, 0..3);
+    cluster.upload(partition);
+    cluster.apply_images();
+    cluster.write_sequences(partition, 3..6);
+    cluster.kill(waiting);
+    cluster.fence(waiting);
+    cluster.maintain_leader(partition);
+    cluster.advance_time(Duration::from_secs(2));
+    cluster.maintain_with_proofs(next_leader);
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    cluster.commit(Command::MoveLeader { partition, partition_epoch, to: Some(BrokerId(next_leader)) });
+    cluster.boot(waiting);
+    cluster.advance_time(Duration::from_secs(3));
+    assert_eq!([next_leader, waiting].map(|broker| cluster.starts(broker, partition)), [[0, 3], [0, 0]]);
+    assert_eq!(cluster.record(partition).isr.len(), 3);
+}
