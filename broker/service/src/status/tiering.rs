@@ -154,8 +154,9 @@ impl Broker {
     fn backup_status(&self) -> Option<BackupStatus> {
         let tier = self.tier().filter(|tier| tier.context().host.is_controller())?;
         let mut backup = tier.backup_status();
-        // A store without the marker may have lost everything, so what a restore would lose is unknown.
-        backup.written_ms.take_if(|_| tier.status().marker == MarkerState::Mismatch);
+        // A missing store, or one without the marker, may have lost everything, so what a restore would lose is unknown.
+        let is_missing = matches!(tier.health().snapshot().fault, Some((Fault::Missing, _)));
+        backup.written_ms.take_if(|_| is_missing || tier.status().marker == MarkerState::Mismatch);
         Some(backup)
     }
 

@@ -123,6 +123,20 @@ async fn returning_replica_keeps_lost_records_that_it_cannot_upload() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_folder_is_no_outage_and_promises_no_restore() -> Result<()> {
+    let tiered = Tiered::start(1, FLAGS).await?;
+    tiered.client.admin().create_topic(tiered_topic("events")).await?;
+    produce(&tiered.client, "events", 0, 0..8).await?;
+    tiered.wait_stored("events", 8).await?;
+    tiered.set_store_up(false)?;
+    let expected =
+        json!({ "/brokers/0/condition": "wrong-store", "/complete": false, "/backup_is_current": false });
+    expect_status(&tiered, expected).await?;
+    tiered.set_store_up(true)?;
+    tiered.wait_intact().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incomplete_move_is_reported_until_the_rest_is_copied() -> Result<()> {
     let mut tiered = Tiered::start(1, FLAGS).await?;
     tiered.client.admin().create_topic(tiered_topic("events")).await?;
