@@ -118,24 +118,25 @@ async fn each_store_fault_is_named_and_neither_blocks_producers_nor_skips_record
 }
 
 /// `local` has one replica with three records, and `tiered` has eight uploaded records.
-async fn start_with_two_topics(brokers: u8) -> Result<Tiered> {
-    let tiered = Tiered::start(brokers, &[]).await?;
+async fn create_two_topics(tiered: &Tiered) -> Result<()> {
     let (client, admin) = (tiered.client.clone(), tiered.client.admin());
     admin.create_topic(NewTopic::named("local").partitions(1).replication_factor(1)).await?;
     admin.create_topic(tiered_topic("tiered")).await?;
     produce(&client, "local", 0, 0..3).await?;
     produce(&client, "tiered", 0, 0..8).await?;
-    expect_status(&tiered, json!({ "/lost_offsets": 3, "/complete": true, "/backup_is_current": true }))
+    expect_status(tiered, json!({ "/lost_offsets": 3, "/complete": true, "/backup_is_current": true }))
         .await?;
-    Ok(tiered)
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_lists_the_offsets_that_are_not_uploaded() -> Result<()> {
-    let tiered = start_with_two_topics(1).await?;
-    tiered.set_store_up(false)?;
+    let (tiered, server) = start_with_server().await?;
+    create_two_topics(&tiered).await?;
+    server.set_fault(Some(StoreFault::Down));
     produce(&tiered.client, "tiered", 0, 8..13).await?;
     let expected = json!({
+        "/brokers/0/condition": "down",
         "/topics/0/mode": "local",
         "/topics/0/partitions/0/loss": { "start": 0, "end": 3 },
         "/topics/1/partitions/0/loss": { "start": 8, "end": 13 },
@@ -151,7 +152,8 @@ async fn status_lists_the_offsets_that_are_not_uploaded() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loss_on_an_unreachable_broker_is_unknown() -> Result<()> {
-    let mut tiered = start_with_two_topics(3).await?;
+    let mut tiered = Tiered::start(3, &[]).await?;
+    create_two_topics(&tiered).await?;
     let owner = tiered.client.admin().describe_topic("local").await?.partitions[0].replicas[0];
     tiered.cluster.kill(owner.try_into()?)?;
     let expected = json!({
