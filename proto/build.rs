@@ -4,7 +4,7 @@ use prost::Message as _;
 use std::{env, error::Error, fs, path::PathBuf};
 
 /// `cairn doctor --bundle` writes these messages, and those of `diagnostics.proto`, as JSON.
-const STATUS_MESSAGES: [&str; 10] = [
+const STATUS_MESSAGES: [&str; 11] = [
     "StatusResponse",
     "BrokerStatus",
     "DirectoryStatus",
@@ -15,6 +15,7 @@ const STATUS_MESSAGES: [&str; 10] = [
     "StoreReport",
     "MetadataBackupReport",
     "LocalRetention",
+    "BackupCondition",
 ];
 
 #[expect(clippy::disallowed_methods, reason = "a build script has no Disk")]
@@ -34,6 +35,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     for name in ["AcknowledgementType", "StoreCondition", "PendingAdoption", "TierMode"] {
         builder = builder.enum_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
+    }
+    // A released message can gain fields only if it is listed here. Otherwise users' struct literals would stop compiling.
+    for name in ["BackupCondition", "BackupReport", "TopicBackup"] {
+        builder = builder.message_attribute(format!(".cairn.v1.{name}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
     // Not among the descriptors: clients have no business there.

@@ -120,7 +120,12 @@ pub struct TierPartition {
 }
 
 impl TierPartition {
-    fn new(partition: u32, report: v1::TierPartitionReport, is_in_backup: Option<bool>) -> Self {
+    fn new(
+        partition: u32,
+        report: v1::TierPartitionReport,
+        missing_offsets: u64,
+        is_in_backup: Option<bool>,
+    ) -> Self {
         let loss = report.log.and_then(|log| {
             let saved = match report.remote_end {
                 Some(end) if is_in_backup? => end.max(log.start),
@@ -131,7 +136,7 @@ impl TierPartition {
         let is_all_lost = loss.as_ref().zip(report.log).is_some_and(|(loss, log)| loss.start <= log.start);
         Self {
             partition,
-            missing_offsets: if is_all_lost { 0 } else { report.missing_offsets },
+            missing_offsets: if is_all_lost { 0 } else { missing_offsets },
             start: report.log.map(|log| log.start),
             local_start: report.log.map(|log| log.local_start),
             remote_end: report.remote_end,
@@ -185,24 +190,55 @@ impl TierTopic {
     }
 
     /// `reports` are ordered by the age of their metadata, newest last.
-    fn merge(newest: &v1::TierTopicReport, reports: &[&v1::TierTopicReport]) -> Self {
-        let backed_up = reports.iter().rev().find_map(|report| report.backed_up_partitions);
+    fn merge(newest: TopicReport<'_>, reports: &[TopicReport<'_>]) -> Self {
+        let backed_up = reports.iter().rev().find_map(|report| report.tiering.backed_up_partitions);
         let mut best = BTreeMap::new();
         // A deposed leader reports an outdated high watermark, so a later epoch wins even without one.
         let rank = |report: &v1::TierPartitionReport| (report.leader_epoch, report.log.is_some());
-        for report in reports.iter().flat_map(|topic| &topic.partitions) {
-            let known = best.entry(report.partition).or_insert(*report);
-            if rank(report) >= rank(known) {
-                *known = *report;
+        for topic in reports {
+            for report in &topic.tiering.partitions {
+                let candidate = (*report, topic.missing_offsets(report.partition));
+                let known = best.entry(report.partition).or_insert(candidate);
+                if rank(report) >= rank(&known.0) {
+                    *known = candidate;
+                }
             }
         }
         let partition = |number| {
-            let report = best.get(&number).copied().unwrap_or_default();
-            TierPartition::new(number, report, backed_up.map(|count| number < count))
+            let (report, missing_offsets) = best.get(&number).copied().unwrap_or_default();
+            TierPartition::new(number, report, missing_offsets, backed_up.map(|count| number < count))
         };
-        let partitions = (0..newest.partition_count).map(partition).collect();
-        let contents = Some(newest.contents.clone()).filter(|contents| !contents.is_empty());
-        Self { name: newest.name.clone(), mode: newest.mode(), contents, partitions }
+        Self {
+            name: newest.tiering.name.clone(),
+            mode: newest.tiering.mode(),
+            contents: newest.backup.map(|backup| backup.contents.clone()).filter(|text| !text.is_empty()),
+            partitions: (0..newest.tiering.partition_count).map(partition).collect(),
+        }
+    }
+}
+
+/// What one broker reports about one topic.
+#[derive(Clone, Copy)]
+struct TopicReport<'a> {
+    tiering: &'a v1::TierTopicReport,
+    backup: Option<&'a v1::TopicBackup>,
+}
+
+impl<'a> TopicReport<'a> {
+    fn all_of(report: &'a v1::BackupReport) -> impl Iterator<Item = Self> {
+        let topics = report.tiering.iter().flat_map(|tiering| &tiering.topics);
+        topics.map(|tiering| Self { tiering, backup: report.topics.get(&tiering.name) })
+    }
+
+    fn missing_offsets(self, partition: u32) -> u64 {
+        self.backup.and_then(|backup| backup.missing_offsets.get(&partition)).copied().unwrap_or(0)
+    }
+}
+
+/// For a broker that predates the `BackupHealth` service.
+impl From<v1::TierReport> for v1::BackupReport {
+    fn from(tiering: v1::TierReport) -> Self {
+        Self { tiering: Some(tiering), ..Self::default() }
     }
 }
 
@@ -224,44 +260,49 @@ impl TierStatus {
 
     /// Merges the reports, each with its broker's id.
     #[doc(hidden)]
-    pub fn merge(mut reports: Vec<(u32, v1::TierReport)>, unreachable: BTreeMap<u32, String>) -> Self {
-        reports.sort_by_key(|(_, report)| report.metadata_index);
+    pub fn merge(mut reports: Vec<(u32, v1::BackupReport)>, unreachable: BTreeMap<u32, String>) -> Self {
+        reports.sort_by_key(|(_, report)| report.tiering.as_ref().map(|tiering| tiering.metadata_index));
         let mut status = Self { unreachable, ..Self::default() };
-        let mut topics: BTreeMap<&str, Vec<&v1::TierTopicReport>> = BTreeMap::new();
+        let mut topics: BTreeMap<&str, Vec<TopicReport<'_>>> = BTreeMap::new();
+        // Only the controller knows the backup of the metadata, but without it no broker's store is `ok`.
+        let mut best_condition = StoreCondition::Unchecked;
         for (broker_id, report) in &reports {
-            status.add_broker(*broker_id, report.store.clone().unwrap_or_default());
-            report.topics.iter().for_each(|topic| topics.entry(&topic.name).or_default().push(topic));
+            let store = report.tiering.as_ref().and_then(|tiering| tiering.store.clone()).unwrap_or_default();
+            let condition = report.condition.clone().unwrap_or_default();
+            best_condition = match store.backup {
+                None => best_condition,
+                Some(_) if condition.is_metadata_stale => StoreCondition::StaleBackup,
+                Some(backup) if backup.age_ms.is_some() => StoreCondition::Ok,
+                Some(_) => StoreCondition::Unchecked,
+            };
+            status.add_broker(*broker_id, store, condition);
+            for topic in TopicReport::all_of(report) {
+                topics.entry(&topic.tiering.name).or_default().push(topic);
+            }
+        }
+        for broker in status.brokers.iter_mut().filter(|broker| broker.condition == StoreCondition::Ok) {
+            broker.condition = best_condition;
         }
         status.brokers.sort_by_key(|broker| broker.broker_id);
-        status.apply_backup(reports.iter().rev().find_map(|(_, report)| report.store.as_ref()?.backup));
         status.unknown_prefixes.sort();
         status.unknown_prefixes.dedup();
-        if let Some((_, newest)) = reports.last() {
-            let merged =
-                |topic: &v1::TierTopicReport| Some(TierTopic::merge(topic, topics.get(&*topic.name)?));
-            status.topics = newest.topics.iter().filter_map(merged).collect();
-            (status.cluster_id, status.hidden_topics) = (newest.cluster_id.clone(), newest.hidden_topics);
+        if let Some((_, newest)) = reports.last()
+            && let Some(tiering) = &newest.tiering
+        {
+            status.topics = TopicReport::all_of(newest)
+                .filter_map(|topic| Some(TierTopic::merge(topic, topics.get(&*topic.tiering.name)?)))
+                .collect();
+            status.cluster_id.clone_from(&tiering.cluster_id);
+            status.hidden_topics = tiering.hidden_topics;
         }
         status
     }
 
-    /// Only the controller knows the backup of the metadata, but without it no broker's store is `ok`.
-    fn apply_backup(&mut self, backup: Option<v1::MetadataBackupReport>) {
-        let condition = match backup {
-            Some(v1::MetadataBackupReport { is_stale: true, .. }) => StoreCondition::StaleBackup,
-            Some(v1::MetadataBackupReport { age_ms: Some(_), .. }) => return,
-            _ => StoreCondition::Unchecked,
-        };
-        for broker in self.brokers.iter_mut().filter(|broker| broker.condition == StoreCondition::Ok) {
-            broker.condition = condition;
-        }
-    }
-
-    fn add_broker(&mut self, broker_id: u32, report: v1::StoreReport) {
+    fn add_broker(&mut self, broker_id: u32, report: v1::StoreReport, backup: v1::BackupCondition) {
         self.pending_adoption = report.adoption();
-        self.other_backups.extend(report.other_backups.iter().cloned());
-        if !report.restored_from.is_empty() {
-            self.restored_from = Some(report.restored_from.clone());
+        self.other_backups.extend(backup.other_backups);
+        if !backup.restored_from.is_empty() {
+            self.restored_from = Some(backup.restored_from);
         }
         if let Some(backup) = report.backup {
             (self.backup_age_ms, self.backup_is_current) = (backup.age_ms, backup.is_current);
@@ -272,7 +313,7 @@ impl TierStatus {
             store: report.url,
             error: if report.detail.is_empty() { report.upload_error } else { report.detail },
             upload_lag_ms: report.upload_lag_ms,
-            backup_problem: Some(report.backup_problem).filter(|problem| !problem.is_empty()),
+            backup_problem: Some(backup.problem).filter(|problem| !problem.is_empty()),
         });
         self.unknown_prefixes.extend(report.unknown_prefixes);
     }
@@ -296,20 +337,15 @@ mod tests {
             (None, None, Some(5..20)),
         ] {
             let report = v1::TierPartitionReport { remote_end, log: LOG, ..Default::default() };
-            assert_eq!(TierPartition::new(0, report, is_in_backup).loss, expected);
+            assert_eq!(TierPartition::new(0, report, 0, is_in_backup).loss, expected);
         }
     }
 
     #[test]
     fn offsets_of_lost_objects_count_once() {
         for (is_in_backup, expected) in [(true, 8 + 3), (false, 15)] {
-            let report = v1::TierPartitionReport {
-                remote_end: Some(12),
-                log: LOG,
-                missing_offsets: 3,
-                ..Default::default()
-            };
-            let partitions = vec![TierPartition::new(0, report, Some(is_in_backup))];
+            let report = v1::TierPartitionReport { remote_end: Some(12), log: LOG, ..Default::default() };
+            let partitions = vec![TierPartition::new(0, report, 3, Some(is_in_backup))];
             let topic = TierTopic { name: "t".into(), mode: TierMode::Tiered, contents: None, partitions };
             assert_eq!(topic.lost_offsets(), expected);
         }
@@ -317,20 +353,22 @@ mod tests {
 
     #[test]
     fn no_store_is_ok_without_a_backup_of_the_metadata() {
-        let report = |backup| {
+        let report = |backup, is_metadata_stale| {
             let store =
                 v1::StoreReport { condition: StoreCondition::Ok.into(), backup, ..Default::default() };
-            v1::TierReport { store: Some(store), ..Default::default() }
+            let condition = Some(v1::BackupCondition { is_metadata_stale, ..Default::default() });
+            let tiering = v1::TierReport { store: Some(store), ..Default::default() };
+            v1::BackupReport { condition, ..tiering.into() }
         };
         let backup =
-            |age_ms, is_stale| Some(v1::MetadataBackupReport { age_ms, is_current: false, is_stale });
+            |age_ms, is_stale| report(Some(v1::MetadataBackupReport { age_ms, is_current: false }), is_stale);
         for (controller, expected) in [
             (backup(Some(5), false), StoreCondition::Ok),
             (backup(Some(5), true), StoreCondition::StaleBackup),
             (backup(None, false), StoreCondition::Unchecked),
-            (None, StoreCondition::Unchecked),
+            (report(None, false), StoreCondition::Unchecked),
         ] {
-            let status = TierStatus::merge(vec![(1, report(None)), (2, report(controller))], BTreeMap::new());
+            let status = TierStatus::merge(vec![(1, report(None, false)), (2, controller)], BTreeMap::new());
             assert!(status.brokers.iter().all(|broker| broker.condition == expected), "{status:?}");
         }
     }
@@ -345,7 +383,7 @@ mod tests {
             (TierMode::Backup, Some(20), LOG, None),
         ] {
             let report = v1::TierPartitionReport { remote_end, log, ..Default::default() };
-            let partitions = vec![TierPartition::new(0, report, Some(true))];
+            let partitions = vec![TierPartition::new(0, report, 0, Some(true))];
             let topic =
                 TierTopic { name: "t".into(), mode, contents: Some("the schemas".into()), partitions };
             assert_eq!(topic.lost_contents().as_deref(), expected);
@@ -357,7 +395,7 @@ mod tests {
         let report = |leader_epoch, log| {
             let partitions = vec![v1::TierPartitionReport { leader_epoch, log, ..Default::default() }];
             let topics = vec![v1::TierTopicReport { partition_count: 1, partitions, ..Default::default() }];
-            v1::TierReport { topics, ..Default::default() }
+            v1::BackupReport::from(v1::TierReport { topics, ..Default::default() })
         };
         for (follower_epoch, expected) in [(4, (true, 15)), (5, (false, 0))] {
             let reports = vec![(1, report(4, LOG)), (2, report(follower_epoch, None))];

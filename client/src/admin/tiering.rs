@@ -1,12 +1,16 @@
 //! The status of tiered storage, merged from the reports of all brokers.
 
 use super::{Admin, call_error};
-use crate::{AdminError, config::DECODED_MESSAGE_BYTES_MAX};
+use crate::{AdminError, BrokerChannel, config::DECODED_MESSAGE_BYTES_MAX};
 use cairn_proto::{
     tiering::TierStatus,
-    v1::{TierReportRequest, tiering_client::TieringClient},
+    v1::{
+        BackupHealthRequest, BackupReport, TierReportRequest, backup_health_client::BackupHealthClient,
+        tiering_client::TieringClient,
+    },
 };
 use futures_util::future::join_all;
+use tonic::{Code, Response, Status};
 
 impl Admin {
     /// Returns the condition of the object store, and the offsets that a restore would lose now. The status lists the brokers
@@ -16,11 +20,8 @@ impl Admin {
     /// No broker responds, or the caller may not describe the cluster.
     pub async fn tier_status(&self) -> Result<TierStatus, AdminError> {
         let brokers = self.known_brokers().await?;
-        let request = |channel| async move {
-            let mut client = TieringClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
-            client.get_tier_report(TierReportRequest {}).await
-        };
-        let calls: Vec<_> = brokers.iter().map(|broker| self.call_known_broker(broker, request)).collect();
+        let calls: Vec<_> =
+            brokers.iter().map(|broker| self.call_known_broker(broker, backup_report)).collect();
         let (mut reports, mut errors) = (Vec::new(), Vec::new());
         for (broker_id, response) in join_all(calls).await {
             match response {
@@ -33,5 +34,17 @@ impl Admin {
         }
         let unreachable = errors.iter().map(|(id, error)| (*id, error.reason().to_owned()));
         Ok(TierStatus::merge(reports, unreachable.collect()))
+    }
+}
+
+async fn backup_report(channel: BrokerChannel) -> Result<Response<BackupReport>, Status> {
+    let mut client =
+        BackupHealthClient::new(channel.clone()).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
+    match client.get_backup_report(BackupHealthRequest {}).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let mut client = TieringClient::new(channel).max_decoding_message_size(DECODED_MESSAGE_BYTES_MAX);
+            Ok(client.get_tier_report(TierReportRequest {}).await?.map(BackupReport::from))
+        }
+        result => result,
     }
 }

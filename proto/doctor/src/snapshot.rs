@@ -2,7 +2,7 @@
 
 use crate::pools::FunctionReport;
 use cairn_proto::v1::{
-    BrokerReport, BrokerStatus, HealthReport, OpenTransaction, PeerProbe, StatusResponse,
+    BackupCondition, BrokerReport, BrokerStatus, HealthReport, OpenTransaction, PeerProbe, StatusResponse,
     TransactionDescription,
 };
 use serde::Serialize;
@@ -72,6 +72,8 @@ pub struct Observation {
     pub report: Option<BrokerReport>,
     /// `None` from a broker that is waiting or predates the `ObservedHealth` service.
     pub health: Option<HealthReport>,
+    /// `None` from a broker that is waiting or predates the `BackupHealth` service.
+    pub backup: Option<BackupCondition>,
     /// `None` if the clock could not be read.
     pub clock: Option<ClockOffset>,
 }

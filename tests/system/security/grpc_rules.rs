@@ -298,6 +298,8 @@ fn cluster_rules() -> Vec<Rule> {
                 "Cluster/Status",
                 "Admin/ListReassignments",
                 "Admin/DescribeQuorum",
+                "BackupHealth/GetBackupCondition",
+                "BackupHealth/GetBackupReport",
                 "Backups/ListBackups",
                 "Balancer/DescribeBalancer",
                 "Balancer/PlanRebalance",

@@ -11,18 +11,18 @@ use super::{
 };
 use crate::{
     caller::{Caller, Gathered, off_thread},
-    methods::GET_TIER_REPORT,
+    methods::GET_BACKUP_REPORT,
     problem::Result,
 };
 use cairn_proto::{
     tiering::{TierBroker, TierStatus, TierTopic},
-    v1::{PendingAdoption, StoreCondition, TierReportRequest},
+    v1::{BackupHealthRequest, PendingAdoption, StoreCondition},
 };
 use cairn_values::format::{bytes, duration};
 use maud::{Markup, html};
 
 pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
-    let Gathered { responses, missing } = caller.call_all(GET_TIER_REPORT, TierReportRequest {}).await?;
+    let Gathered { responses, missing } = caller.call_all(GET_BACKUP_REPORT, BackupHealthRequest {}).await?;
     let status = off_thread(move || TierStatus::merge(responses, Default::default())).await?;
     let summary = summary(&status);
     let page = listing.query.page(status.topics, |topic| topic.name.clone())?.missing(missing);

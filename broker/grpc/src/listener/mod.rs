@@ -112,6 +112,7 @@ impl ClientServices {
         let services = Services { broker, streams: TaskTracker::new() };
         let batches_max = options.request_bytes_max.saturating_add(ENVELOPE_BYTES_MAX);
         let records = RecordsService::new(services.clone(), batches_max);
+        let (tiering, backup_health) = tiering::servers(&services);
         let routes = Routes::new(LogService::new(services.clone(), batches_max))
             .add_service(records.appends())
             .add_service(records)
@@ -148,7 +149,8 @@ impl ClientServices {
             .add_service(queues::QueuesService::new(services.clone()))
             .add_service(schemas::server(&services))
             .add_service(group_settings::server(&services))
-            .add_service(tiering::server(&services))
+            .add_service(tiering)
+            .add_service(backup_health)
             .add_service(backups::server(&services))
             .add_service(lineage::server(&services))
             .add_service(observed_health::server(&services, monitor.clone()))
@@ -227,6 +229,7 @@ async fn set_health(health: &HealthReporter, status: ServingStatus) {
         cairn_proto::v1::observed_health_server::SERVICE_NAME,
         cairn_proto::v1::tiering_server::SERVICE_NAME,
         cairn_proto::v1::backups_server::SERVICE_NAME,
+        cairn_proto::v1::backup_health_server::SERVICE_NAME,
         cairn_proto::v1::lineage_server::SERVICE_NAME,
         cairn_proto::v1::queues_server::SERVICE_NAME,
         cairn_proto::v1::schemas_server::SERVICE_NAME,

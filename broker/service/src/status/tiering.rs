@@ -4,7 +4,7 @@ use super::{
     backup_age::{self, BackupAge},
     milliseconds,
 };
-use crate::{Access, AdmissionError, Broker, Context};
+use crate::{Access, AdmissionError, Broker, ClusterView, Context};
 use cairn_access::Operation;
 use cairn_base::ids::{BrokerId, TopicPartition};
 use cairn_durable::TopicRole;
@@ -26,40 +26,77 @@ const LOSSES_SHOWN: usize = 8;
 impl Broker {
     /// Reports the store and the topics that the caller may describe. Visits every partition, and may block.
     #[doc(hidden)]
-    pub fn tier_report(&self, context: &Context) -> Result<v1::TierReport, AdmissionError> {
-        self.admission().admit(context, Access::cluster(Operation::Describe))?;
-        let (view, backup) = (self.view(context)?, self.backup_status());
-        let image = &*view.image;
-        // The other internal topics hold nothing that a restored cluster needs.
-        let counts = |topic: &Topic| !topic.internal || image.tier_kind(topic).is_some();
-        let visible = view.visible_topics(Bound::Unbounded).filter(|topic| counts(topic));
+    pub fn backup_report(&self, context: &Context) -> Result<v1::BackupReport, AdmissionError> {
+        let condition = self.backup_condition(context)?;
+        let view = self.view(context)?;
+        let visible: Vec<_> =
+            view.visible_topics(Bound::Unbounded).filter(|topic| is_restored(&view.image, topic)).collect();
         let permissions = self.security().permissions(&context.principal);
-        let groups = image.group_configs.iter();
+        let groups = view.image.group_configs.iter();
         let queues = queues_by_dead_letter_topic(
             groups.filter(|(group, _)| permissions.allows(Access::group(Operation::Describe, group))),
         );
-        let report = |topic: &Topic| {
+        let mut report = v1::BackupReport::from(self.tier_report(context, &view, &visible));
+        report.condition = Some(condition);
+        for topic in visible {
             let queues = queues.get(topic.name.as_str()).map_or(&[][..], Vec::as_slice);
-            let contents = TopicRole::of(&topic.name, topic.accepts_dead_letters()).contents(queues);
-            v1::TierTopicReport {
-                contents: contents.unwrap_or_default(),
-                ..self.topic_report(image, topic, backup.as_ref())
+            let role = TopicRole::of(&topic.name, topic.accepts_dead_letters());
+            let mut backup = v1::TopicBackup::default();
+            backup.contents = role.contents(queues).unwrap_or_default();
+            backup.missing_offsets = self.missing_offsets(&view.image, topic);
+            if backup != v1::TopicBackup::default() {
+                report.topics.insert(topic.name.clone(), backup);
             }
-        };
-        let topics: Vec<_> = visible.map(|topic| report(topic)).collect();
+        }
+        Ok(report)
+    }
+
+    /// Reports whether the store has a current backup of this cluster, or a backup of another one.
+    #[doc(hidden)]
+    pub fn backup_condition(&self, context: &Context) -> Result<v1::BackupCondition, AdmissionError> {
+        self.admission().admit(context, Access::cluster(Operation::Describe))?;
+        let age = self.backup_age();
+        let mut condition = v1::BackupCondition::default();
+        condition.problem = age.problem.unwrap_or_default();
+        condition.exceeds_age_limit = age.exceeds_limit;
+        condition.is_metadata_stale = age.is_metadata_stale;
+        if let Some(restore) = &self.image().tiering.restore {
+            condition.restored_from = restore.source.to_string();
+        } else if let Some(tier) = self.tier() {
+            condition.other_backups = tier.status().other_backups.iter().map(ToString::to_string).collect();
+        }
+        Ok(condition)
+    }
+
+    /// Counts the offsets of lost objects in each partition that has any.
+    fn missing_offsets(&self, image: &ClusterState, topic: &Topic) -> HashMap<u32, u64> {
+        let counts = topic.numbered().map(|(partition, _)| {
+            let id = TopicPartition { topic: topic.id, partition };
+            let lost =
+                self.tier().map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id));
+            (partition.get(), lost.count())
+        });
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    fn tier_report(&self, context: &Context, view: &ClusterView, visible: &[&Topic]) -> v1::TierReport {
+        let image = &*view.image;
+        let backup = self.backup_status();
+        let topics = visible.iter().map(|topic| self.topic_report(image, topic, backup.as_ref())).collect();
         let age = |written_ms| u64::try_from(self.clock().wall_ms().saturating_sub(written_ms)).unwrap_or(0);
         let backup = backup.map(|backup| v1::MetadataBackupReport {
             age_ms: backup.written_ms.map(age),
             is_current: backup.written_ms.is_some() && backup.behind_since.is_none(),
-            is_stale: self.backup_age().is_metadata_stale,
         });
-        Ok(v1::TierReport {
+        v1::TierReport {
             cluster_id: view.cluster_id(),
             metadata_index: image.index.get(),
             store: Some(v1::StoreReport { backup, ..self.store_report(context, image) }),
-            hidden_topics: count(image.topics.values().filter(|topic| counts(topic)).count() - topics.len()),
+            hidden_topics: count(
+                image.topics.values().filter(|topic| is_restored(image, topic)).count() - visible.len(),
+            ),
             topics,
-        })
+        }
     }
 
     /// Reports the store, without the backup, to a caller that has been allowed to describe the cluster.
@@ -87,11 +124,7 @@ impl Broker {
                 report.set_condition(StoreCondition::Unchecked);
             }
         }
-        v1::StoreReport {
-            backup_problem: age.problem.unwrap_or_default(),
-            exceeds_backup_age: age.exceeds_limit,
-            ..report
-        }
+        report
     }
 
     fn backup_age(&self) -> BackupAge {
@@ -141,11 +174,6 @@ impl Broker {
             upload_error: waiting().find_map(|upload| upload.error.clone()).unwrap_or_default(),
             url: status.url,
             unknown_prefixes: status.unknown_prefixes,
-            other_backups: match image.tiering.restore {
-                None => status.other_backups.iter().map(ToString::to_string).collect(),
-                Some(_) => Vec::new(),
-            },
-            restored_from: image.tiering.restore.iter().map(|restore| restore.source.to_string()).collect(),
             ..report
         }
     }
@@ -186,7 +214,6 @@ impl Broker {
                 .filter(|backup| backup.written_ms.is_some())
                 .map(|backup| backup.partitions.get(&topic.id).copied().map_or(0, count)),
             partitions: partitions.collect(),
-            contents: String::new(),
         }
     }
 
@@ -207,10 +234,6 @@ impl Broker {
             leader_epoch: record.leader_epoch.get().into(),
             remote_end: pointer.filter(|_| !is_diverged).map(|pointer| pointer.end.get()),
             remote_bytes: pointer.map_or(0, |pointer| pointer.bytes),
-            missing_offsets: self
-                .tier()
-                .map_or_else(|| image.lost_offsets(id), |tier| tier.lost_offsets_of(image, id))
-                .count(),
             log: log.map(|log| v1::TierLogReport {
                 start: log.log_start.get(),
                 local_start: log.local_start.get(),
@@ -225,7 +248,7 @@ impl Broker {
         let mut values = TierValues {
             condition: (report.is_needed || self.tier().is_some()).then(|| report.condition().name()),
             needs_adoption: image.tiering.needs_adoption(),
-            is_backup_stale: !report.backup_problem.is_empty(),
+            is_backup_stale: self.backup_age().problem.is_some(),
             upload_lag: Duration::from_millis(report.upload_lag_ms),
             ..TierValues::default()
         };
@@ -255,6 +278,11 @@ impl Broker {
             ..values
         }
     }
+}
+
+/// The other internal topics hold nothing that a restored cluster needs.
+fn is_restored(image: &ClusterState, topic: &Topic) -> bool {
+    !topic.internal || image.tier_kind(topic).is_some()
 }
 
 /// The local retention of each topic whose replicas delete uploaded records.

@@ -14,21 +14,23 @@ fn has_known_cause(store: &StoreReport) -> bool {
 }
 
 pub(super) fn stale(snapshot: &Snapshot) -> Vec<Finding> {
-    let stores = snapshot.health_reports().filter_map(|(id, health)| Some((id, health.store.as_ref()?)));
-    let is_reported = |store: &StoreReport| {
-        store.exceeds_backup_age || !(store.backup_problem.is_empty() || has_known_cause(store))
-    };
-    let affected: Vec<_> = stores.filter(|(_, store)| is_reported(store)).collect();
+    let reported = snapshot.brokers.iter().filter_map(|(id, broker)| {
+        let backup = broker.backup.as_ref()?;
+        let store = broker.health.as_ref().and_then(|health| health.store.as_ref());
+        let is_explained = backup.problem.is_empty() || store.is_some_and(has_known_cause);
+        (backup.exceeds_age_limit || !is_explained).then_some((*id, backup))
+    });
+    let affected: Vec<_> = reported.collect();
     if affected.is_empty() {
         return Vec::new();
     }
-    let summary = match affected.iter().any(|(_, store)| store.exceeds_backup_age) {
+    let summary = match affected.iter().any(|(_, backup)| backup.exceeds_age_limit) {
         true => "the backup is older than remote-backup-age-max-ms",
         false => "the remote store has no current backup of the metadata",
     };
     let finding = Finding::new(FindingId::TierBackupStale, summary)
         .brokers(affected.iter().map(|(id, _)| *id))
-        .evidence(affected.iter().map(|(id, store)| format!("broker {id}: {}", store.backup_problem)))
+        .evidence(affected.iter().map(|(id, backup)| format!("broker {id}: {}", backup.problem)))
         .impact("a restore would lose everything since the last backup, and is impossible without one")
         .remedy(
             "Resolve the error, or any other finding about the store. Brokers must be able to list, read and write its objects.",

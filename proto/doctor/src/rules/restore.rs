@@ -30,8 +30,8 @@ pub(super) fn pending(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 pub(super) fn other_backups(snapshot: &Snapshot) -> Vec<Finding> {
-    let stores = snapshot.health_reports().filter_map(|(_, health)| health.store.as_ref());
-    let clusters: BTreeSet<&String> = stores.flat_map(|store| &store.other_backups).collect();
+    let backups = snapshot.brokers.values().filter_map(|broker| broker.backup.as_ref());
+    let clusters: BTreeSet<&String> = backups.flat_map(|backup| &backup.other_backups).collect();
     if clusters.is_empty() {
         return Vec::new();
     }

@@ -69,6 +69,7 @@ fn healthy() -> Snapshot {
         pending_restore: None,
         report: Some(report(id)),
         health: None,
+        backup: None,
         clock: Some(ClockOffset { offset_ms: 90_000, error_ms: 1 }),
     };
     let voters = IDS.map(|broker_id| v1::Voter { broker_id, ..Default::default() }).into();

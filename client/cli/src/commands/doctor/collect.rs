@@ -13,9 +13,10 @@ use cairn_proto::{
     CHECK_QUORUM_HEADER,
     access::{NOT_AUTHENTICATED, NOT_AUTHORIZED},
     v1::{
-        BrokerReport, BrokerReportRequest, ErrorCode, HealthReport, HealthReportRequest,
-        ListOpenTransactionsRequest, ListTransactionsRequest, ReadClockRequest, StatusRequest,
-        StatusResponse, cluster_client::ClusterClient, diagnostics_client::DiagnosticsClient,
+        BackupCondition, BackupHealthRequest, BrokerReport, BrokerReportRequest, ErrorCode, HealthReport,
+        HealthReportRequest, ListOpenTransactionsRequest, ListTransactionsRequest, ReadClockRequest,
+        StatusRequest, StatusResponse, backup_health_client::BackupHealthClient,
+        cluster_client::ClusterClient, diagnostics_client::DiagnosticsClient,
         observed_health_client::ObservedHealthClient, transactions_client::TransactionsClient,
     },
 };
@@ -44,7 +45,7 @@ const NO_RESPONSE: &str = "no response within";
 enum Response {
     Status(String, Result<Box<StatusResponse>, String>),
     Report(String, Option<(Box<BrokerReport>, Option<ClockOffset>)>),
-    Health(String, Option<Box<HealthReport>>),
+    Health(String, Box<Health>),
     /// A success has the listener's protocol, if that is not Kafka's.
     KafkaConnect(String, Result<Option<&'static str>, String>),
     Transactions(String, Transactions),
@@ -53,13 +54,19 @@ enum Response {
 /// The open transactions that one broker coordinates, and those in the partitions that it leads.
 type Transactions = (Vec<CoordinatedTransaction>, Vec<PartitionTransaction>);
 
+/// The responses that do not name their broker. Older brokers lack either.
+struct Health {
+    report: Option<HealthReport>,
+    backup: Option<BackupCondition>,
+}
+
 struct Collector {
     snapshot: Snapshot,
     cluster_id: Option<String>,
     contacted: BTreeSet<String>,
     /// By gRPC address.
     transactions: BTreeMap<String, Transactions>,
-    health: BTreeMap<String, HealthReport>,
+    health: BTreeMap<String, Health>,
     pending: FuturesUnordered<BoxFuture<'static, Response>>,
     timeout: Duration,
     include_metrics: bool,
@@ -116,9 +123,11 @@ async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
     }
     // One broker may have responded at several addresses, and an address may belong to another cluster.
     let Collector { mut snapshot, transactions, health, .. } = collector;
-    for (address, report) in health {
+    for (address, Health { report, backup }) in health {
         if let Some(broker) = snapshot.responders.get(&address).and_then(|id| snapshot.brokers.get_mut(id)) {
-            broker.health = Some(report);
+            // A failure at one address must not discard the response from another.
+            broker.health = report.or(broker.health.take());
+            broker.backup = backup.or(broker.backup.take());
         }
     }
     let by_broker: BTreeMap<u32, Transactions> = transactions
@@ -181,7 +190,7 @@ impl Collector {
 
     fn query_through(&mut self, address: &str, channel: Channel) {
         let (for_health, health) = (address.to_owned(), health(channel.clone(), self.timeout));
-        self.pending.push(health.map(|found| Response::Health(for_health, found.map(Box::new))).boxed());
+        self.pending.push(health.map(|found| Response::Health(for_health, Box::new(found))).boxed());
         let (for_status, for_report) = (address.to_owned(), address.to_owned());
         let status = explained_status(address.to_owned(), channel.clone(), self.timeout);
         self.pending.push(status.map(|result| Response::Status(for_status, result)).boxed());
@@ -220,7 +229,7 @@ impl Collector {
                 self.fail(address, error)
             }
             Response::Transactions(address, found) => drop(self.transactions.insert(address, found)),
-            Response::Health(address, found) => self.health.extend(found.map(|found| (address, *found))),
+            Response::Health(address, found) => drop(self.health.insert(address, *found)),
             Response::KafkaConnect(address, Ok(Some(protocol))) => {
                 self.snapshot.wrong_listeners.insert(address, protocol.into());
             }
@@ -286,9 +295,17 @@ async fn explained_status(
     }
 }
 
-async fn health(channel: Channel, limit: Duration) -> Option<HealthReport> {
-    let mut client = ObservedHealthClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-    Some(timeout(limit, client.get_health(HealthReportRequest {})).await.ok()?.ok()?.into_inner())
+async fn health(channel: Channel, limit: Duration) -> Health {
+    let mut backups = BackupHealthClient::new(channel.clone());
+    let mut health = ObservedHealthClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let (report, backup) = tokio::join!(
+        timeout(limit, health.get_health(HealthReportRequest {})),
+        timeout(limit, backups.get_backup_condition(BackupHealthRequest {})),
+    );
+    Health {
+        report: report.ok().and_then(Result::ok).map(tonic::Response::into_inner),
+        backup: backup.ok().and_then(Result::ok).map(tonic::Response::into_inner),
+    }
 }
 
 /// Returns `None` on any error. The status request to the same address records why a broker cannot be reached.

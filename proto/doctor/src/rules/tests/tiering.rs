@@ -42,8 +42,9 @@ fn stale_backup_is_reported_unless_a_fault_explains_it_and_no_limit_is_exceeded(
     ] {
         check(expected, |cluster| {
             cluster.store(2).set_condition(condition);
-            cluster.store(2).backup_problem = "why".into();
-            cluster.store(2).exceeds_backup_age = exceeds_limit;
+            let backup = cluster.brokers.get_mut(&2).unwrap().backup.get_or_insert_default();
+            backup.problem = "why".into();
+            backup.exceeds_age_limit = exceeds_limit;
         });
     }
 }
