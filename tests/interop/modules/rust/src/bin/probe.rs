@@ -36,7 +36,8 @@ fn run(event: WriteEvent, writer: &mut RecordWriter, seen: u32) -> Result<(), Bo
         "file" => fs::read(argument).is_ok().to_string(),
         "compute" => compute(argument.parse()?).to_string(),
         "sleep" => {
-            let (started, duration) = (Instant::now(), Duration::from_millis(argument.parse()?));
+            let started = Instant::now();
+            let duration = Duration::from_millis(argument.parse()?);
             thread::sleep(duration);
             (started.elapsed() >= duration).to_string()
         }
@@ -76,7 +77,9 @@ fn recurse(depth: u32) -> u32 {
 /// A long loop over many kinds of instruction: direct, indirect and host calls, memory accesses and growth, divisions, floats
 /// and SIMD. The interpreter's own stack must not grow with any of them. Returns `rounds`.
 fn compute(rounds: u32) -> u32 {
-    let (mut bytes, mut sum, mut done) = (vec![1_u8; 64], 0_f64, 0);
+    let mut bytes = vec![1_u8; 64];
+    let mut sum = 0_f64;
+    let mut done = 0;
     let steps: [fn(u32) -> u32; 2] = [recurse, u32::count_ones];
     for round in 1..=rounds {
         bytes.iter_mut().for_each(|byte| *byte = byte.wrapping_add(round as u8));
