@@ -124,7 +124,8 @@ pub(crate) fn serve(path: &Path) -> Result<()> {
     writeln!(stdout(), "{}", listener.local_addr()?.port())?;
 
     let response = produce_response(0)?;
-    let (mut clients, mut last_key) = (Clients::default(), LISTENER);
+    let mut clients = Clients::default();
+    let mut last_key = LISTENER;
     let mut events = Vec::with_capacity(1024);
     loop {
         rustix::io::retry_on_intr(|| epoll::wait(&poller, spare_capacity(&mut events), None))?;
@@ -156,7 +157,9 @@ mod tests {
         let frame = [&300_u32.to_be_bytes()[..], &[7; 300]].concat();
         let stream = frame.repeat(3);
         for size in 1..=stream.len() {
-            let (mut counter, mut bytes, mut frames) = (FrameCounter::default(), 0, 0);
+            let mut counter = FrameCounter::default();
+            let mut bytes = 0;
+            let mut frames = 0;
             for chunk in stream.chunks(size) {
                 bytes += chunk.len();
                 frames += counter.count(chunk);

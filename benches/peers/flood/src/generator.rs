@@ -63,7 +63,8 @@ impl<P: Protocol> Generator<P> {
 
     /// Runs for at least `duration`, unless all connections finish earlier.
     fn phase(&mut self, duration: Duration) -> Result<Responses> {
-        let (started, timeout) = (Instant::now(), TIMEOUT.try_into()?);
+        let started = Instant::now();
+        let timeout = TIMEOUT.try_into()?;
         let mut responses = Responses::default();
         let mut events = Vec::with_capacity(self.connections.len());
         for index in 0..self.connections.len() {
@@ -93,7 +94,8 @@ pub(crate) fn run<P: Protocol>(options: &Options) -> Result<()> {
     writeln!(stdout(), "started")?;
     let started = Instant::now();
     let Responses { mut latencies, bytes } = generator.phase(options.duration)?;
-    let (requests, seconds) = (latencies.len(), started.elapsed().as_secs_f64());
+    let requests = latencies.len();
+    let seconds = started.elapsed().as_secs_f64();
     writeln!(stdout(), "stopped")?;
     ensure!(requests > 0, "no response arrived during the measurement");
 

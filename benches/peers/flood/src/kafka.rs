@@ -115,7 +115,8 @@ fn request((key, version): (i16, i16), body: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn batch(options: &Options) -> Result<Vec<u8>> {
-    let (count, now) = (i32::try_from(options.records)?, UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
+    let count = i32::try_from(options.records)?;
+    let now = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
     let mut checksummed = Vec::new();
     checksummed.put_i16(0); // attributes
     checksummed.put_i32(count - 1); // last offset delta
@@ -194,7 +195,8 @@ fn check_partition(body: &mut &[u8]) -> Result<()> {
     let name_length = body.try_get_u16()?;
     skip(body, name_length.into())?;
     ensure!(body.try_get_i32()? == 1, "a response does not have exactly one partition");
-    let (partition, code) = (body.try_get_i32()?, body.try_get_i16()?);
+    let partition = body.try_get_i32()?;
+    let code = body.try_get_i16()?;
     ensure!(code == 0, "partition {partition} returned error code {code}");
     Ok(())
 }
