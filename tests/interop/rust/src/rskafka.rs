@@ -128,7 +128,8 @@ async fn metadata(arguments: &Arguments) -> Result<()> {
 
 async fn create(arguments: &Arguments) -> Result<()> {
     let controller = connect(arguments).await?.controller_client()?;
-    let (topic, partitions) = (arguments.get("topic")?, arguments.number("partitions")?);
+    let topic = arguments.get("topic")?;
+    let partitions = arguments.number("partitions")?;
     Ok(controller.create_topic(topic, partitions, 1, TIMEOUT_MS).await?)
 }
 
