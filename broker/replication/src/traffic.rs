@@ -117,8 +117,10 @@ mod tests {
 
     #[test]
     fn topic_totals_last_until_the_last_replica_is_removed() {
-        let (topics, topic) = (BrokerTraffic::default(), TopicId(uuid::Uuid::from_u128(1)));
-        let (first, second) = (topics.for_partition(topic), topics.for_partition(topic));
+        let topics = BrokerTraffic::default();
+        let topic = TopicId(uuid::Uuid::from_u128(1));
+        let first = topics.for_partition(topic);
+        let second = topics.for_partition(topic);
         first.count_produced(100, 3);
         second.count_produced(50, 1);
         second.count_fetched(70, 2);

@@ -47,7 +47,8 @@ impl<J: Send + 'static> WorkerPool<J> {
         for number in 0..count {
             let queue = Mutex::new(Queue { jobs: VecDeque::new(), closed: false });
             let worker = Arc::new(Worker { queue, ready: Condvar::new() });
-            let (thread_worker, work) = (Arc::clone(&worker), Arc::clone(&work));
+            let thread_worker = Arc::clone(&worker);
+            let work = Arc::clone(&work);
             let run = move || {
                 let mut round = Vec::new();
                 while thread_worker.next_round(&mut round) {
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn full_lane_rejects_jobs() {
         let gate = Arc::new(Mutex::new(()));
-        let (inner, held) = (Arc::clone(&gate), gate.lock());
+        let inner = Arc::clone(&gate);
+        let held = gate.lock();
         let work = move |jobs: &mut Vec<()>| {
             drop(inner.lock());
             jobs.clear();

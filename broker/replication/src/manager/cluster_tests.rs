@@ -371,7 +371,8 @@ impl Cluster {
     fn bytes(&self, broker: u32, partition: TopicPartition) -> Vec<u8> {
         let partition = self.member(broker).replicas.inner.table.get(partition).expect("there");
         let log = partition.log.as_ref().expect("a log");
-        let (mut offset, mut bytes) = (log.start(), Vec::new());
+        let mut offset = log.start();
+        let mut bytes = Vec::new();
         while offset < log.end() {
             let run = log.read(offset, log.end(), 1 << 20, Residency::MayBlock).expect("readable");
             bytes.extend_from_slice(&run.bytes);

@@ -116,7 +116,8 @@ impl Replicas {
         let workers = match workers {
             AppendWorkers::Inline => None,
             AppendWorkers::Threads(count) => {
-                let (runner, stores) = (Arc::clone(&runner), stores.clone());
+                let runner = Arc::clone(&runner);
+                let stores = stores.clone();
                 let run_round = move |jobs: &mut Vec<Job>| {
                     let is_single = jobs.len() == 1;
                     let mut run = || jobs.drain(..).for_each(|job| runner.run(job));

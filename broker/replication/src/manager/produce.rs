@@ -169,7 +169,8 @@ impl JobRunner {
         job: &ProduceJob,
         awaited: Option<u64>,
     ) -> Result<Option<Batch>, ProduceError> {
-        let (bytes, writer) = (job.request.batch.clone(), job.writer.as_ref());
+        let bytes = job.request.batch.clone();
+        let writer = job.writer.as_ref();
         let Some(rules) = &settings.schemas else {
             return self.validate(settings, bytes, writer, None).map(Some);
         };
@@ -246,14 +247,16 @@ impl JobRunner {
     fn recompress(&self, settings: &Settings, batch: Batch) -> Result<Batch, ProduceError> {
         let Some(compression) = settings.compression else { return Ok(batch) };
         let batch = batch.with_compression(compression, self.limit).map_err(batch_error)?;
-        let (bytes, bytes_max) = (batch.total_bytes(), settings.log.batch_bytes_max);
+        let bytes = batch.total_bytes();
+        let bytes_max = settings.log.batch_bytes_max;
         if bytes > bytes_max { Err(ProduceError::TooLarge { bytes, bytes_max }) } else { Ok(batch) }
     }
 
     /// Rejects a batch whose header has a maximum timestamp too far in the future.
     fn check_not_ahead(&self, settings: &Settings, batch: &Batch) -> Result<(), ProduceError> {
         let Some(ahead_max_ms) = settings.timestamp_after_max_ms else { return Ok(()) };
-        let (timestamp_ms, now_ms) = (batch.header().max_timestamp_ms, self.clock.wall_ms());
+        let timestamp_ms = batch.header().max_timestamp_ms;
+        let now_ms = self.clock.wall_ms();
         let latest_ms = now_ms.saturating_add(ahead_max_ms);
         if timestamp_ms <= latest_ms {
             return Ok(());

@@ -48,7 +48,8 @@ impl Replicas {
     /// and pass the result to [`Replicas::on_quorum_proof`].
     pub fn tick_proofs(&self, has_quorum_contact: bool) -> Vec<QuorumProof> {
         let shared = &self.inner.shared;
-        let (now, mut effects) = (shared.clock.now(), Effects::default());
+        let now = shared.clock.now();
+        let mut effects = Effects::default();
         if shared.proofs.on_tick(!has_quorum_contact, now) {
             let mut is_cut_off = !has_quorum_contact && shared.receivers().is_empty();
             for partition in self.inner.table.all() {

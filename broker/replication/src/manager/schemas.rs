@@ -50,7 +50,8 @@ impl Replicas {
         ids.iter_mut().for_each(|ids| ids.sort_unstable());
         let mut ids = ids.into_iter();
         let topics = lookup.topics.into_keys().map_while(|topic| {
-            let (keys, values) = (ids.next()?, ids.next()?);
+            let keys = ids.next()?;
+            let values = ids.next()?;
             Some((topic, Arc::new(RegisteredIds { keys, values, lookup: lookup.number })))
         });
         self.inner.runner.schemas.store(topics.collect(), lookup.is_refresh);

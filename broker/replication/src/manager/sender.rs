@@ -43,7 +43,8 @@ impl ReplicaSender {
 
     /// Applies the follower's report, which may advance high watermarks and acknowledge producers.
     pub fn receive(&self, report: Report) {
-        let (shared, table) = (&self.replicas.inner.shared, &self.replicas.inner.table);
+        let shared = &self.replicas.inner.shared;
+        let table = &self.replicas.inner.table;
         // After a newer registration, the report comes from a process that is dead or has yet to learn that it was
         // replaced.
         if shared.registered_epoch(self.queue.follower).is_some_and(|current| current > self.queue.epoch) {
@@ -90,8 +91,9 @@ impl ReplicaSender {
 
     /// Builds a partition's next push within its replication throttle. Returns `None` if the partition must wait.
     fn next_push(&self, entry: &QueueEntry, bytes_max: usize, residency: Residency) -> Option<SendOutcome> {
-        let (shared, partition, follower) =
-            (&self.replicas.inner.shared, &entry.partition, self.queue.follower);
+        let shared = &self.replicas.inner.shared;
+        let partition = &entry.partition;
+        let follower = self.queue.follower;
         let push = |bytes_max| partition.next_push((&self.queue, entry.number), bytes_max, residency);
         let allowance = shared
             .throttle()
@@ -112,7 +114,8 @@ impl ReplicaSender {
 
     /// Applies the positions that arrived before this broker became the leader.
     fn apply_deferred(&self) {
-        let (now, mut effects) = (self.replicas.inner.shared.clock.now(), Effects::default());
+        let now = self.replicas.inner.shared.clock.now();
+        let mut effects = Effects::default();
         for (partition, position) in self.queue.take_retries() {
             partition.on_position(&self.queue, &position, now, &mut effects);
         }
@@ -127,7 +130,8 @@ impl ReplicaSender {
         self.queue.resume();
         self.apply_deferred();
         self.queue.release_cold();
-        let (mut pushes, mut bytes) = (Vec::new(), 0);
+        let mut pushes = Vec::new();
+        let mut bytes = 0;
         while bytes < bytes_max {
             let Some((entry, priority)) = self.queue.next_slot(&mut pushes) else { break };
             let slot_bytes =

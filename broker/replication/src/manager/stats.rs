@@ -126,7 +126,8 @@ impl Replicas {
 
     /// Returns each follower's lag over the partitions that this broker leads: the total records and the longest time.
     pub fn follower_lag(&self) -> BTreeMap<BrokerId, FollowerLag> {
-        let (mut totals, now) = (BTreeMap::<BrokerId, FollowerLag>::new(), self.inner.clock.now());
+        let mut totals = BTreeMap::<BrokerId, FollowerLag>::new();
+        let now = self.inner.clock.now();
         for partition in self.inner.table.all() {
             partition.visit_follower_lag(now, |follower, lag| {
                 let total = totals.entry(follower).or_default();
@@ -144,7 +145,8 @@ impl Replicas {
         let lookup = |query: &UnreadQuery| {
             let partition = self.inner.table.get(query.partition)?;
             let (_, view) = partition.read_view(None, false).ok()?;
-            let (log_start, high_watermark) = (view.start, view.visible_high_watermark?);
+            let log_start = view.start;
+            let high_watermark = view.visible_high_watermark?;
             let offset = query.offset.max(log_start);
             let request = ReadRequest {
                 partition: query.partition,

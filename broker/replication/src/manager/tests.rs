@@ -62,7 +62,8 @@ type Seen = Arc<Mutex<Vec<(&'static str, Offset)>>>;
 
 impl Node {
     fn produce_observed(&self, name: &'static str, partition: TopicPartition, acks: Acks, seen: &Seen) {
-        let (replicas, seen) = (self.replicas.clone(), Arc::clone(seen));
+        let replicas = self.replicas.clone();
+        let seen = Arc::clone(seen);
         let request = ProduceRequest { partition, leader_epoch: None, acks, batch: batch(&["x"]) };
         let done = move |response: Result<Produced, ProduceError>| {
             response.expect("acknowledged");
@@ -76,7 +77,8 @@ impl Node {
 fn async_is_acknowledged_before_the_sync_and_fsync_after_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
-    let (synced, written) = (node.create(5, &[]), node.create(6, &[("durability", "async")]));
+    let synced = node.create(5, &[]);
+    let written = node.create(6, &[("durability", "async")]);
     let seen = Seen::default();
     node.produce_observed("fsync", synced, Acks::All, &seen);
     node.produce_observed("async", written, Acks::All, &seen);
@@ -214,7 +216,8 @@ fn missing_log_goes_offline_and_is_never_recreated() {
     let state = node.state.clone();
     node.replicas.close().expect("closed");
     drop(node);
-    let (disk, data) = (OsDisk::shared(), directory.path().join("data"));
+    let disk = OsDisk::shared();
+    let data = directory.path().join("data");
     disk.rename(&data, &directory.path().join("lost")).expect("moved away");
     let node = Node::start(directory.path(), state);
     let offline = error(&node.produce(partition, Acks::All, batch(&["x"])));
@@ -228,7 +231,8 @@ fn missing_log_goes_offline_and_is_never_recreated() {
 fn topic_is_deleted_by_a_deletion_record_but_not_by_absence() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(directory.path(), ClusterState::new());
-    let (one, two) = (node.create(5, &[]), node.create(6, &[]));
+    let one = node.create(5, &[]);
+    let two = node.create(6, &[]);
     let parked = node.produce(one, Acks::All, batch(&["x"]));
     node.sync();
     assert_eq!(base_offset(&parked), 0);

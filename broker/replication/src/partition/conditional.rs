@@ -37,7 +37,8 @@ impl Partition {
             return done(Err(conflict));
         }
         let held = Arc::new(HeldConflict(Mutex::new(Some((done, false)))));
-        let (on_proof, result) = (Arc::clone(&held), Err(conflict.clone()));
+        let on_proof = Arc::clone(&held);
+        let result = Err(conflict.clone());
         let proved: OnProduced = Box::new(move |result| match result {
             Err(conflict @ ProduceError::OffsetConflict { .. }) => on_proof.confirm(conflict),
             _ => on_proof.fail(),

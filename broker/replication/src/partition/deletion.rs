@@ -70,7 +70,8 @@ impl Partition {
         if !self.settings().deletes {
             return Err(DeleteRecordsError::CompactOnly);
         }
-        let (start, high_watermark) = (leader.start, leader.high_watermark);
+        let start = leader.start;
+        let high_watermark = leader.high_watermark;
         let deletable_end = self.deletable_end(log, high_watermark);
         let raised =
             Some(before.unwrap_or(deletable_end)).filter(|end| start < *end && *end <= deletable_end);

@@ -95,7 +95,8 @@ impl Partition {
         let _appending = self.appending.lock();
         if let Role::Follower(followed) = &mut self.state.lock().role {
             // The partition may still be queued on a connection that has ended.
-            (followed.queue, followed.is_queued) = (self.shared.receiver(followed.state.leader), false);
+            followed.queue = self.shared.receiver(followed.state.leader);
+            followed.is_queued = false;
         }
         self.restart_stream(log, effects);
     }
@@ -115,11 +116,14 @@ impl Partition {
             return;
         }
         // Outside the state lock, because the log may be blocked on disk I/O.
-        let (next_offset, last_epoch) = (log.end(), log.trim_epochs());
+        let next_offset = log.end();
+        let last_epoch = log.trim_epochs();
         let mut state = self.state.lock();
         if let Role::Follower(followed) = &mut state.role {
-            (followed.state.number, followed.is_paused) = (self.shared.next_number(), false);
-            (followed.state.next_offset, followed.state.last_epoch) = (next_offset, last_epoch);
+            followed.state.number = self.shared.next_number();
+            followed.is_paused = false;
+            followed.state.next_offset = next_offset;
+            followed.state.last_epoch = last_epoch;
             self.queue_report(followed, effects);
         }
     }
@@ -165,7 +169,8 @@ impl Partition {
     pub(crate) fn apply_push(self: &Arc<Self>, push: Push, effects: &mut Effects) -> bool {
         let Some(log) = &self.log else { return false };
         let _appending = self.appending.lock();
-        let (start, end) = (log.start(), log.end());
+        let start = log.start();
+        let end = log.end();
         let follower = match &mut self.state.lock().role {
             Role::Follower(followed) if followed.state.expects(push.stream_id()) => {
                 followed.state.was_empty |= start == end;
@@ -269,7 +274,8 @@ impl Partition {
 
     fn retry_later(self: &Arc<Self>, followed: &mut FollowerRole) {
         // Drop all further pushes of the old stream.
-        (followed.state.number, followed.is_paused) = (self.shared.next_number(), true);
+        followed.state.number = self.shared.next_number();
+        followed.is_paused = true;
         if let Some(queue) = &followed.queue {
             queue.retry_later(self, self.shared.clock.now());
         }

@@ -49,7 +49,8 @@ impl LeaderRole {
     pub(super) fn complete_deletes(&mut self, effects: &mut Effects) {
         let state = &self.state;
         if state.is_below_min_isr() {
-            let (in_sync, min_isr) = (state.metadata.isr.len(), state.metadata.min_isr);
+            let in_sync = state.metadata.isr.len();
+            let min_isr = state.metadata.min_isr;
             return self.fail_deletes(&DeleteRecordsError::NotEnoughReplicas { in_sync, min_isr }, effects);
         }
         let completed = self.deletes.extract_if(.., |(start, _)| state.is_deleted_everywhere(*start));
@@ -96,7 +97,8 @@ impl Partition {
             // Appends are blocked. Outside the state lock, because the log may be blocked on disk I/O.
             log.begin_epoch(record.leader_epoch);
         }
-        let (now, mut effects) = (self.shared.clock.now(), Effects::default());
+        let now = self.shared.clock.now();
+        let mut effects = Effects::default();
         let mut state = self.state.lock();
         // Subscribe to write notifications before reading the offset, and read it under the lock, so that no later
         // journal notification is missed.

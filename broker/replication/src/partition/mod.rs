@@ -179,7 +179,9 @@ impl Partition {
         shared: Arc<SharedState>,
         role: Role,
     ) -> Self {
-        let (acks, fetches, outbox) = (AckWaiters::default(), FetchWaiters::default(), Arc::default());
+        let acks = AckWaiters::default();
+        let fetches = FetchWaiters::default();
+        let outbox = Arc::default();
         let last_high_watermark = log.as_ref().map_or(Offset::ZERO, Log::stored_high_watermark);
         let alignment = Alignment::default();
         let state = State {
@@ -194,7 +196,9 @@ impl Partition {
             fetches,
         };
         let [in_retention, advanced] = [false; 2].map(AtomicBool::new);
-        let (appending, state, marker_watcher) = (Mutex::default(), Mutex::new(state), Mutex::default());
+        let appending = Mutex::default();
+        let state = Mutex::new(state);
+        let marker_watcher = Mutex::default();
         let traffic = shared.traffic.for_partition(id.topic);
         let freeing = Mutex::default();
         Self {

@@ -66,7 +66,8 @@ impl LeaderRole {
 impl Partition {
     /// Starts a proof that this broker leads the partition, in `epoch` if one is given.
     pub(crate) fn prove(self: &Arc<Self>, epoch: Option<LeaderEpoch>, waiter: ProofWaiter) {
-        let (mut state, mut effects) = (self.state.lock(), Effects::default());
+        let mut state = self.state.lock();
+        let mut effects = Effects::default();
         let State { role, outbox, .. } = &mut *state;
         match (role, &self.log) {
             (Role::Leader(_), _) if is_planted!(self.shared, LeadershipNotProved) => {
@@ -114,7 +115,8 @@ impl Partition {
         let (broker, broker_epoch) = with_epoch(self.shared.broker)?;
         let isr = leading.state.metadata.isr.iter().map(with_epoch).collect::<Option<_>>()?;
         let probe = leading.proofs.take_quorum_probe(&leading.state, now, |peer| self.is_connected(peer))?;
-        let (partition, (leader_epoch, partition_epoch)) = (self.id, leading.state.epochs());
+        let partition = self.id;
+        let (leader_epoch, partition_epoch) = leading.state.epochs();
         let command =
             Command::ChangePartition { partition, broker, broker_epoch, leader_epoch, partition_epoch, isr };
         Some(QuorumProof { command, partition, leader_epoch, probe })

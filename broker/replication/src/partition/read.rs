@@ -103,7 +103,9 @@ impl Partition {
             return Err(FetchError::NotLeader);
         }
         let high_watermark = view.visible_high_watermark.ok_or(FetchError::NotAvailable)?;
-        let (start, end, offset) = (view.start, log.end(), request.offset);
+        let start = view.start;
+        let end = log.end();
+        let offset = request.offset;
         let out_of_range = FetchError::OutOfRange { offset, start, end: high_watermark };
         let is_local = offset >= start.max(view.local_start);
         if !is_local {

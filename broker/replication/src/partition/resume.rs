@@ -27,7 +27,8 @@ impl Partition {
             expected,
             is_known,
         };
-        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let shared = &self.shared;
+        let now = self.shared.clock.now();
         let is_only_broker = shared.is_only_broker();
         let is_unchecked = (is_planted!(shared, AnySequenceAfterDeletion) && log.start().get() > 0)
             || (is_planted!(shared, RejectionsIgnored) && self.may_have_written_before(log, 0));

@@ -47,7 +47,8 @@ impl Settings {
         });
         // Only closed segments are compacted, so a segment must not stay open longer than the maximum compaction lag.
         let lag_max_ms = config.compaction_lag_max_ms.filter(|_| cleanup.compact);
-        let (keys, values) = (config.validates_key_schema, config.validates_value_schema);
+        let keys = config.validates_key_schema;
+        let values = config.validates_value_schema;
         Self {
             log: LogOptions {
                 segment_bytes: config.segment_bytes,

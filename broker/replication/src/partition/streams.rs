@@ -110,7 +110,8 @@ impl Partition {
         let is_outdated = |stream: &&mut PartitionStream| stream.sent_marks != Some(marks) && !stream.queued;
         let mut any = false;
         for stream in leading.streams.iter_mut().filter(is_outdated) {
-            (stream.queued, any) = (true, true);
+            stream.queued = true;
+            any = true;
             if stream.sender.push(self.queue_entry(&stream.stream_id), Priority::Awaited) {
                 effects.senders.push(Arc::clone(&stream.sender));
             }
@@ -158,12 +159,14 @@ impl Partition {
         let ReadRun { bytes: batches, next_offset } = run;
         let mut state = self.state.lock();
         let Role::Leader(leading) = &mut state.role else { return SendOutcome::Nothing };
-        let (high_watermark, log_start) = (leading.state.high_watermark(), log.start());
+        let high_watermark = leading.state.high_watermark();
+        let log_start = log.start();
         let start_cause = match leading.has_deletes() {
             true => Some(DeletionCause::DeleteRecords),
             false => start_cause(log_start),
         };
-        let (priority, probe) = (leading.priority(sender.follower), leading.proofs.probe());
+        let priority = leading.priority(sender.follower);
+        let probe = leading.proofs.probe();
         let Some(stream) = leading.stream(sender) else { return SendOutcome::Nothing };
         if stream.stream_id != stream_id {
             // The stream was restarted in the meantime, and the new one has its own queue entry.
@@ -181,7 +184,9 @@ impl Partition {
             // Stay queued, or an in-memory push could overtake this one from disk.
             (has_update && residency == Residency::MayBlock).then_some(Priority::Awaited)
         };
-        (stream.cursor, stream.sent_marks, stream.queued) = (next_offset, Some(marks), more.is_some());
+        stream.cursor = next_offset;
+        stream.sent_marks = Some(marks);
+        stream.queued = more.is_some();
         drop(state);
         if !has_update {
             return SendOutcome::Nothing;

@@ -42,8 +42,8 @@ impl Partition {
     }
 
     fn append_or_queue(self: &Arc<Self>, grants: &mut Grants, (accepted, writer): Waiting) {
-        let (producer_id, epoch) =
-            (accepted.batch.header().producer_id, accepted.batch.header().producer_epoch);
+        let producer_id = accepted.batch.header().producer_id;
+        let epoch = accepted.batch.header().producer_epoch;
         if let Some((_, waiting)) = grants.requested.get_mut(&producer_id) {
             return waiting.push_back((accepted, writer));
         }
@@ -62,7 +62,8 @@ impl Partition {
         let Some(request_grant) = self.shared.request_grant.get() else {
             return self.reject_batch(accepted, TransactionRejection::Unavailable.into());
         };
-        let (transactional_id, registers) = (Arc::clone(&writer.transactional_id), writer.registers);
+        let transactional_id = Arc::clone(&writer.transactional_id);
+        let registers = writer.registers;
         let kind = CallKind::Grant { transactional_id, epoch, registers };
         let ticket = self.shared.next_number();
         grants.requested.insert(producer_id, (ticket, VecDeque::from([(accepted, writer)])));
@@ -259,7 +260,8 @@ impl Partition {
     pub(crate) fn open_transactions(&self) -> Option<OpenTransactions> {
         let open = Some(self.log.as_ref()?.open_transactions()).filter(|open| !open.is_empty())?;
         let (log, view) = self.read_view(None, false).ok()?;
-        let (high_watermark, stable_offset) = (view.high_watermark, log.stable_offset(view.high_watermark));
+        let high_watermark = view.high_watermark;
+        let stable_offset = log.stable_offset(view.high_watermark);
         Some(OpenTransactions { partition: self.id, high_watermark, stable_offset, open })
     }
 }

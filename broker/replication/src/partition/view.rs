@@ -54,7 +54,8 @@ impl Partition {
             _ if state.is_restoring() => return Err(FetchError::Remote(RESTORING.into())),
             _ => self.log.as_ref().ok_or(FetchError::NotLeader)?,
         };
-        let ((start, local_start), is_leader) = (state.starts(log), matches!(state.role, Role::Leader(_)));
+        let (start, local_start) = state.starts(log);
+        let is_leader = matches!(state.role, Role::Leader(_));
         Ok((
             log,
             ReadView {

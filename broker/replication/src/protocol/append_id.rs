@@ -55,7 +55,8 @@ fn compare(sent: Bytes, expected: i64, mut stored: Bytes) -> Result<StoredWrite,
     if sent.header().last_offset_delta != header.last_offset_delta {
         return Ok(StoredWrite::ReusedId);
     }
-    let (mut next, mut timestamps_ms) = (Some(first), Vec::new());
+    let mut next = Some(first);
+    let mut timestamps_ms = Vec::new();
     for (offset, record) in (expected..).zip(sent.records(DECOMPRESS_LIMIT)?) {
         let record = record?;
         let Some(kept) = next.take_if(|kept| kept.offset == offset) else {

@@ -142,7 +142,8 @@ impl LeaderState {
     /// arrives. In that case the record still applies.
     pub(crate) fn classify_update(&self, metadata: &PartitionMetadata) -> MetadataUpdate {
         let epochs = |metadata: &PartitionMetadata| (metadata.leader_epoch, metadata.partition_epoch);
-        let (known, new) = (epochs(&self.metadata), epochs(metadata));
+        let known = epochs(&self.metadata);
+        let new = epochs(metadata);
         if new == known {
             return if *metadata == self.metadata {
                 MetadataUpdate::Ignored
@@ -293,7 +294,8 @@ impl LeaderState {
             Some(sent) if sent > current => return Err(ProduceError::UnknownLeaderEpoch { sent, current }),
             _ => {}
         }
-        let (in_sync, min_isr) = (self.metadata.isr.len(), self.metadata.min_isr);
+        let in_sync = self.metadata.isr.len();
+        let min_isr = self.metadata.min_isr;
         if acks == Acks::All && !self.metadata.meets_min_isr(in_sync) {
             return Err(ProduceError::NotEnoughReplicas { in_sync, min_isr });
         }

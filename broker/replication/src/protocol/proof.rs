@@ -144,13 +144,16 @@ impl<W> Proofs<W> {
         if self.check.is_some_and(|check| successors(leader).any(|follower| is_silent(follower, check))) {
             return !std::mem::replace(&mut self.is_cut_off, true);
         }
-        (self.probe, self.check, self.is_cut_off) = (probe, Some(probe), false);
+        self.probe = probe;
+        self.check = Some(probe);
+        self.is_cut_off = false;
         false
     }
 
     /// Records that the followers or the quorum are reachable.
     pub(crate) fn end_check(&mut self) {
-        (self.check, self.is_cut_off) = (None, false);
+        self.check = None;
+        self.is_cut_off = false;
     }
 }
 

@@ -41,7 +41,9 @@ impl LeaderState {
         }
         if is_expired {
             // Restart the timers, so that it resigns again if it remains the leader.
-            (stall.stalled_since, stall.isolated_since, stall.is_due) = (None, None, true);
+            stall.stalled_since = None;
+            stall.isolated_since = None;
+            stall.is_due = true;
         }
     }
 
@@ -126,7 +128,8 @@ mod tests {
         assert_eq!(resigns_at(&mut leader(1), |_, _| 5), Some(21), "two lag times after the last fetch");
         assert_eq!(resigns_at(&mut leader(2), |_, _| 5), None, "the minimum is in sync");
         let fetches = |state: &mut LeaderState, second: u64| {
-            let (broker, broker_epoch) = (BrokerId(2), BrokerEpoch(1));
+            let broker = BrokerId(2);
+            let broker_epoch = BrokerEpoch(1);
             let report = FollowerReport {
                 broker,
                 broker_epoch,

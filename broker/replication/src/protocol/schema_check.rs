@@ -51,7 +51,8 @@ impl<'a> SchemaCheck<'a> {
 
     #[cold]
     fn add_violation(&mut self, index: i32, part: &'static str, payload: &[u8]) {
-        let (id, topic) = (schema_id(payload), &self.rules.topic);
+        let id = schema_id(payload);
+        let topic = &self.rules.topic;
         self.has_unknown_id |= id.is_some();
         let first = || SchemaViolation { topic: Arc::clone(topic), records: Vec::new(), part, id };
         let records = &mut self.violation.get_or_insert_with(first).records;

@@ -180,7 +180,8 @@ impl<P: PartitionHandle> SharedState<P> {
 
     /// Runs a decision with the given time and the current broker state.
     pub(crate) fn with_context<T>(&self, now: Monotonic, decide: impl FnOnce(IsrContext<'_>) -> T) -> T {
-        let (live, joinable) = (&|broker| self.live(broker), &|broker| self.joinable(broker));
+        let live = &|broker| self.live(broker);
+        let joinable = &|broker| self.joinable(broker);
         let down_for = &|broker| self.links.read().down_for(broker);
         decide(IsrContext { now, lag_time: self.lag_time, live, joinable, down_for })
     }

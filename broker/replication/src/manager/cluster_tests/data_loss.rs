@@ -12,8 +12,10 @@ use cairn_disk::{
 fn after_a_loss(deleted_to: i64) -> (Cluster, TopicPartition, u32) {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "1")]);
-    let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
-    let (returning, short) = (others[0], others[1]);
+    let leader = cluster.leader(partition);
+    let others = cluster.followers(partition);
+    let returning = others[0];
+    let short = others[1];
     cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.run_until_idle();
     cluster.kill(short);
@@ -74,7 +76,8 @@ fn replacement_of_a_formerly_complete_log_is_suspect_until_it_is_in_sync() {
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "3")]);
     cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.run_until_idle();
-    let (follower, log) = (cluster.followers(partition)[0], cluster.record(partition).log);
+    let follower = cluster.followers(partition)[0];
+    let log = cluster.record(partition).log;
     let stores = cluster.member(follower).replicas.inner.stores.clone();
     stores.delete_log(log, cairn_storage::DeletionCause::Moved).unwrap();
     stores.sync_working().unwrap();
@@ -94,8 +97,10 @@ fn replacement_of_a_formerly_complete_log_is_suspect_until_it_is_in_sync() {
 fn high_watermark_follows_a_truncation_that_fails_midway() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "1")]);
-    let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
-    let (long, short) = (others[0], others[1]);
+    let leader = cluster.leader(partition);
+    let others = cluster.followers(partition);
+    let long = others[0];
+    let short = others[1];
     let is_failing = Arc::new(AtomicBool::new(false));
     let fails = Arc::clone(&is_failing);
     // A truncation syncs the directory after it has lowered the log end.
@@ -103,7 +108,8 @@ fn high_watermark_follows_a_truncation_that_fails_midway() {
         if step != DiskOp::SyncDir || !fails.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (path, detail) = (path.to_path_buf(), "on purpose".into());
+        let path = path.to_path_buf();
+        let detail = "on purpose".into();
         Err(DiskError { kind: DiskErrorKind::Failed, operation: "sync", path, detail })
     });
     cluster.kill(long);
@@ -121,7 +127,8 @@ fn high_watermark_follows_a_truncation_that_fails_midway() {
         cluster.fence(stopped);
     }
     cluster.boot(short);
-    let (partition_epoch, replica) = (cluster.record(partition).partition_epoch, BrokerId(short));
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    let replica = BrokerId(short);
     cluster
         .propose(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
         .expect("the loss is accepted");

@@ -40,7 +40,8 @@ fn deletion_is_not_acknowledged_below_min_isr() {
 fn follower_joins_the_isr_only_after_applying_deletions() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, absent) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let absent = cluster.followers(partition)[0];
     for value in ["a", "b"] {
         cluster.produce(partition, Acks::All, batch(&[value]));
     }

@@ -18,11 +18,13 @@ fn hang(cluster: &Cluster, stall: &Stall, partition: TopicPartition) -> JoinHand
 
 #[test]
 fn log_blocked_on_disk_does_not_block_its_link() {
-    let (mut cluster, stall) = (Cluster::start(0), Arc::new(Stall::default()));
+    let mut cluster = Cluster::start(0);
+    let stall = Arc::new(Stall::default());
     cluster.disk = stall.disk(OsDisk::shared());
     (1..=2).for_each(|broker| cluster.boot(broker));
     let partition = cluster.create(5, 2, &[]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
 
     // The first record is queued for a send slot.
     cluster.produce(partition, Acks::All, batch(&["a"]));
@@ -37,8 +39,8 @@ fn log_blocked_on_disk_does_not_block_its_link() {
     // The point of divergence cannot be looked up while the log is blocked.
     let writer = hang(&cluster, &stall, partition);
     cluster.connect(leader, follower);
-    let (sender, receiver) =
-        (&cluster.member(leader).senders[&follower], &cluster.member(follower).receivers[&leader]);
+    let sender = &cluster.member(leader).senders[&follower];
+    let receiver = &cluster.member(follower).receivers[&leader];
     sender.receive(receiver.report().expect("the stream restarts"));
     assert!(sender.next(1 << 20).is_empty() && sender.is_blocked());
     assert!(stall.end(), "the connection waited for the disk");

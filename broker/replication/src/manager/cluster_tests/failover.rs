@@ -197,11 +197,13 @@ fn follower_goes_offline_instead_of_truncating_committed_records() {
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     cluster.run_until_idle();
     cluster.advance_time(Duration::from_millis(100));
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     let known = cluster.record(partition);
     // Simulate a leader whose log ends below this follower's high watermark.
     let mut record = known.clone();
-    (record.leader_epoch, record.partition_epoch) = (known.leader_epoch.next(), known.partition_epoch.next());
+    record.leader_epoch = known.leader_epoch.next();
+    record.partition_epoch = known.partition_epoch.next();
     let replica = cluster.member(follower).replicas.inner.table.get(partition).expect("there");
     replica.follow(&record);
     let receiver = cluster.member(follower).receivers.get(&leader).expect("joined");

@@ -13,7 +13,8 @@ fn small_disk(is_full: &Arc<AtomicBool>) -> SharedDisk {
         {
             return Ok(());
         }
-        let (path, detail) = (path.to_path_buf(), "on purpose".into());
+        let path = path.to_path_buf();
+        let detail = "on purpose".into();
         Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "create", path, detail })
     })
 }

@@ -8,7 +8,8 @@ use cairn_metadata::{DiskCondition, ReplicaHealth};
 fn lagging_follower_leaves_the_isr_and_rejoins() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, slow) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let slow = cluster.followers(partition)[0];
     cluster.advance_time(Duration::from_secs(60));
     cluster.disconnected.insert((leader, slow));
     let response = cluster.produce(partition, Acks::All, batch(&["a"]));
@@ -29,7 +30,8 @@ fn lagging_follower_leaves_the_isr_and_rejoins() {
 fn leader_with_a_hung_disk_resigns_without_acknowledging() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (former, sent) = (cluster.leader(partition), sequenced(&["a"], Some((7, 0, 0))));
+    let former = cluster.leader(partition);
+    let sent = sequenced(&["a"], Some((7, 0, 0)));
     cluster.hung.insert(former);
     let response = cluster.produce(partition, Acks::All, sent.clone());
     cluster.advance_time(Duration::from_secs(25));
@@ -55,7 +57,8 @@ fn leader_with_a_hung_disk_resigns_without_acknowledging() {
 fn leader_cut_off_from_all_followers_resigns() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (former, followers) = (cluster.leader(partition), cluster.followers(partition));
+    let former = cluster.leader(partition);
+    let followers = cluster.followers(partition);
     cluster.disconnected.extend(followers.into_iter().map(|follower| (former, follower)));
     let response = cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.advance_time(Duration::from_secs(35));
@@ -78,11 +81,13 @@ fn leader_cut_off_from_all_followers_resigns() {
 fn caught_up_follower_joins_once_the_leader_learns_it_is_fit() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a"]));
     for fitness in [ReplicaHealth::Damaged, ReplicaHealth::Fit] {
         cluster.advance_time(Duration::from_millis(100));
-        let (broker, partition_epoch) = (BrokerId(follower), cluster.record(partition).partition_epoch);
+        let broker = BrokerId(follower);
+        let partition_epoch = cluster.record(partition).partition_epoch;
         let broker_epoch = cluster.state.broker(broker).expect("registered").epoch;
         let command = Command::ReportFitness { partition, broker, broker_epoch, partition_epoch, fitness };
         cluster.propose(command).expect("accepted");
@@ -100,7 +105,8 @@ fn caught_up_follower_joins_once_the_leader_learns_it_is_fit() {
 fn committed_isr_change_is_no_longer_polled() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.fence(follower);
     cluster.unfence(follower);
     let wanted = (0..100).find_map(|_| {
@@ -120,7 +126,8 @@ fn committed_isr_change_is_no_longer_polled() {
 
 fn fail_disk(cluster: &mut Cluster, broker: u32) {
     let epoch = cluster.state.broker(BrokerId(broker)).expect("registered").epoch;
-    let (broker, disk) = (BrokerId(broker), DiskCondition::Failed);
+    let broker = BrokerId(broker);
+    let disk = DiskCondition::Failed;
     cluster.propose(Command::ReportDisk { broker, epoch, disk }).expect("accepted");
     cluster.apply_images();
 }
@@ -143,7 +150,8 @@ fn follower_with_a_failed_disk_is_not_proposed_repeatedly() {
 fn sole_leader_with_a_failed_disk_admits_its_successor() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[]);
-    let (leader, others) = (cluster.leader(partition), cluster.followers(partition));
+    let leader = cluster.leader(partition);
+    let others = cluster.followers(partition);
     cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.run_until_idle();
     others.iter().for_each(|other| cluster.fence(*other));
@@ -159,7 +167,8 @@ fn sole_leader_with_a_failed_disk_admits_its_successor() {
 fn early_position_does_not_override_a_newer_one() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, followers) = (cluster.leader(partition), cluster.followers(partition));
+    let leader = cluster.leader(partition);
+    let followers = cluster.followers(partition);
     let position = |cluster: &Cluster| {
         let member = cluster.member(followers[0]);
         let replica = member.replicas.inner.table.get(partition).expect("there");
@@ -219,7 +228,8 @@ fn async_durability_counts_written_records() {
 fn in_sync_follower_serves_reads_that_allow_it() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a"]));
     cluster.run_until_idle();
     cluster.advance_time(Duration::from_millis(100));
@@ -319,7 +329,8 @@ fn reset_replica_detects_a_retry_of_a_deleted_batch() {
     cluster.run_until_idle();
     cluster.advance_time(Duration::from_millis(100));
     assert_eq!(cluster.record(partition).isr.len(), 3);
-    let (partition_epoch, to) = (cluster.record(partition).partition_epoch, Some(BrokerId(absent)));
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    let to = Some(BrokerId(absent));
     cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("in sync");
     cluster.apply_images();
     cluster.run_until_idle();
@@ -355,12 +366,14 @@ fn follower_can_reset_to_a_log_start_inside_a_batch() {
 fn former_leader_reports_its_log_start_only_once_durable() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (former, next) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let former = cluster.leader(partition);
+    let next = cluster.followers(partition)[0];
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     cluster.run_until_idle();
     let log = cluster.member(former).replicas.log(partition).expect("a replica");
     log.advance_start(Offset(1), cairn_storage::DeletionCause::Retention).expect("it moves");
-    let (partition_epoch, to) = (cluster.record(partition).partition_epoch, Some(BrokerId(next)));
+    let partition_epoch = cluster.record(partition).partition_epoch;
+    let to = Some(BrokerId(next));
     cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("another one leads");
     cluster.apply_images();
     let sender = cluster.member(next).senders.get(&former).expect("joined");
@@ -379,7 +392,8 @@ fn retention_on_an_idle_partition_reaches_the_followers() {
     let partition = cluster.create(5, 3, &[("retention.ms", "1000")]);
     cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     cluster.advance_time(Duration::from_secs(2));
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.member(leader).replicas.maintain();
     assert_eq!(cluster.status(leader, partition).log_start, Offset(2));
     cluster.advance_time(Duration::from_millis(200));

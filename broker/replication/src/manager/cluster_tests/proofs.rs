@@ -30,7 +30,8 @@ impl Fixture {
     fn new() -> Self {
         let mut cluster = Cluster::start(3);
         let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-        let (leader, followers) = (cluster.leader(partition), cluster.followers(partition));
+        let leader = cluster.leader(partition);
+        let followers = cluster.followers(partition);
         let mut fixture = Self { cluster, partition, leader, followers };
         fixture.produce(0);
         fixture.cluster.run_until_idle();
@@ -83,11 +84,13 @@ fn concurrent_requests_share_one_round_that_does_not_cover_later_ones() {
 fn quorum_replaces_a_silent_follower_only_for_the_current_leader() {
     let mut fixture = Fixture::new();
     fixture.disconnect_a_follower();
-    let (mut proof, before) = (fixture.prove(), fixture.cluster.record(fixture.partition).clone());
+    let mut proof = fixture.prove();
+    let before = fixture.cluster.record(fixture.partition).clone();
     fixture.run(300, true);
     assert_eq!((proof.result(), fixture.cluster.record(fixture.partition)), (Some(true), &before));
     fixture.depose();
-    let (mut proof, gap) = (fixture.prove(), fixture.produce(5));
+    let mut proof = fixture.prove();
+    let gap = fixture.produce(5);
     fixture.run(3_000, true);
     assert_eq!(proof.result(), Some(false));
     assert!(
@@ -113,7 +116,9 @@ fn only_isr_member_below_the_minimum_needs_the_quorum() {
 #[test]
 fn follower_that_does_not_echo_is_replaced_by_the_quorum_at_once() {
     let mut fixture = Fixture::new();
-    let (mut proof, cluster, follower) = (fixture.prove(), &fixture.cluster, fixture.followers[0]);
+    let mut proof = fixture.prove();
+    let cluster = &fixture.cluster;
+    let follower = fixture.followers[0];
     cluster.exchange();
     let mut report = cluster.member(follower).receivers[&fixture.leader].report().expect("an echo");
     report.positions[0].probe = None;
@@ -128,7 +133,8 @@ fn follower_that_does_not_echo_is_replaced_by_the_quorum_at_once() {
 fn leader_without_the_quorum_serves_exactly_while_it_reaches_its_followers() {
     let mut fixture = Fixture::new();
     fixture.run(4_000, false);
-    let (mut proof, served) = (fixture.prove(), fixture.produce(1));
+    let mut proof = fixture.prove();
+    let served = fixture.produce(1);
     fixture.run(50, false);
     assert_eq!((proof.result(), base_offset(&served)), (Some(true), 1));
 

@@ -44,7 +44,8 @@ fn corrupt_follower_leaves_the_isr_is_repaired_and_rejoins() {
         cluster.run_until_idle();
         assert_eq!(base_offset(&response), number);
     }
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.damage(follower, partition);
     cluster.advance_time(Duration::from_millis(200));
     assert!(matches!(cluster.read(follower, partition, 0), Err(FetchError::Repairing { .. })));

@@ -8,7 +8,8 @@ use cairn_storage::StoreOptions;
 fn batch_is_acknowledged_once_every_isr_member_has_synced_it() {
     let mut cluster = Cluster::start(3);
     let partition = cluster.create(5, 3, &[("min.insync.replicas", "2")]);
-    let (leader, followers) = (cluster.leader(partition), cluster.followers(partition));
+    let leader = cluster.leader(partition);
+    let followers = cluster.followers(partition);
     let response = cluster.produce(partition, Acks::All, batch(&["a", "b"]));
     // The followers receive the batch before the leader has synced it.
     assert!(cluster.exchange());
@@ -45,11 +46,12 @@ fn late_retry_keeps_the_empty_epoch_of_a_leader() {
 fn restarted_stream_sends_nothing_for_its_old_queue_entry() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create(5, 2, &[]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     // The partition is queued for a send slot.
     cluster.produce(partition, Acks::All, batch(&["a"]));
-    let (sender, receiver) =
-        (&cluster.member(leader).senders[&follower], &cluster.member(follower).receivers[&leader]);
+    let sender = &cluster.member(leader).senders[&follower];
+    let receiver = &cluster.member(follower).receivers[&leader];
     let replica = |broker| cluster.member(broker).replicas.inner.table.get(partition).expect("there");
     let number = || replica(follower).position(&receiver.queue).expect("it follows").stream_id.number;
     let former = number();
@@ -65,7 +67,8 @@ fn pushes_from_disk_and_memory_stay_in_order() {
     let store = StoreOptions { open_segments_max: 1, ..StoreOptions::default() };
     let mut cluster = Cluster::start_with(2, ReplicasOptions { store, ..ReplicasOptions::default() });
     let partition = cluster.create(5, 2, &[("segment.ms", "1")]);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.disconnected.insert((leader, follower));
     for value in ["a", "b"] {
         cluster.produce(partition, Acks::All, batch(&[value]));
@@ -74,8 +77,8 @@ fn pushes_from_disk_and_memory_stay_in_order() {
     // Each record has its own segment. This read opens the first segment's file, which closes the second's.
     let log = cluster.member(leader).replicas.log(partition).expect("a replica");
     log.read(Offset(0), Offset(1), 1 << 20, Residency::MayBlock).expect("readable");
-    let (sender, receiver) =
-        (&cluster.member(leader).senders[&follower], &cluster.member(follower).receivers[&leader]);
+    let sender = &cluster.member(leader).senders[&follower];
+    let receiver = &cluster.member(follower).receivers[&leader];
     let from_memory = sender.next(1 << 20);
     assert_eq!(from_memory.len(), 1);
     assert!(sender.next_cold(1 << 20).is_empty(), "the first record has not been sent yet");

@@ -50,7 +50,8 @@ fn new_producer_must_start_at_zero_after_deletion_and_leader_change() {
 fn producer_that_outlived_its_topic_continues_at_its_oldest_batch() {
     let mut cluster = Cluster::start(3);
     let partition = recreated(&mut cluster, 3);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     assert!(matches!(send(&mut cluster, follower, partition, 40), Err(ProduceError::NotLeader)));
     // The leader cannot know that a batch was rejected elsewhere.
     for sequence in [41, 40] {

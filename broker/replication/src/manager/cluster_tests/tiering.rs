@@ -29,8 +29,8 @@ impl Cluster {
 
     /// Commits a pointer for everything that the leader offers. No broker has applied it on return.
     pub(super) fn upload(&mut self, partition: TopicPartition) -> UploadRange {
-        let (current, leader_epoch) =
-            (self.state.tier_pointer(partition).copied(), self.record(partition).leader_epoch);
+        let current = self.state.tier_pointer(partition).copied();
+        let leader_epoch = self.record(partition).leader_epoch;
         let from = current.map_or(Offset::ZERO, |pointer| pointer.end);
         let range = self
             .leading(partition)
@@ -111,7 +111,8 @@ const SHORT_LOCAL: (&str, &str) = ("local.retention.bytes", "1");
 fn local_retention_stops_at_the_pointer_and_clients_keep_their_start() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create_tiered(SHORT_LOCAL);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.write_sequences(partition, 0..3);
     cluster.maintain_leader(partition);
     assert_eq!(cluster.starts(leader, partition), [0, 0]);
@@ -148,7 +149,8 @@ fn uncommitted_records_are_not_offered_and_expired_ones_wait_for_the_pointer() {
 fn deletion_raises_the_pointer_before_any_local_start() {
     let mut cluster = Cluster::start(2);
     let partition = cluster.create_tiered(SHORT_LOCAL);
-    let (leader, follower) = (cluster.leader(partition), cluster.followers(partition)[0]);
+    let leader = cluster.leader(partition);
+    let follower = cluster.followers(partition)[0];
     cluster.write_sequences(partition, 0..3);
     let delete = |cluster: &mut Cluster, before| {
         let (sender, receiver) = std::sync::mpsc::channel();
@@ -187,7 +189,8 @@ fn small_disk() -> SharedDisk {
             && path.extension().is_some_and(|kind| kind == "log")
         {
             if segments.len() == 3 {
-                let (path, detail) = (path.to_path_buf(), "on purpose".into());
+                let path = path.to_path_buf();
+                let detail = "on purpose".into();
                 return Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "create", path, detail });
             }
             segments.insert(path.to_path_buf());

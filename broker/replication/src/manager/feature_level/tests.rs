@@ -13,7 +13,8 @@ use uuid::Uuid;
 /// Makes the first attempt to replace `cairn.meta` fail. Returns the store's level after that attempt.
 fn store_level_after_failed_write(mut image: ClusterState) -> FeatureLevel {
     let root = tempfile::tempdir().expect("a directory");
-    let (disk, path) = (OsDisk::shared(), root.path());
+    let disk = OsDisk::shared();
+    let path = root.path();
     let open = || {
         let identity = DirectoryId(Uuid::from_u128(1));
         DataDirectory::open_or_create(OsDisk::shared(), path, BrokerId(1), identity).expect("it opens")

@@ -24,7 +24,8 @@ pub(super) enum Removal {
 
 impl Reconciler {
     fn local_log(&self, id: LogId) -> LocalLog {
-        let (log, was_assigned) = (self.stores.log(id), self.table.by_log(id).is_some());
+        let log = self.stores.log(id);
+        let was_assigned = self.table.by_log(id).is_some();
         LocalLog {
             broker: self.broker,
             id,
@@ -146,7 +147,10 @@ impl Reconciler {
             Keep::MissedRecovery => MISSED_RECOVERY,
             Keep::NoLeader | Keep::InUse => "the partition has no leader",
         };
-        let (broker, partition, start, end) = (self.broker, id.partition.get(), stored.start(), stored.end());
+        let broker = self.broker;
+        let partition = id.partition.get();
+        let start = stored.start();
+        let end = stored.end();
         let problem = format!(
             "broker {broker} keeps an unassigned log of {topic}/{partition} with offsets {start}..{end}, because {reason}: \
              see \"Unassigned logs\" in docs/operate/recovery.md"

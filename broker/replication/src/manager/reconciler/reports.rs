@@ -56,7 +56,9 @@ impl Reconciler {
         }
         self.has_unsynced_logs = false;
         if !self.unconfirmed.is_empty() {
-            let (broker, epoch, below) = (self.broker, record.epoch, image.next_log);
+            let broker = self.broker;
+            let epoch = record.epoch;
+            let below = image.next_log;
             commands.push(Command::ConfirmLogs { broker, epoch, below });
         }
         // The rest go in the next round, because no newer image is applied until these commands have been proposed.
@@ -84,7 +86,8 @@ impl Reconciler {
             partition.on_log_changed();
             self.fitness_unreported.insert(partition.id);
         }
-        let (broker, broker_epoch) = (self.broker, record.epoch);
+        let broker = self.broker;
+        let broker_epoch = record.epoch;
         let mut commands = Vec::new();
         let mut unreported = std::mem::take(&mut self.fitness_unreported);
         unreported.retain(|id| {

@@ -33,7 +33,8 @@ fn request(partition: TopicPartition, offset: i64, bytes_max: usize) -> ReadRequ
 /// Returns each batch's base offset and record count, and the next offset.
 fn read_batches(node: &Node, request: &ReadRequest) -> (Vec<(i64, i32)>, i64) {
     let read = node.replicas.read(request, Residency::MayBlock).expect("readable");
-    let (mut rest, mut batches) = (read.batches, Vec::new());
+    let mut rest = read.batches;
+    let mut batches = Vec::new();
     while let Some(batch) = Batch::split_first(&mut rest).expect("whole batches") {
         batches.push((batch.header().base_offset, batch.header().record_count));
     }

@@ -56,7 +56,8 @@ impl Leader {
     }
 
     fn send(&self, producer: ProducerId, sequence: i32) -> Responses {
-        let (responses, batch) = (Responses::default(), transactional_batch(producer, sequence));
+        let responses = Responses::default();
+        let batch = transactional_batch(producer, sequence);
         let sink = Arc::clone(&responses);
         self.node.replicas.produce_observed(
             ProduceRequest { partition: self.partition, leader_epoch: None, acks: Acks::All, batch },
@@ -111,7 +112,8 @@ impl Leader {
 fn batches_wait_for_one_grant_in_order_and_block_no_other_producer() {
     let directory = tempfile::tempdir().expect("a directory");
     let leader = Leader::start(directory.path());
-    let (first, second) = (leader.send(producer(1), 0), leader.send(producer(1), 1));
+    let first = leader.send(producer(1), 0);
+    let second = leader.send(producer(1), 1);
     let plain = leader.node.produce(leader.partition, Acks::All, batch(&["plain"]));
     leader.node.sync();
     assert_eq!((base_offset(&plain), first.lock().len(), leader.calls.lock().len()), (0, 0, 1));
@@ -127,8 +129,8 @@ fn stable_offset_moves_only_when_the_marker_is_committed() {
     let directory = tempfile::tempdir().expect("a directory");
     let leader = Leader::start(directory.path());
     leader.open(producer(1), 1, 0);
-    let (marked, repeated) =
-        (leader.mark(producer(1), mark(1, true)), leader.mark(producer(1), mark(1, true)));
+    let marked = leader.mark(producer(1), mark(1, true));
+    let repeated = leader.mark(producer(1), mark(1, true));
     assert_eq!((leader.view(), marked.lock().len(), repeated.lock().len()), ((0, 1, vec![]), 0, 0));
     leader.node.sync();
     assert_eq!((leader.view(), marked.lock().len(), repeated.lock().len()), ((2, 2, vec![]), 1, 1));

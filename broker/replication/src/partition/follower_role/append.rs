@@ -28,15 +28,18 @@ impl Partition {
         last_epoch: &mut Option<LeaderEpoch>,
     ) -> Result<(), AppendFailure> {
         if pushed.from != follower.next_offset {
-            let (from, expected) = (pushed.from, follower.next_offset);
+            let from = pushed.from;
+            let expected = follower.next_offset;
             return Err(AppendFailure::Retry(format!(
                 "received records from offset {from}, expected {expected}"
             )));
         }
-        let (mut rest, mut batches) = (pushed.batches.clone(), Vec::new());
+        let mut rest = pushed.batches.clone();
+        let mut batches = Vec::new();
         let checked = std::iter::from_fn(|| Batch::split_first(&mut rest).transpose())
             .try_for_each(|batch| batch.and_then(|batch| batch.check_crc().map(|()| batches.push(batch))));
-        let (end_before, urgency) = (log.end(), self.urgency(follower, pushed));
+        let end_before = log.end();
+        let urgency = self.urgency(follower, pushed);
         let mut appended = log.append_all_as_follower(&batches, urgency);
         if matches!(appended, Err(AppendError::NoSpace(_))) && self.free_space_for_append() {
             batches.retain(|batch| batch.header().next_offset() > log.end().get());

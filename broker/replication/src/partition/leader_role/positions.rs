@@ -30,7 +30,8 @@ impl Partition {
             // Under the lock, so that the thread that makes this broker the leader finds the position afterwards.
             return sender.defer_position(position);
         };
-        let (sent, current) = (position.stream_id.leader_epoch, leading.state.epoch());
+        let sent = position.stream_id.leader_epoch;
+        let current = leading.state.epoch();
         if sent < current {
             drop(state);
             let rejection = Push::Rejected {
@@ -107,7 +108,8 @@ impl Partition {
         }
         let Some(last_epoch) = last_epoch else {
             // The follower has no records.
-            let (epoch, end) = (LeaderEpoch(-1), log.end());
+            let epoch = LeaderEpoch(-1);
+            let end = log.end();
             return if next_offset <= end { Ok(()) } else { Err(Push::Diverging { stream_id, epoch, end }) };
         };
         match log.end_offset_for(last_epoch) {

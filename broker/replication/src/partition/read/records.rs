@@ -68,7 +68,9 @@ fn read_records(
 
 /// Returns the run's first non-empty batches, up to the next empty one. If all are empty, returns the last.
 fn trim_empty_batches(run: &ReadRun) -> ReadRun {
-    let (mut from, mut to, mut has_records) = (0, 0, false);
+    let mut from = 0;
+    let mut to = 0;
+    let mut has_records = false;
     let mut next_offset = run.next_offset;
     while let Some(Ok(header)) = run.bytes.get(to..).map(BatchHeader::parse) {
         let is_empty = header.record_count == 0;

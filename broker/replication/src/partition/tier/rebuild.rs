@@ -18,7 +18,8 @@ impl Partition {
     /// [`Self::reset_to_tier`]. The caller holds `appending`.
     pub(in crate::partition) fn continue_tiered_prefix(&self, log: &Log, record: &PartitionRecord) -> bool {
         let Some(reset) = self.required_reset(log, record) else { return true };
-        let (role, mut effects) = (Role::Resetting(Box::new(record.clone())), Effects::default());
+        let role = Role::Resetting(Box::new(record.clone()));
+        let mut effects = Effects::default();
         leave_role(&mut self.state.lock(), role, &mut effects, "the partition's leadership changed");
         effects.run();
         !reset.has_snapshot && self.reset_log(log, reset.start, None).is_ok()
@@ -26,9 +27,11 @@ impl Partition {
 
     fn required_reset(&self, log: &Log, record: &PartitionRecord) -> Option<Reset> {
         let state = self.state.lock();
-        let (pointer, is_restoring) = (state.tier.as_ref()?.pointer?, state.is_restoring());
+        let pointer = state.tier.as_ref()?.pointer?;
+        let is_restoring = state.is_restoring();
         drop(state);
-        let (epoch, has_loss) = (log.epoch_before(pointer.end), !record.loss_events.is_empty());
+        let epoch = log.epoch_before(pointer.end);
+        let has_loss = !record.loss_events.is_empty();
         required_reset(&pointer, ElectedLog { end: log.end(), epoch, has_loss, is_restoring })
     }
 

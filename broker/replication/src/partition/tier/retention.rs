@@ -49,7 +49,9 @@ fn report_starts(followers: &[Arc<Partition>]) {
 
 /// Deletes at least `bytes` of uploaded segments in one store, oldest first, or all that have a proof.
 fn free_space(shared: &SharedState, directory: usize, store: &Store, bytes: u64) {
-    let (partitions, mut logs, mut segments) = (shared.tiers.partitions(), Vec::new(), Vec::new());
+    let partitions = shared.tiers.partitions();
+    let mut logs = Vec::new();
+    let mut segments = Vec::new();
     for partition in partitions.iter().filter(|partition| store.log(partition.log_id).is_some()) {
         let Some((log, bound)) = partition.freeable() else { continue };
         segments.extend(log.segments_below(bound).into_iter().map(|segment| (partition, log, segment)));
@@ -109,7 +111,8 @@ impl Partition {
     fn apply_local_retention(self: &Arc<Self>) {
         let Some(policy) = self.state.lock().tiered().map(|tier| tier.policy) else { return };
         let Ok((log, leader)) = self.read_view(None, false) else { return };
-        let (retention_ms, retention_bytes) = (policy.local_retention_ms, policy.local_retention_bytes);
+        let retention_ms = policy.local_retention_ms;
+        let retention_bytes = policy.local_retention_bytes;
         let limits = LogOptions { retention_ms, retention_bytes, ..LogOptions::default() };
         let expired = self.freeable().and_then(|(_, bound)| log.expired_below(&limits, bound));
         let expired = expired.map(|expired| self.deletable_towards(log, expired, ProofPurpose::Free, false));

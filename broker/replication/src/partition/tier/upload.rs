@@ -31,7 +31,8 @@ impl Partition {
         if log.is_blocked() {
             return Err(FetchError::WouldBlock);
         }
-        let (bytes, log_end) = (log.estimate_bytes(from..end), log.end());
+        let bytes = log.estimate_bytes(from..end);
+        let log_end = log.end();
         let expired_below =
             log.expired_below(&self.settings().log, self.deletable_end(log, view.high_watermark));
         Ok(Backlog {

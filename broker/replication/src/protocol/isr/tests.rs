@@ -44,7 +44,8 @@ fn context_at(seconds: u64) -> IsrContext<'static> {
 
 fn report_offset(state: &mut LeaderState, follower: u32, replicated: i64, log_end: i64, seconds: u64) {
     let broker_epoch = BrokerEpoch(7);
-    let (broker, replicated) = (BrokerId(follower), Offset(replicated));
+    let broker = BrokerId(follower);
+    let replicated = Offset(replicated);
     let report =
         FollowerReport { broker, broker_epoch, replicated, log_start: Offset(0), compacted_to: Offset(0) };
     state.on_follower(report, Offset(log_end), context_at(seconds));

@@ -68,7 +68,8 @@ impl Progress {
 
     /// Records a report from the follower.
     pub(super) fn record_report(&mut self, report: FollowerReport, now: Monotonic) {
-        (self.report, self.reported_at) = (Some(report), now);
+        self.report = Some(report);
+        self.reported_at = now;
     }
 
     /// Whether the follower has reported within `lag_time`.
@@ -83,7 +84,8 @@ impl Progress {
 
     /// Updates the lag. Even a follower that has not moved may have started to lag, or caught up.
     pub(crate) fn observe(&mut self, log_end: Offset, now: Monotonic) {
-        let (replicated, lag) = (self.replicated(), &mut self.lag);
+        let replicated = self.replicated();
+        let lag = &mut self.lag;
         let is_at_end = self.report.is_some() && replicated >= log_end;
         if is_at_end || lag.was_at_end {
             lag.caught_up_at = Some(now);
@@ -92,7 +94,9 @@ impl Progress {
         } else {
             return;
         }
-        (lag.mark, lag.marked_at, lag.was_at_end) = (log_end, now, is_at_end);
+        lag.mark = log_end;
+        lag.marked_at = now;
+        lag.was_at_end = is_at_end;
     }
 
     /// Returns how far the follower is behind `log_end`. A follower that has not reported in this leader epoch lacks at

@@ -125,7 +125,8 @@ fn older_and_newer_leader_epochs_are_rejected() {
 fn switch_to_fsync_immediately_counts_only_synced_records() {
     let metadata =
         |partition_epoch, durability| PartitionMetadata { durability, ..metadata(1, partition_epoch, 1, 1) };
-    let (mut state, now) = (leader(metadata(1, Durability::Async), 0, 0, 0), Monotonic::default());
+    let mut state = leader(metadata(1, Durability::Async), 0, 0, 0);
+    let now = Monotonic::default();
     assert!(state.counts_written());
     assert_eq!(state.on_own_offset(ends(10, 8)), Some(Offset(8)));
     assert!(state.covers(Offset(8), Acks::All) && state.covers(Offset(8), Acks::Leader));
@@ -159,7 +160,9 @@ proptest! {
     /// never beyond any member's replicated offset.
     #[test]
     fn high_watermark_gate_holds_for_any_event_order(steps in prop::collection::vec((0i64..20, 1u32..4, 0i64..20, 1u32..4, any::<bool>()), 1..80)) {
-        let (mut end, mut replicated, mut in_sync) = (0i64, [0i64; 3], 3u32);
+        let mut end = 0i64;
+        let mut replicated = [0i64; 3];
+        let mut in_sync = 3u32;
         let mut epochs = (1, 1);
         let mut state = leader(metadata(1, 1, 3, 2), 0, 0, 0);
         let mut reported = [true, false, false];

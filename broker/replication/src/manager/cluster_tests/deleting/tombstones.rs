@@ -66,8 +66,8 @@ impl Scenario {
     }
 
     fn reassign(&mut self, replicas: &[u32]) {
-        let (partition, replicas) =
-            (self.partition, replicas.iter().copied().map(BrokerId).collect::<BrokerSet>());
+        let partition = self.partition;
+        let replicas = replicas.iter().copied().map(BrokerId).collect::<BrokerSet>();
         let partition_epoch = self.cluster.record(partition).partition_epoch;
         let command = Command::ReassignPartition { partition, partition_epoch, replicas };
         self.cluster.propose(command).expect("accepted");
@@ -89,8 +89,8 @@ impl Scenario {
     #[track_caller]
     fn assert_holds(&self, brokers: &[u32], expected: &[Option<&str>]) {
         for broker in brokers {
-            let (mut bytes, mut found) =
-                (Bytes::from(self.cluster.bytes(*broker, self.partition)), Vec::new());
+            let mut bytes = Bytes::from(self.cluster.bytes(*broker, self.partition));
+            let mut found = Vec::new();
             while let Some(batch) = Batch::split_first(&mut bytes).expect("whole batches") {
                 let records = batch.records(DecompressLimit { bytes_max: 1 << 20 }).expect("records");
                 let records = records.map(|record| record.expect("a record"));
@@ -136,7 +136,8 @@ fn tombstone_waits_for_an_absent_replica_across_a_leader_change() {
     scenario.delete_key();
     scenario.idle();
     scenario.assert_holds(&[leader, other], &TOMBSTONE);
-    let (partition, to) = (scenario.partition, Some(BrokerId(other)));
+    let partition = scenario.partition;
+    let to = Some(BrokerId(other));
     let partition_epoch = scenario.cluster.record(partition).partition_epoch;
     scenario.cluster.propose(Command::MoveLeader { partition, partition_epoch, to }).expect("in sync");
     scenario.cluster.apply_images();
@@ -271,9 +272,11 @@ fn replica_that_lost_its_disk_holds_the_floor_back_again() {
 #[test]
 fn tombstone_stays_until_the_backup_has_it() {
     let mut scenario = Scenario::new(3);
-    let (cluster, partition) = (&mut scenario.cluster, scenario.partition);
+    let cluster = &mut scenario.cluster;
+    let partition = scenario.partition;
     cluster.add_store();
-    let (topic, set) = (partition.topic, BTreeMap::from([("remote.storage.enable".into(), "true".into())]));
+    let topic = partition.topic;
+    let set = BTreeMap::from([("remote.storage.enable".into(), "true".into())]);
     cluster.commit(Command::AlterTopic {
         assignment: Vec::new(),
         topic,

@@ -10,7 +10,8 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
     for stale_batches in [0, 5] {
         let mut cluster = Cluster::start(2);
         let partition = cluster.create_tiered(SHORT_LOCAL);
-        let (stale, other) = (cluster.leader(partition), cluster.followers(partition)[0]);
+        let stale = cluster.leader(partition);
+        let other = cluster.followers(partition)[0];
         cluster.write_sequences(partition, 0..1);
         let stale_epoch = cluster.record(partition).leader_epoch;
         (0..stale_batches).for_each(|_| drop(cluster.produce(partition, Acks::Leader, batch(&["stale"]))));
@@ -23,7 +24,8 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
         cluster.kill(other);
         cluster.fence(other);
         cluster.boot(stale);
-        let (partition_epoch, replica) = (cluster.record(partition).partition_epoch, BrokerId(stale));
+        let partition_epoch = cluster.record(partition).partition_epoch;
+        let replica = BrokerId(stale);
         cluster.commit(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true });
         cluster.boot(other);
         cluster.run_until_idle();
@@ -31,7 +33,8 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
         let rejected = cluster.produce(partition, Acks::Leader, batch(&["early"]));
         assert!(matches!(rejected.lock().as_slice(), [Err(ProduceError::Offline(_))]));
         assert!(matches!(cluster.read(stale, partition, 0), Err(FetchError::Remote(_))));
-        let (leader, epoch) = (cluster.leading(partition), cluster.record(partition).leader_epoch);
+        let leader = cluster.leading(partition);
+        let epoch = cluster.record(partition).leader_epoch;
         assert_eq!(leader.pending_resets(), [(partition, epoch)]);
         assert!(leader.reset_to_tier(partition, epoch, Offset(2), None).is_err(), "another pointer's end");
         leader.reset_to_tier(partition, epoch, uploaded.end, Some(uploaded.producers)).expect("reset");
@@ -69,7 +72,8 @@ fn short_or_diverged_leader_serves_nothing_until_it_continues_the_tiered_prefix(
 
 /// Restores a compacted partition whose backup has offsets 10 to 21.
 fn begin_restore(cluster: &mut Cluster) -> TopicPartition {
-    let (source, id) = (ClusterId(Uuid::from_u128(2)), TopicId(Uuid::from_u128(5)));
+    let source = ClusterId(Uuid::from_u128(2));
+    let id = TopicId(Uuid::from_u128(5));
     cluster.add_store();
     cluster.commit(Command::Restore(RestoreStep::Begin(RestoreSource {
         schema_ids: Default::default(),
