@@ -358,7 +358,8 @@ impl Groups {
 
 impl Entry {
     fn new(options: &GroupOptions) -> Self {
-        let (group, native) = (Group::new(options.clone()), NativeGroup::new(options.clone()));
+        let group = Group::new(options.clone());
+        let native = NativeGroup::new(options.clone());
         let kind = GroupKind::Classic;
         Self {
             group,

@@ -326,7 +326,8 @@ impl Coordinator {
     /// # Errors
     /// The group name is too long.
     pub fn partition_of(&self, group: &str) -> Result<Option<PartitionIndex>, CoordinatorError> {
-        let (given, max) = (group.len(), GROUP_BYTES_MAX);
+        let given = group.len();
+        let max = GROUP_BYTES_MAX;
         if given > max {
             return Err(CoordinatorError::InvalidName { given, max });
         }

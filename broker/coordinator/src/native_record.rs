@@ -130,13 +130,17 @@ pub(crate) fn decode_native(bytes: &Bytes) -> Result<StoredGroup, RecordError> {
 }
 
 fn take_member(bytes: &mut Bytes, is_mixed: bool) -> Result<StoredMember, RecordError> {
-    let (id, instance_id) = (take_text(bytes)?, take_optional(bytes)?);
-    let (client_id, client_host) = (take_text(bytes)?, take_text(bytes)?);
-    let (rebalance_timeout, session_timeout) = (take_ms(bytes)?, take_ms(bytes)?);
+    let id = take_text(bytes)?;
+    let instance_id = take_optional(bytes)?;
+    let client_id = take_text(bytes)?;
+    let client_host = take_text(bytes)?;
+    let rebalance_timeout = take_ms(bytes)?;
+    let session_timeout = take_ms(bytes)?;
     let epoch = take_i32(bytes)?;
     let topics = take_names(bytes)?;
     let profile = Profile { instance_id, client_id, client_host, session_timeout, rebalance_timeout, topics };
-    let (assigned, releasing) = (take_owned(bytes)?, take_owned(bytes)?);
+    let assigned = take_owned(bytes)?;
+    let releasing = take_owned(bytes)?;
     let (is_confirmed, protocol) =
         if is_mixed { (take_u8(bytes)? != 0, take_protocol(bytes)?) } else { (false, Protocol::Native) };
     Ok(StoredMember { id, profile, protocol, epoch, is_confirmed, assigned, releasing })
@@ -208,7 +212,8 @@ mod tests {
             rebalance_timeout: Duration::from_secs(60),
             topics: ["a".to_string(), "b".to_string()].into(),
         };
-        let (protocol, is_confirmed) = (Protocol::Native, false);
+        let protocol = Protocol::Native;
+        let is_confirmed = false;
         StoredMember { id: id.into(), profile, protocol, epoch: 3, is_confirmed, assigned, releasing }
     }
 
@@ -259,7 +264,8 @@ mod tests {
             topic,
             b"\0\0\0\x02\0\0\0\x02",
         ];
-        let (released, mut group) = (Bytes::from(released.concat()), group());
+        let released = Bytes::from(released.concat());
+        let mut group = group();
         group.members.remove(0);
         assert_eq!(encode_native(&group, 5), released);
         assert_eq!(decode_native(&released), Ok(group));

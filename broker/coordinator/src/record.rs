@@ -106,7 +106,8 @@ pub(crate) fn decode_key(bytes: &Bytes) -> Result<Key, RecordError> {
     let mut bytes = bytes.clone();
     match take_i16(&mut bytes)? {
         0 | OFFSET_KEY => {
-            let (group, topic) = (take_text(&mut bytes)?, take_text(&mut bytes)?);
+            let group = take_text(&mut bytes)?;
+            let topic = take_text(&mut bytes)?;
             Ok(Key::Offset { group, topic, partition: take_i32(&mut bytes)? })
         }
         GROUP_KEY => Ok(Key::Group(take_text(&mut bytes)?)),
@@ -138,7 +139,8 @@ pub(crate) fn decode_offset(bytes: &Bytes) -> Result<CommittedOffset, RecordErro
     if take_i16(&mut bytes)? != OFFSET_VALUE {
         return Err(RecordError("unsupported offset version"));
     }
-    let (offset, epoch) = (take_i64(&mut bytes)?, take_i32(&mut bytes)?);
+    let offset = take_i64(&mut bytes)?;
+    let epoch = take_i32(&mut bytes)?;
     let length = take_varint(&mut bytes)?.checked_sub(1).ok_or(RecordError("unexpected null string"))?;
     let metadata = text_of(&take_slice(&mut bytes, length)?)?;
     let committed_ms = take_i64(&mut bytes)?;
@@ -195,8 +197,10 @@ pub(crate) fn decode_group(bytes: &Bytes) -> Result<(Description, Absences), Rec
     if take_i16(&mut bytes)? != GROUP_VALUE {
         return Err(RecordError("unsupported group version"));
     }
-    let (protocol_type, generation) = (take_text(&mut bytes)?, take_i32(&mut bytes)?);
-    let (protocol, leader) = (take_optional(&mut bytes)?, take_optional(&mut bytes)?);
+    let protocol_type = take_text(&mut bytes)?;
+    let generation = take_i32(&mut bytes)?;
+    let protocol = take_optional(&mut bytes)?;
+    let leader = take_optional(&mut bytes)?;
     take_i64(&mut bytes)?;
     let count = usize::try_from(take_i32(&mut bytes)?).unwrap_or(usize::MAX);
     if count > bytes.remaining() / MEMBER_BYTES_MIN {
@@ -220,10 +224,14 @@ pub(crate) fn decode_group(bytes: &Bytes) -> Result<(Description, Absences), Rec
 }
 
 fn take_member(bytes: &mut Bytes, protocol: &str) -> Result<DescribedMember, RecordError> {
-    let (id, instance_id) = (take_text(bytes)?, take_optional(bytes)?);
-    let (client_id, client_host) = (take_text(bytes)?, take_text(bytes)?);
-    let (rebalance_timeout, session_timeout) = (take_ms(bytes)?, take_ms(bytes)?);
-    let (metadata, assignment) = (take_bytes(bytes)?, take_bytes(bytes)?);
+    let id = take_text(bytes)?;
+    let instance_id = take_optional(bytes)?;
+    let client_id = take_text(bytes)?;
+    let client_host = take_text(bytes)?;
+    let rebalance_timeout = take_ms(bytes)?;
+    let session_timeout = take_ms(bytes)?;
+    let metadata = take_bytes(bytes)?;
+    let assignment = take_bytes(bytes)?;
     let assignors = vec![Assignor { name: protocol.to_string(), metadata }];
     let member = Member::restored(
         MemberIdentity { instance_id, client_id, client_host },
@@ -362,7 +370,8 @@ mod tests {
         }
         for leader_epoch in [None, Some(0), Some(9)] {
             for metadata in ["", "note", &"long ".repeat(800)] {
-                let (topic, metadata) = (TopicId(Uuid::from_u128(7)), metadata.to_string());
+                let topic = TopicId(Uuid::from_u128(7));
+                let metadata = metadata.to_string();
                 let committed =
                     CommittedOffset { topic, offset: 12, leader_epoch, metadata, committed_ms: 99 };
                 let bytes = encode_offset(&committed);

@@ -30,7 +30,8 @@ pub fn restored_offsets(
     if header.is_control() {
         return Ok(Some(batch.clone()));
     }
-    let (compression, transactional) = (header.compression()?, header.is_transactional());
+    let compression = header.compression()?;
+    let transactional = header.is_transactional();
     let mut builder =
         BatchBuilder::new(BatchOptions { compression, transactional, ..BatchOptions::default() });
     builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
@@ -62,7 +63,8 @@ fn capped(
     let mut committed = decode_offset(value).ok()?;
     let partition = PartitionIndex(u32::try_from(partition).ok()?);
     let end = restored_end(TopicPartition { topic: committed.topic, partition });
-    (committed.offset, committed.leader_epoch) = (committed.offset.min(end.get()), None);
+    committed.offset = committed.offset.min(end.get());
+    committed.leader_epoch = None;
     committed.committed_ms = now_ms;
     Some(encode_offset(&committed))
 }

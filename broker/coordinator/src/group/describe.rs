@@ -115,13 +115,16 @@ impl Group {
         let stored = Stored::new(description.clone(), absences);
         let mut members = BTreeMap::new();
         for DescribedMember { id, mut member } in description.members {
-            (member.joining, member.syncing) = (None, None);
-            (member.is_new, member.has_synced) = (false, true);
+            member.joining = None;
+            member.syncing = None;
+            member.is_new = false;
+            member.has_synced = true;
             members.insert(id, member);
         }
         let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
         let Description { generation, protocol_type, protocol, leader, .. } = description;
-        let (pending, replaced) = (BTreeMap::new(), BTreeMap::new());
+        let pending = BTreeMap::new();
+        let replaced = BTreeMap::new();
         Self {
             options,
             phase,

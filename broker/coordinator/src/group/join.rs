@@ -82,7 +82,8 @@ impl Group {
     }
 
     fn admit(&mut self, request: JoinRequest, now: Monotonic) -> Result<Vec<Effect>, GroupError> {
-        let (min, max) = (self.options.session_timeout_min, self.options.session_timeout_max);
+        let min = self.options.session_timeout_min;
+        let max = self.options.session_timeout_max;
         if request.session_timeout < min || request.session_timeout > max {
             return Err(GroupError::InvalidSessionTimeout { min, max });
         }
@@ -212,7 +213,8 @@ impl Group {
                     joined.skip_assignment = true;
                 } else if was_leader {
                     // An older client would compute an assignment, so do not report it as the leader.
-                    (joined.leader, joined.members) = (old_id.to_string(), Vec::new());
+                    joined.leader = old_id.to_string();
+                    joined.members = Vec::new();
                 }
                 self.replaced.insert(waiter, joined);
                 self.store_generation();
@@ -285,14 +287,16 @@ impl Group {
         }
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         if self.members.is_empty() {
-            (self.phase, self.protocol) = (Phase::Empty, None);
+            self.phase = Phase::Empty;
+            self.protocol = None;
             self.store_generation();
             return vec![Effect::Write(self.generation)];
         }
         self.protocol = self.choose_assignor();
         self.phase = Phase::Completing { until: after(now, self.rebalance_timeout()), is_writing: false };
         for member in self.members.values_mut() {
-            (member.is_new, member.has_synced) = (false, false);
+            member.is_new = false;
+            member.has_synced = false;
             member.refresh(now);
         }
         let ids: Vec<String> = self.members.keys().cloned().collect();

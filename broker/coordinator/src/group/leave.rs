@@ -19,7 +19,8 @@ impl Group {
         leaving_members: &[LeavingMember],
         now: Monotonic,
     ) -> (Vec<Result<(), GroupError>>, Vec<Effect>) {
-        let (mut outcomes, mut effects) = (Vec::with_capacity(leaving_members.len()), Vec::new());
+        let mut outcomes = Vec::with_capacity(leaving_members.len());
+        let mut effects = Vec::new();
         let members = self.members.len();
         for leaving in leaving_members {
             let outcome = self.leave_one(leaving);

@@ -97,7 +97,8 @@ impl Member {
     pub(super) fn update(&mut self, request: &JoinRequest) {
         self.client_id.clone_from(&request.client_id);
         self.client_host.clone_from(&request.client_host);
-        (self.session_timeout, self.rebalance_timeout) = (request.session_timeout, request.rebalance_timeout);
+        self.session_timeout = request.session_timeout;
+        self.rebalance_timeout = request.rebalance_timeout;
         self.assignors.clone_from(&request.assignors);
     }
 

@@ -417,7 +417,9 @@ fn every_request_gets_exactly_one_response() {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     for _ in 0..200 {
         let mut group = group();
-        let (mut open, mut generation, mut now) = (BTreeSet::new(), 0, 0);
+        let mut open = BTreeSet::new();
+        let mut generation = 0;
+        let mut now = 0;
         let mut ids: Vec<String> = vec![String::new()];
         // Each write completes once. Successful writes complete in order; a rejected one can complete early.
         let mut writes: Vec<Effect> = Vec::new();

@@ -44,7 +44,8 @@ impl Groups {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
-        let (waiter, id) = (heartbeat.waiter, heartbeat.member_id.clone());
+        let waiter = heartbeat.waiter;
+        let id = heartbeat.member_id.clone();
         let is_joining = heartbeat.epoch == 0;
         self.with_native(group, &id, is_joining, cluster, now, |native| {
             native.heartbeat(heartbeat, cluster, now)
@@ -72,7 +73,8 @@ impl Groups {
                 let mut converted = entry.convert(cluster, now)?;
                 let effects = heartbeat(&mut converted);
                 if converted.has_member(id) {
-                    (entry.group, entry.native) = (Group::new(options), converted);
+                    entry.group = Group::new(options);
+                    entry.native = converted;
                     entry.needs_classic_tombstone = true;
                 }
                 effects
@@ -82,7 +84,8 @@ impl Groups {
                 return Err(NativeError::OtherKind);
             };
             if !entry.native.is_empty() {
-                (entry.kind, entry.empty_since_ms) = (GroupKind::Native, None);
+                entry.kind = GroupKind::Native;
+                entry.empty_since_ms = None;
             }
             Ok(effects)
         });

@@ -50,7 +50,8 @@ impl Groups {
                 };
                 self.replace(&group, written_ms, |entry| {
                     if !restored.is_empty() && !entry.group.is_empty() {
-                        (entry.group, entry.needs_classic_tombstone) = (Group::new(options), true);
+                        entry.group = Group::new(options);
+                        entry.needs_classic_tombstone = true;
                     }
                     entry.native = restored;
                 });
@@ -94,7 +95,8 @@ impl Groups {
         self.groups.entry(group.to_string()).or_insert_with(|| Entry::new(options));
         self.with_group(group, |entry| {
             update(entry);
-            let (classic, native) = (!entry.group.is_empty(), !entry.native.is_empty());
+            let classic = !entry.group.is_empty();
+            let native = !entry.native.is_empty();
             entry.kind = match (classic, native) {
                 (true, _) => GroupKind::Classic,
                 (false, true) => GroupKind::Native,

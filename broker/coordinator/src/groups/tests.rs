@@ -297,10 +297,12 @@ fn static_member_with_zero_rebalance_timeout_does_not_spin_the_timer() {
     groups.leave("g", &[LeavingMember { member_id: "member-3".into(), instance_id: None }], at(4));
     // A removal makes one tick due at once.
     groups.tick(at(4));
-    let (mut now, mut ticks) = (at(4), 0);
+    let mut now = at(4);
+    let mut ticks = 0;
     while let Some(next) = groups.next_deadline() {
         assert!(next > now, "{next:?} is not after {now:?}");
-        (now, ticks) = (next, ticks + 1);
+        now = next;
+        ticks = ticks + 1;
         groups.tick(now);
         assert!(ticks < 1000, "the deadlines never end");
     }

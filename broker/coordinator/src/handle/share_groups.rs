@@ -46,7 +46,8 @@ impl Coordinator {
         heartbeat: ShareHeartbeat,
     ) -> Result<ShareUpdate, CoordinatorError> {
         let submitted = self.submit_share::<_, CoordinatorError>(group, |state, image| {
-            let (settings, now) = (image.share_settings(group), self.context.host.clock.now());
+            let settings = image.share_settings(group);
+            let now = self.context.host.clock.now();
             let lookup = |name: &str| readable_topic(image, &settings, name);
             let catalog = Catalog { index: image.index, lookup: &lookup, settings: &settings };
             let (update, write) = state.shares.heartbeat(group, &heartbeat, &catalog, now)?;
@@ -177,7 +178,8 @@ impl Coordinator {
         group: &str,
         update: impl FnOnce(&mut ShardState, &ClusterState) -> Result<(T, Vec<ShareWrite>), E>,
     ) -> Result<Submitted<T>, E> {
-        let (shard, context) = (self.named_shard(group)?, &self.context);
+        let shard = self.named_shard(group)?;
+        let context = &self.context;
         let mut state = shard.state.lock();
         state.check_loaded()?;
         // Read under the lock, so that a group never sees an older image after a newer one.

@@ -44,7 +44,8 @@ impl Coordinator {
             if records.is_empty() {
                 return Ok(());
             }
-            let (producer_id, producer_epoch) = (producer.producer_id.get(), producer.epoch);
+            let producer_id = producer.producer_id.get();
+            let producer_epoch = producer.epoch;
             let options =
                 BatchOptions { producer_id, producer_epoch, transactional: true, ..BatchOptions::default() };
             let writer = TransactionalWriter {

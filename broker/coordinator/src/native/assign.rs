@@ -94,7 +94,8 @@ impl<'a> AssignmentBuilder<'a> {
     /// Returns a move from the most loaded member to the least loaded one, if their loads and subscriptions allow it. This
     /// avoids a search in the usual group, whose members have the same subscription.
     fn direct_move(&self) -> Option<(&'a str, TopicId, &'a str)> {
-        let ((least, to), (most, _)) = (*self.by_load.first()?, *self.by_load.last()?);
+        let (least, to) = *self.by_load.first()?;
+        let (most, _) = *self.by_load.last()?;
         let (_, from) = *self.by_load.range((most, "")..).next()?;
         let topic = *self.assignments.get(from)?.keys().next()?;
         (most >= least + 2 && self.is_subscribed(to, topic)).then_some((from, topic, to))
@@ -126,7 +127,8 @@ impl<'a> AssignmentBuilder<'a> {
     /// Returns `None` unless that member has at least two partitions fewer.
     fn path_from(&self, start: &'a str) -> Option<Vec<(&'a str, TopicId, &'a str)>> {
         let mut parents: BTreeMap<&'a str, (&'a str, TopicId)> = BTreeMap::new();
-        let (mut seen, mut queue) = (BTreeSet::new(), VecDeque::from([start]));
+        let mut seen = BTreeSet::new();
+        let mut queue = VecDeque::from([start]);
         let mut best: Option<&'a str> = None;
         while let Some(member) = queue.pop_front() {
             for topic in self.assignments.get(member).into_iter().flat_map(BTreeMap::keys) {

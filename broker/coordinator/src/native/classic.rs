@@ -79,7 +79,8 @@ impl NativeGroup {
 
     /// Returns the joining member's profile and its preferred assignor.
     fn parse_join(&self, request: &JoinRequest) -> Result<(Profile, String), GroupError> {
-        let (min, max) = (self.options.session_timeout_min, self.options.session_timeout_max);
+        let min = self.options.session_timeout_min;
+        let max = self.options.session_timeout_max;
         if request.session_timeout < min || request.session_timeout > max {
             return Err(GroupError::InvalidSessionTimeout { min, max });
         }

@@ -67,7 +67,8 @@ impl NativeGroup {
         mut partitions: impl Iterator<Item = TopicPartition>,
     ) -> Result<(), GroupError> {
         let member = self.identify(&sender.member_id, sender.instance_id.as_deref());
-        let (member, epoch) = (member.map_err(NativeError::into_classic)?, sender.generation);
+        let member = member.map_err(NativeError::into_classic)?;
+        let epoch = sender.generation;
         match member.has_issued(epoch) && partitions.all(|partition| member.may_commit(partition, epoch)) {
             true => Ok(()),
             false => Err(GroupError::IllegalGeneration { current: member.epoch }),

@@ -125,7 +125,8 @@ impl NativeGroup {
         cluster: &Cluster<'_>,
         now: Monotonic,
     ) -> Vec<NativeEffect> {
-        let (id, mut effects) = (heartbeat.member_id.as_str(), Vec::new());
+        let id = heartbeat.member_id.as_str();
+        let mut effects = Vec::new();
         let changes = match heartbeat.epoch {
             ConsumerHeartbeat::JOIN => {
                 self.consumer_join(heartbeat, cluster, now).map(|(changes, fenced)| {
@@ -313,7 +314,8 @@ impl NativeMember {
             (topics, member.consumer().and_then(|state| state.assignor), member.profile.instance_id.clone())
         };
         let before = inputs(self);
-        (self.profile, self.protocol) = (profile, protocol);
+        self.profile = profile;
+        self.protocol = protocol;
         inputs(self) != before
     }
 

@@ -54,7 +54,8 @@ impl NativeGroup {
             .members
             .get_mut(id)
             .filter(|member| member.awaits_its_epoch() && member.version <= durable)?;
-        let (waiting, epoch) = (member.waiting.take()?, member.epoch);
+        let waiting = member.waiting.take()?;
+        let epoch = member.epoch;
         let assigned = Some(self.named(self.members.get(id)?.assigned.keys().copied()));
         Some(NativeEffect::Respond(waiting.waiter, Ok(AssignmentUpdate { epoch, assigned })))
     }

@@ -80,7 +80,8 @@ impl NativeGroup {
 
     fn check(&self, heartbeat: &NativeHeartbeat) -> Result<(), NativeError> {
         let NativeHeartbeat { member_id, profile, .. } = heartbeat;
-        let (min, max) = (self.options.session_timeout_min, self.options.session_timeout_max);
+        let min = self.options.session_timeout_min;
+        let max = self.options.session_timeout_max;
         let given = profile.topics.len();
         if profile.session_timeout < min || profile.session_timeout > max {
             return Err(NativeError::InvalidSessionTimeout { min, max });

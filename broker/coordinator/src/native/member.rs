@@ -178,7 +178,8 @@ impl NativeMember {
 
     /// Records that the member reads only its assigned partitions.
     pub(super) fn confirm(&mut self) {
-        (self.is_confirmed, self.reported) = (true, None);
+        self.is_confirmed = true;
+        self.reported = None;
         self.releasing.clear();
     }
 
@@ -219,7 +220,8 @@ impl NativeMember {
             let since = self.releasing.remove(partition).unwrap_or(self.epoch);
             self.assigned.insert(*partition, since);
         }
-        (self.is_confirmed, self.reported) = (false, None);
+        self.is_confirmed = false;
+        self.reported = None;
         self.await_confirmation(now);
     }
 

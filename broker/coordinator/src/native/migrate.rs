@@ -27,7 +27,8 @@ impl NativeGroup {
         let mut group = self.clone();
         group.epoch = group.epoch.saturating_add(classic.generation);
         group.last_member_epoch = group.last_member_epoch.max(classic.generation);
-        let (assignor, mut held) = (classic.protocol.clone().unwrap_or_default(), BTreeSet::new());
+        let assignor = classic.protocol.clone().unwrap_or_default();
+        let mut held = BTreeSet::new();
         for DescribedMember { id, member } in &classic.members {
             let topics = topics_of(&member.metadata(&assignor));
             let profile = Profile {
@@ -72,7 +73,8 @@ impl NativeGroup {
             let releasing: OwnedPartitions =
                 revoked.map(|partition| (partition, classic.generation)).collect();
             if let Some(converted) = group.members.get_mut(id) {
-                (converted.is_confirmed, converted.releasing) = (releasing.is_empty(), releasing);
+                converted.is_confirmed = releasing.is_empty();
+                converted.releasing = releasing;
                 converted.version = group.version + 1;
             }
         }

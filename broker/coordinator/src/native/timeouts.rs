@@ -15,7 +15,8 @@ impl NativeGroup {
     pub(crate) fn tick(&mut self, now: Monotonic) -> Vec<NativeEffect> {
         let due = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now);
         let due: Vec<String> = due.map(|(_, id)| id.clone()).collect();
-        let (mut effects, members) = (Vec::new(), self.members.len());
+        let mut effects = Vec::new();
+        let members = self.members.len();
         for id in &due {
             let Some(member) = self.members.get_mut(id) else { continue };
             if member.expires <= now || (!member.is_confirmed && member.confirm_by <= now) {

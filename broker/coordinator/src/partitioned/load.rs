@@ -38,7 +38,8 @@ impl<M: Machine> Load<M> {
 
     /// Reads and replays the next batches. May block.
     pub(super) fn step(&mut self, context: &Context<M>) -> Progress {
-        let (partition, offset) = (self.shard.partition, self.offset);
+        let partition = self.shard.partition;
+        let offset = self.offset;
         self.end = self.end.or_else(|| self.begin(context));
         let Some(end) = self.end else { return Progress::RetryLater };
         let request = ReadRequest {
@@ -80,19 +81,22 @@ impl<M: Machine> Load<M> {
 
     /// Subscribes to the partition's markers and returns its log end, in this order, so that no marker is missed.
     fn begin(&self, context: &Context<M>) -> Option<Offset> {
-        let (shard, events) = (Arc::downgrade(&self.shard), context.events.clone());
+        let shard = Arc::downgrade(&self.shard);
+        let events = context.events.clone();
         let watcher = move |marker| {
             if let Some(shard) = shard.upgrade() {
                 let _ = events.send(Event::Marker(shard, marker));
             }
         };
-        let (shard, events) = (Arc::downgrade(&self.shard), context.events.clone());
+        let shard = Arc::downgrade(&self.shard);
+        let events = context.events.clone();
         let on_cut_off = move || {
             if let Some(shard) = shard.upgrade() {
                 let _ = events.send(Event::CutOff(shard));
             }
         };
-        let (replicas, partition) = (&context.host.replicas, self.shard.partition);
+        let replicas = &context.host.replicas;
+        let partition = self.shard.partition;
         // Under the lock, so that an unloaded shard cannot replace the watcher of its successor.
         let shards = context.shards.read();
         let is_current =
@@ -120,7 +124,8 @@ impl<M: Machine> Load<M> {
     fn replay_batch(&self, machine: &mut M, batch: &Batch, clock: &SharedClock) -> Result<(), BatchError> {
         let header = batch.header();
         if let Some(marker) = batch.marker() {
-            let (producer_id, offset) = (header.producer_id, Offset(header.base_offset));
+            let producer_id = header.producer_id;
+            let offset = Offset(header.base_offset);
             machine
                 .on_marker(CommittedMarker { producer_id, commits: marker.commits, offset }, clock.wall_ms());
             return Ok(());
@@ -128,7 +133,8 @@ impl<M: Machine> Load<M> {
         for record in batch.records(DECOMPRESS_LIMIT)? {
             let record = record?;
             if let Err(problem) = machine.replay(header, &record, clock) {
-                let (partition, offset) = (self.shard.partition, record.offset);
+                let partition = self.shard.partition;
+                let offset = record.offset;
                 tracing::warn!(topic = M::TOPIC, %partition, offset, "skipping a record: {problem}");
             }
         }

@@ -253,7 +253,8 @@ impl<M: Machine> Shard<M> {
         produce: impl FnOnce(ProduceRequest, OnProduced),
     ) {
         self.writes.fetch_add(1, Ordering::AcqRel);
-        let (shard, events) = (Arc::clone(self), context.events.clone());
+        let shard = Arc::clone(self);
+        let events = context.events.clone();
         let on_written = Arc::clone(&context.host.on_written);
         let done = move |result| {
             on_written();
@@ -264,7 +265,8 @@ impl<M: Machine> Shard<M> {
             Ok(batch) => batch,
             Err(error) => return done(Err(ProduceError::Invalid(error))),
         };
-        let (partition, leader_epoch) = (self.partition, Some(self.leader_epoch));
+        let partition = self.partition;
+        let leader_epoch = Some(self.leader_epoch);
         let request = ProduceRequest { partition, leader_epoch, acks: Acks::All, batch };
         produce(request, Box::new(done));
     }

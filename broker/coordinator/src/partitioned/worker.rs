@@ -43,10 +43,12 @@ pub(crate) struct ShardWorker<M: Machine> {
 impl<M: Machine> ShardWorker<M> {
     pub(crate) fn new(host: Host, options: M::Options) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
-        let (mut images, expire_at) = (host.images.clone(), Monotonic(host.clock.now().0 + EXPIRE_EVERY));
+        let mut images = host.images.clone();
+        let expire_at = Monotonic(host.clock.now().0 + EXPIRE_EVERY);
         images.mark_changed();
         let shards = RwLock::new(Shards { partitions: 0, led: BTreeMap::new() });
-        let (wake_worker, shard_events) = (Notify::new(), watch::Sender::new(()));
+        let wake_worker = Notify::new();
+        let shard_events = watch::Sender::new(());
         let context = Arc::new(Context { host, options, shards, events: sender, wake_worker, shard_events });
         Self { context, images, events, loads: Vec::new(), unloaded: BTreeMap::new(), expire_at }
     }
@@ -64,7 +66,8 @@ impl<M: Machine> ShardWorker<M> {
     }
 
     async fn coordinate(&mut self) {
-        let (context, mut loading) = (Arc::clone(&self.context), JoinSet::new());
+        let context = Arc::clone(&self.context);
+        let mut loading = JoinSet::new();
         loop {
             for load in self.loads.drain(..) {
                 loading.spawn(run_load(load, Arc::clone(&context)));

@@ -77,7 +77,8 @@ impl std::fmt::Debug for SchemaRegistry {
 impl SchemaRegistry {
     /// Creates the registry. The caller must run [`SchemaRegistry::run`].
     pub fn new(parts: &CoordinatorParts, propose: Propose) -> Self {
-        let (load_slot, write_slot) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(1)));
+        let load_slot = Arc::new(Semaphore::new(1));
+        let write_slot = Arc::new(Semaphore::new(1));
         Self(Arc::new(Inner {
             host: parts.host(),
             propose,
@@ -191,10 +192,12 @@ impl SchemaRegistry {
         if let Some(command) = plan.id_command.take() {
             plan.set_id(self.commit_id(command).await?);
         }
-        let (leadership, offset) = (reader.leadership, reader.offset);
+        let leadership = reader.leadership;
+        let offset = reader.offset;
         let versions = std::mem::take(&mut plan.versions);
         let (request, after) = self.blocking(move |inner| inner.encode(&plan, &reader)).await??;
-        let ((sender, receiver), on_written) = (oneshot::channel(), Arc::clone(&self.0.host.on_written));
+        let (sender, receiver) = oneshot::channel();
+        let on_written = Arc::clone(&self.0.host.on_written);
         let done = move |result| {
             on_written();
             drop(sender.send(result));
@@ -285,7 +288,8 @@ impl Inner {
 
     /// Builds a plan's batch and the state after it. This also ensures that a later load can decode the records.
     fn encode(&self, plan: &Plan, reader: &Reader) -> Result<(ProduceRequest, Snapshot), RegistryError> {
-        let (records, mut after) = (plan.records(&reader.snapshot), reader.snapshot.clone());
+        let records = plan.records(&reader.snapshot);
+        let mut after = reader.snapshot.clone();
         for record in &records {
             let replayed = after.replay(&record.key, record.value.as_deref());
             replayed.map_err(|problem| {

@@ -40,14 +40,16 @@ impl Plan {
 
     pub(super) fn set_id(&mut self, id: i32) {
         if let ([Entry::Version(stored)], [returned]) = (&mut *self.entries, &mut *self.versions) {
-            (stored.id, returned.id) = (id, id);
+            stored.id = id;
+            returned.id = id;
         }
     }
 
     pub(super) fn records(&self, snapshot: &Snapshot) -> Vec<Record> {
         let mut records = Vec::new();
         for entry in &self.entries {
-            let (key, value) = (entry.key(), entry.value());
+            let key = entry.key();
+            let value = entry.value();
             if value.is_none() {
                 let pairs = snapshot.foreign_keys.range((key.clone(), Bytes::new())..);
                 let foreign = pairs.take_while(|(own, _)| *own == key);

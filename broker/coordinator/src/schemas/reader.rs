@@ -105,7 +105,8 @@ impl Reader {
 
     /// Applies the result of a read. Returns whether any offset in its range has no record.
     fn replay(&mut self, mut read: Read) -> Result<bool, RegistryError> {
-        let (from, mut records) = (self.offset, 0);
+        let from = self.offset;
+        let mut records = 0;
         let invalid = |error: BatchError| {
             RegistryError::Unavailable(format!(
                 "{SCHEMAS_TOPIC} has an invalid batch from offset {from} on: {error}"

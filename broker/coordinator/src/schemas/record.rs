@@ -60,7 +60,8 @@ impl Fields {
             text: self.take("schema")?,
             references: self.take::<Option<Vec<Reference>>>("references")?.unwrap_or_default(),
         });
-        let (id, deleted) = (self.take("id")?, self.take::<Option<bool>>("deleted")?.unwrap_or(false));
+        let id = self.take("id")?;
+        let deleted = self.take::<Option<bool>>("deleted")?.unwrap_or(false);
         Ok(Version { subject, version, id, deleted, schema, unknown: self.into_unknown() })
     }
 

@@ -47,7 +47,8 @@ impl Snapshot {
     /// # Errors
     /// The schema is incompatible, a reference is missing, a limit is reached, or the mode forbids the request.
     pub fn register(&self, mut new: NewVersion, checker: &mut impl Checker) -> Result<Plan, RegistryError> {
-        (new.id, new.version) = (new.id.filter(|id| *id > 0), new.version.filter(|number| *number > 0));
+        new.id = new.id.filter(|id| *id > 0);
+        new.version = new.version.filter(|number| *number > 0);
         if let Some(existing) = self.existing(&new, checker) {
             return Ok(Plan { versions: vec![existing.clone()], ..Plan::default() });
         }
@@ -140,7 +141,9 @@ impl Snapshot {
         new: &mut Version,
         checker: &mut impl Checker,
     ) -> Result<Option<Command>, RegistryError> {
-        let (id, subject, number) = (new.id, &new.subject, new.version);
+        let id = new.id;
+        let subject = &new.subject;
+        let number = new.version;
         let problem = if let Some(other) = self.stored(subject, number).filter(|other| other.id != id) {
             format!(
                 "version {number} of subject {subject:?} already has id {}: import it as another version",

@@ -62,7 +62,9 @@ impl Snapshot {
     }
 
     fn insert_version(&mut self, mut version: Version) {
-        let (id, subject, number) = (version.id, Arc::clone(&version.subject), version.version);
+        let id = version.id;
+        let subject = Arc::clone(&version.subject);
+        let number = version.version;
         self.remove_version(&subject, number);
         match self.schemas.get(&id) {
             Some(shared) if *shared == version.schema => version.schema = Arc::clone(shared),

@@ -58,7 +58,8 @@ impl Machine for ShardState {
 
     /// Session timers start now, because members could not send heartbeats earlier.
     fn finish_loading(&mut self, _: &Arc<Shard>, context: &ShardContext) {
-        let (now, image) = (context.host.clock.now(), Arc::clone(&context.host.images.borrow()));
+        let now = context.host.clock.now();
+        let image = Arc::clone(&context.host.images.borrow());
         self.groups.finish_replay(now);
         self.shares.finish_replay(now, |group| image.share_settings(group).session_timeout);
     }
@@ -70,7 +71,8 @@ impl Machine for ShardState {
         action: AfterWrite,
         result: Result<Produced, ProduceError>,
     ) -> bool {
-        let (now, now_ms) = (context.host.clock.now(), context.host.clock.wall_ms());
+        let now = context.host.clock.now();
+        let now_ms = context.host.clock.wall_ms();
         let outcome = result.clone().map(drop).map_err(CoordinatorError::from);
         let respond = |responder: Responder<()>| drop(responder.send(outcome.clone()));
         match action {

@@ -139,7 +139,8 @@ impl Delivery {
         planted: Planted,
         now: Now,
     ) -> Self {
-        let (end, mut spans) = (snapshot.end.min(log.end), Spans::default());
+        let end = snapshot.end.min(log.end);
+        let mut spans = Spans::default();
         let mut is_dirty = end < snapshot.end;
         for range in snapshot.ranges.iter().take_while(|range| range.first < end) {
             let state = match range.state {
@@ -156,7 +157,9 @@ impl Delivery {
             let span = Span::available(range.first..range.last.next().min(end));
             spans.push(Span { state, delivery_count: range.delivery_count, ..span });
         }
-        let (dead, lost, writes) = (snapshot.dead, snapshot.lost, Writes { is_dirty, ..Writes::default() });
+        let dead = snapshot.dead;
+        let lost = snapshot.lost;
+        let writes = Writes { is_dirty, ..Writes::default() };
         let mut delivery = Self { settings, leader_epoch, spans, end, dead, lost, writes, planted };
         delivery.end_delays(now);
         delivery.configure(settings);
@@ -235,7 +238,8 @@ impl Delivery {
     /// Records that the write in flight has succeeded.
     pub fn on_written(&mut self, now: Now) {
         let sent = self.writes.sent;
-        (self.writes.ended, self.writes.durable) = (sent, sent);
+        self.writes.ended = sent;
+        self.writes.durable = sent;
         self.end_delays(now);
         self.spans.compact();
         if self.planted.is(CoordinatorBug::ArchiveBeforeDeadLetter) {
@@ -277,7 +281,8 @@ impl Delivery {
                 State::Archiving { cause, .. } => (StoredState::Archiving(cause), span.delivery_count),
                 State::Finished => continue,
             };
-            let (first, last) = (span.first, span.end.advance(-1));
+            let first = span.first;
+            let last = span.end.advance(-1);
             match ranges.last_mut() {
                 Some(range)
                     if (range.last.next(), range.state, range.delivery_count)

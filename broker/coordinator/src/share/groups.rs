@@ -79,7 +79,8 @@ impl ShareGroups {
         let group = self.groups.entry(group).or_default();
         match record {
             ShareRecord::Group(epoch) => {
-                (group.is_stored, group.membership.epoch) = (epoch.is_some(), epoch.unwrap_or(0));
+                group.is_stored = epoch.is_some();
+                group.membership.epoch = epoch.unwrap_or(0);
             }
             ShareRecord::Member(id, Some(profile)) => group.membership.insert(&id, profile, true),
             ShareRecord::Member(id, None) => drop(group.membership.remove(&id)),
@@ -92,10 +93,12 @@ impl ShareGroups {
         // A deleted group can have a member's record left, if the write of that member's tombstone failed.
         self.groups.retain(|_, group| group.is_stored || !group.partitions.is_empty());
         for (name, group) in &mut self.groups {
-            let (epoch, expires) = (group.membership.epoch, Monotonic(now.0 + session_timeout(name)));
+            let epoch = group.membership.epoch;
+            let expires = Monotonic(now.0 + session_timeout(name));
             group.epoch_at_load = epoch;
             for (id, member) in &mut group.membership.members {
-                (member.epoch, member.expires) = (epoch, expires);
+                member.epoch = epoch;
+                member.expires = expires;
                 self.sessions.insert((expires, name.clone(), Arc::clone(id)));
             }
         }
@@ -166,10 +169,11 @@ impl ShareGroups {
     /// Describes all groups for a list. The members have no subscriptions or assignments.
     pub(crate) fn list(&self) -> impl Iterator<Item = (&str, Description)> {
         let describe = |(id, member): (&Arc<str>, &Member)| {
-            let (client_id, client_host) =
-                (member.profile.client_id.clone(), member.profile.client_host.clone());
+            let client_id = member.profile.client_id.clone();
+            let client_host = member.profile.client_host.clone();
             let identity = MemberIdentity { instance_id: None, client_id, client_host };
-            let (unset, expires) = (Duration::ZERO, member.expires);
+            let unset = Duration::ZERO;
+            let expires = member.expires;
             let member = group::Member::restored(identity, unset, unset, Vec::new(), Bytes::new(), expires);
             DescribedMember { id: id.to_string(), member }
         };

@@ -219,7 +219,8 @@ impl Membership {
         self.subscriptions.retain(|_, subscription| !subscription.members.is_empty());
         if self.members.is_empty() {
             // A map that has become empty keeps its last node.
-            (self.members, self.subscriptions) = (BTreeMap::new(), BTreeMap::new());
+            self.members = BTreeMap::new();
+            self.subscriptions = BTreeMap::new();
         }
         Some(member)
     }

@@ -40,7 +40,8 @@ pub(crate) enum ShareRecord {
 
 impl ShareRecord {
     pub(crate) fn encode(&self, group: &str) -> Record {
-        let (mut key, mut value) = (BytesMut::new(), BytesMut::new());
+        let mut key = BytesMut::new();
+        let mut value = BytesMut::new();
         key.put_i16(if matches!(self, Self::State(..)) { STATE_KEY } else { MEMBERSHIP_KEY });
         put_text(&mut key, group);
         value.put_i16(VALUE_VERSION);
@@ -69,7 +70,8 @@ impl ShareRecord {
     pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<(String, Self)>, RecordError> {
         let mut key = key.clone();
         let kind @ (MEMBERSHIP_KEY | STATE_KEY) = take_i16(&mut key)? else { return Ok(None) };
-        let (group, mut value) = (take_text(&mut key)?, value.cloned());
+        let group = take_text(&mut key)?;
+        let mut value = value.cloned();
         if value.as_mut().map(take_i16).transpose()?.is_some_and(|version| version != VALUE_VERSION) {
             return Err(RecordError("unsupported share group version"));
         }
@@ -125,7 +127,9 @@ fn put_profile(out: &mut BytesMut, profile: &ShareProfile) {
 }
 
 fn take_profile(bytes: &mut Bytes) -> Result<ShareProfile, RecordError> {
-    let (rack, client_id, client_host) = (take_optional(bytes)?, take_text(bytes)?, take_text(bytes)?);
+    let rack = take_optional(bytes)?;
+    let client_id = take_text(bytes)?;
+    let client_host = take_text(bytes)?;
     let topics = (0..take_i32(bytes)?).map(|_| take_text(bytes)).collect::<Result<_, _>>()?;
     Ok(ShareProfile { rack, client_id, client_host, topics })
 }
@@ -141,7 +145,8 @@ fn put_state(out: &mut BytesMut, state: &DurableState) {
 
 fn take_state(bytes: &mut Bytes) -> Result<DurableState, RecordError> {
     let leader_epoch = LeaderEpoch(take_i32(bytes)?);
-    let (token, sequence) = (take_i64(bytes)?.cast_unsigned(), take_i64(bytes)?.cast_unsigned());
+    let token = take_i64(bytes)?.cast_unsigned();
+    let sequence = take_i64(bytes)?.cast_unsigned();
     let snapshot = Arc::new(Snapshot::decode(bytes).ok_or(RecordError("malformed delivery state"))?);
     Ok(DurableState { leader_epoch, token: (token != 0).then_some(Token(token)), sequence, snapshot })
 }

@@ -77,7 +77,8 @@ impl DurableState {
     /// Returns the state for a restored cluster, whose log ends at `end` and has other leader epochs.
     pub(super) fn restored(&self, end: Offset) -> Self {
         let mut snapshot = Snapshot::clone(&self.snapshot);
-        (snapshot.end, snapshot.leader_epoch) = (snapshot.end.min(end), None);
+        snapshot.end = snapshot.end.min(end);
+        snapshot.leader_epoch = None;
         snapshot.ranges.retain(|range| range.first < end);
         if let Some(range) = snapshot.ranges.last_mut() {
             range.last = range.last.min(Offset(end.get() - 1));

@@ -61,7 +61,8 @@ impl TransactionCoordinator {
     /// Starts serving calls that were routed to this broker. Returns one receiver per call; a closed one means
     /// [`PeerResult::Unavailable`]. Registrations in one shard share a write.
     pub fn serve(&self, calls: impl IntoIterator<Item = PeerCall>) -> Vec<oneshot::Receiver<PeerResult>> {
-        let (host, mut shards) = (&self.context.host, Vec::new());
+        let host = &self.context.host;
+        let mut shards = Vec::new();
         let image = Arc::clone(&host.images.borrow());
         let mut start = |call: PeerCall| {
             let (sender, receiver) = oneshot::channel();

@@ -105,7 +105,8 @@ impl TransactionCoordinator {
         if matches!(request, Request::Init { timeout, .. } if timeout.is_zero() || timeout > TIMEOUT_MAX) {
             return Err(TransactionError::InvalidTimeout);
         }
-        let (shard, (sender, receiver)) = (self.shard(id)?, oneshot::channel());
+        let shard = self.shard(id)?;
+        let (sender, receiver) = oneshot::channel();
         let fresh = allocated.map(|allocated| allocated.for_transactions(shard.partition.partition));
         self.update(&shard, true, |state, time| {
             let waiter = state.register(Responder::Client(sender));
@@ -162,7 +163,8 @@ impl TransactionCoordinator {
         performs: bool,
         change: impl FnOnce(&mut ShardState, (Monotonic, i64)) -> T,
     ) -> Result<T, TransactionError> {
-        let (clock, mut state) = (&self.context.host.clock, shard.state.lock());
+        let clock = &self.context.host.clock;
+        let mut state = shard.state.lock();
         if !state.is_loaded {
             return Err(TransactionError::Loading);
         }
@@ -201,7 +203,8 @@ impl Scanner {
     }
 
     fn scan(&mut self) {
-        let (host, now) = (&self.context.host, self.context.host.clock.now());
+        let host = &self.context.host;
+        let now = self.context.host.clock.now();
         if now < self.scan_at {
             return;
         }

@@ -73,8 +73,11 @@ struct Entry {
 
 impl Entry {
     fn new(state: State, (updated_ms, origin_epoch): (i64, i32)) -> Self {
-        let (durably_decided, resend_after) = (state.decided(), RESEND_AFTER.0);
-        let (abort_at, resend_at, record_at) = (None, None, None);
+        let durably_decided = state.decided();
+        let resend_after = RESEND_AFTER.0;
+        let abort_at = None;
+        let resend_at = None;
+        let record_at = None;
         Self {
             state,
             version: 0,
@@ -338,8 +341,8 @@ impl Ids {
     fn update<T>(&mut self, id: &str, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let id = Arc::clone(self.entries.get_key_value(id)?.0);
         let entry = self.entries.get_mut(&id)?;
-        let (deadline, producer_ids) =
-            (entry.deadline(), entry.state.producer_ids().collect::<BTreeSet<_>>());
+        let deadline = entry.deadline();
+        let producer_ids = entry.state.producer_ids().collect::<BTreeSet<_>>();
         let result = change(entry);
         if deadline != entry.deadline() {
             deadline.map(|deadline| self.deadlines.remove(&(deadline, Arc::clone(&id))));

@@ -96,7 +96,8 @@ fn decode_state(bytes: &mut Bytes) -> Result<State, RecordError> {
     }
     let identity = take_identity(bytes)?;
     let previous = (take_u8(bytes)? != 0).then(|| take_identity(bytes)).transpose()?;
-    let (timeout, number) = (take_ms(bytes)?, take_i64(bytes)?);
+    let timeout = take_ms(bytes)?;
+    let number = take_i64(bytes)?;
     let open = match take_u8(bytes)? {
         0 => None,
         _ => Some(Open { started_ms: take_i64(bytes)?, partitions: take_partitions(bytes)? }),
@@ -106,7 +107,8 @@ fn decode_state(bytes: &mut Bytes) -> Result<State, RecordError> {
 }
 
 fn take_ended(bytes: &mut Bytes) -> Result<Ended, RecordError> {
-    let (identity, number) = (take_identity(bytes)?, take_i64(bytes)?);
+    let identity = take_identity(bytes)?;
+    let number = take_i64(bytes)?;
     let outcome = *OUTCOMES.get(usize::from(take_u8(bytes)?)).ok_or(RecordError("unknown outcome"))?;
     Ok(Ended { identity, number, outcome, result: take_identity(bytes)?, unmarked: take_partitions(bytes)? })
 }

@@ -35,7 +35,8 @@ pub(super) struct Due {
 
 impl Resolver {
     pub(super) fn scan(&mut self, partitions: &[OpenTransactions], now: Monotonic) -> Due {
-        let (earlier, mut due) = (std::mem::take(&mut self.0), Due::default());
+        let earlier = std::mem::take(&mut self.0);
+        let mut due = Due::default();
         let new = Seen { since: now, resolve_at: Monotonic(now.0 + RESOLVE_AFTER.0), is_reported: false };
         for OpenTransactions { partition, open, .. } in partitions {
             for (index, open) in open.iter().enumerate() {
@@ -64,7 +65,8 @@ mod tests {
     #[test]
     fn old_transaction_is_resolved_repeatedly_and_reported_once() {
         let partition = TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: PartitionIndex(0) };
-        let (first_offset, end_offset) = (Offset(3), Offset(4));
+        let first_offset = Offset(3);
+        let end_offset = Offset(4);
         let open =
             vec![OpenTransaction { producer_id: 9, epoch: 0, first_offset, end_offset, started_ms: 0 }];
         let partitions =

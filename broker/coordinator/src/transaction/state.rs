@@ -80,7 +80,9 @@ impl State {
         if self.open.is_some() {
             self.decide(if current.is_some() { Outcome::Aborted } else { Outcome::Fenced }, next);
         }
-        (self.identity, self.previous, self.timeout) = (next, current, timeout);
+        self.identity = next;
+        self.previous = current;
+        self.timeout = timeout;
         Ok(true)
     }
 
@@ -93,10 +95,8 @@ impl State {
     ) -> Result<bool, Rejection> {
         self.check(producer)?;
         let is_new = |partition: &&TopicPartition| !self.is_registered(**partition);
-        let (known, new) = (
-            self.open.as_ref().map_or(0, |open| open.partitions.len()),
-            partitions.iter().filter(is_new).count(),
-        );
+        let known = self.open.as_ref().map_or(0, |open| open.partitions.len());
+        let new = partitions.iter().filter(is_new).count();
         if new == 0 {
             return Ok(false);
         }
@@ -107,7 +107,8 @@ impl State {
             if self.ended.len() > UNMARKED_MAX {
                 return Err((TransactionError::Concurrent, false));
             }
-            (self.number, self.previous) = (self.number + 1, None);
+            self.number = self.number + 1;
+            self.previous = None;
         }
         self.open
             .get_or_insert(Open { started_ms: now_ms, partitions: BTreeSet::new() })

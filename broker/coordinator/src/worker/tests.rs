@@ -44,10 +44,12 @@ impl Clock for ManualClock {
 
 /// A cluster with a topic of this name.
 fn cluster_with(name: &str) -> ClusterState {
-    let (id, name) = (TopicId(Uuid::from_u128(3)), name.to_string());
+    let id = TopicId(Uuid::from_u128(3));
+    let name = name.to_string();
     let mut image = ClusterState::new();
     image.names.insert(name.clone(), id);
-    let (configs, partitions) = (BTreeMap::new(), Default::default());
+    let configs = BTreeMap::new();
+    let partitions = Default::default();
     let topic = Topic {
         id,
         name,

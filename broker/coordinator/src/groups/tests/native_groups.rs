@@ -52,7 +52,8 @@ fn write_all(groups: &mut Groups, mut effects: Vec<NativeEffect>, records: &mut 
 
 /// Creates a native group whose only member owns both partitions.
 fn with_native() -> (Groups, Vec<Record>) {
-    let (mut groups, mut records) = (Groups::new(GroupOptions::default()), Vec::new());
+    let mut groups = Groups::new(GroupOptions::default());
+    let mut records = Vec::new();
     for (waiter, epoch) in [(1, 0), (2, 2)] {
         let effects = groups.native_heartbeat("g", heartbeat(waiter, epoch), &first_level(), at(0));
         write_all(&mut groups, effects, &mut records);

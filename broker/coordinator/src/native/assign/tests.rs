@@ -51,7 +51,8 @@ fn join_and_leave_move_the_minimum_number_of_partitions() {
 fn chain_of_moves_balances_when_no_single_move_can() {
     // c can pass partitions only to b, and b only to a.
     let subscriptions = subscriptions(&[("a", &[0]), ("b", &[0, 1]), ("c", &[1])]);
-    let (mut owners, catalog) = (BTreeMap::new(), catalog(&[2, 4]));
+    let mut owners = BTreeMap::new();
+    let catalog = catalog(&[2, 4]);
     for (topic_number, index, owner) in
         [(0, 0, "a"), (0, 1, "b"), (1, 0, "b"), (1, 1, "c"), (1, 2, "c"), (1, 3, "c")]
     {
@@ -143,7 +144,8 @@ fn assert_minimal<'a>(
     after: &BTreeMap<TopicPartition, &'a str>,
     seed: u64,
 ) {
-    let (total, members) = (after.len(), subscriptions.len());
+    let total = after.len();
+    let members = subscriptions.len();
     let mut previous_loads: Vec<usize> = subscriptions
         .keys()
         .map(|id| {

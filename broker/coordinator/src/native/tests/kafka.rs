@@ -29,7 +29,8 @@ pub(super) fn names(topics: &[&str]) -> BTreeSet<String> {
 
 /// The first heartbeat of a subscriber of `t`.
 pub(super) fn join(id: &str) -> ConsumerHeartbeat {
-    let (topics, owned) = (Some(names(&["t"])), Some(BTreeSet::new()));
+    let topics = Some(names(&["t"]));
+    let owned = Some(BTreeSet::new());
     ConsumerHeartbeat { rebalance_timeout: Some(REBALANCE), topics, owned, ..echo(id, 0) }
 }
 
@@ -104,7 +105,8 @@ pub(super) fn classic_member(
 
 /// A stable classic group in generation 7.
 pub(super) fn classic_group(members: Vec<DescribedMember>) -> Description {
-    let (protocol_type, protocol) = (Some("consumer".into()), Some("sticky".into()));
+    let protocol_type = Some("consumer".into());
+    let protocol = Some("sticky".into());
     Description {
         kind: GroupKind::Classic,
         state: "Stable",
@@ -156,7 +158,8 @@ impl Fixture {
 
     /// Sends a heartbeat, confirms each assignment that follows, and returns the last epoch and assignment.
     fn follow(&mut self, heartbeat: ConsumerHeartbeat) -> (i32, Option<BTreeSet<TopicPartition>>) {
-        let (id, mut owned) = (heartbeat.member_id.clone(), None);
+        let id = heartbeat.member_id.clone();
+        let mut owned = None;
         let mut update = self.send(heartbeat).unwrap();
         while update.assigned.is_some() {
             owned = update.assigned;

@@ -88,8 +88,12 @@ impl World {
     fn convert(&mut self) {
         let mut members = Vec::new();
         for (client, indexes) in self.clients[1..].iter_mut().zip([&[0, 2, 4][..], &[1, 3]]) {
-            (client.id, client.known, client.phase) = (format!("old-{}", client.number), 7, Phase::Heartbeat);
-            (client.running, client.acked_at, client.reading) = (true, Some(self.now), partitions(indexes));
+            client.id = format!("old-{}", client.number);
+            client.known = 7;
+            client.phase = Phase::Heartbeat;
+            client.running = true;
+            client.acked_at = Some(self.now);
+            client.reading = partitions(indexes);
             members.push(classic_member(&client.id, TOPICS, &BTreeSet::new(), assignment(&client.reading)));
         }
         let converted =
@@ -123,8 +127,11 @@ impl World {
     /// Clients apply their assignments and send requests.
     fn step_clients(&mut self) {
         for index in 0..self.clients.len() {
-            let (begins, dies, leaves) = (self.chance(0.02), self.chance(0.005), self.chance(0.004));
-            let (is_slow, gives_up_waiting) = (self.chance(0.3), self.chance(0.05));
+            let begins = self.chance(0.02);
+            let dies = self.chance(0.005);
+            let leaves = self.chance(0.004);
+            let is_slow = self.chance(0.3);
+            let gives_up_waiting = self.chance(0.05);
             let is_idle = self.chance(0.5);
             let client = &mut self.clients[index];
             if !client.running {
@@ -179,7 +186,9 @@ impl World {
 
     fn serve(&mut self, waiter: u64, request: Request) -> Vec<NativeEffect> {
         let lookup = lookup(self.partitions);
-        let (group, cluster, now) = (&mut self.group, &cluster(&lookup), self.now);
+        let group = &mut self.group;
+        let cluster = &cluster(&lookup);
+        let now = self.now;
         match request {
             Request::Native(heartbeat) => group.heartbeat(heartbeat, cluster, now),
             Request::Consumer(heartbeat) => {
@@ -294,7 +303,8 @@ fn simulate(seed: u64, options: GroupOptions) -> Result<(), String> {
     let assignments = |world: &World| -> Vec<_> {
         world.clients[1..].iter().map(|client| client.reading.clone()).collect()
     };
-    let (settled, epoch) = (assignments(&world), world.group.epoch());
+    let settled = assignments(&world);
+    let epoch = world.group.epoch();
     let loads: Vec<usize> = settled.iter().map(BTreeSet::len).collect();
     let expected = usize::try_from(world.partitions.0 + world.partitions.1).unwrap();
     if loads.iter().sum::<usize>() != expected

@@ -105,7 +105,8 @@ fn measure_joins_and_steady_heartbeats() {
     let clock = cairn_base::clock::SystemClock::shared();
     for members in [10_u32, 1000] {
         let lookup = |_: &str| Some((topic(1), 2 * members));
-        let (cluster, start) = (cluster(&lookup), clock.now());
+        let cluster = cluster(&lookup);
+        let start = clock.now();
         let mut crowd = Crowd::settle(members as usize, 10, &cluster);
         let settled = clock.now().since(start);
         let round = |ms| {
@@ -114,8 +115,9 @@ fn measure_joins_and_steady_heartbeats() {
             clock.now().since(start) / members
         };
         let steady = (1..=50).map(round).min().unwrap();
-        let (heartbeats, writes, bytes) =
-            (crowd.heartbeats, crowd.batches.len(), crowd.batches.iter().sum::<usize>());
+        let heartbeats = crowd.heartbeats;
+        let writes = crowd.batches.len();
+        let bytes = crowd.batches.iter().sum::<usize>();
         let last = crowd.batches.last().unwrap();
         println!(
             "{members} members: stable after {settled:?}, {heartbeats} heartbeats, {writes} writes of {bytes} bytes"

@@ -78,12 +78,14 @@ impl SchemaRegistry {
         reader: Arc<Reader>,
         slot: Arc<OwnedSemaphorePermit>,
     ) -> Result<(), RegistryError> {
-        let (leadership, old_end) = (reader.leadership, reader.offset);
+        let leadership = reader.leadership;
+        let old_end = reader.offset;
         let Leadership { partition, epoch, .. } = leadership;
         let batches =
             self.blocking(move |inner| batches(&reader.snapshot, inner.host.clock.wall_ms())).await?;
         for batch in batches.map_err(ProduceError::Invalid)? {
-            let ((sender, receiver), slot) = (oneshot::channel(), Arc::clone(&slot));
+            let (sender, receiver) = oneshot::channel();
+            let slot = Arc::clone(&slot);
             let request = ProduceRequest { partition, leader_epoch: Some(epoch), acks: Acks::All, batch };
             self.0.host.replicas.produce(request, Box::new(move |result| drop((sender.send(result), slot))));
             receiver.await.map_err(unknown)??;
@@ -125,7 +127,8 @@ fn batches(snapshot: &Snapshot, now_ms: i64) -> Result<Vec<Bytes>, BatchError> {
     let mut records = entries.map(|entry| Record { key: entry.key(), value: entry.value() }).peekable();
     let mut batches = Vec::new();
     while let Some(first) = records.next() {
-        let (mut bytes, mut batch) = (size(&first), vec![first]);
+        let mut bytes = size(&first);
+        let mut batch = vec![first];
         while let Some(next) = records.next_if(|next| bytes + size(next) <= BATCH_BYTES) {
             bytes += size(&next);
             batch.push(next);

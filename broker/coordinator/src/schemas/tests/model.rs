@@ -22,7 +22,8 @@ enum Request {
 impl Request {
     fn random(random: &mut ChaCha8Rng, model: &Model) -> Self {
         let subject = *SUBJECTS.choose(random).unwrap();
-        let (scope, is_set) = (random.random_bool(0.7).then_some(subject), random.random_bool(0.6));
+        let scope = random.random_bool(0.7).then_some(subject);
+        let is_set = random.random_bool(0.6);
         let version = random.random_bool(0.5).then_some(random.random_range(1..4));
         match random.random_range(0..12) {
             0 => Self::SetLevel(scope, Level::ALL.choose(random).copied().filter(|_| is_set)),
@@ -33,7 +34,8 @@ impl Request {
                 let reference = (*SUBJECTS.choose(random).unwrap(), random.random_range(1..3));
                 let mut new = new_version(subject, text, random.random_bool(0.4).then_some(reference));
                 if in_force(&model.modes, subject) == Mode::Import || random.random_bool(0.05) {
-                    (new.id, new.version) = (Some(random.random_range(1..12)), version);
+                    new.id = Some(random.random_range(1..12));
+                    new.version = version;
                 }
                 Self::Register(new)
             }
@@ -134,7 +136,9 @@ impl Model {
 fn run(seed: u64) -> BTreeSet<u32> {
     println!("TEST_SEED={seed}");
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let (mut fixture, mut model, mut codes) = (Fixture::new(), Model::default(), BTreeSet::new());
+    let mut fixture = Fixture::new();
+    let mut model = Model::default();
+    let mut codes = BTreeSet::new();
     for _ in 0..200 {
         // The reader has not seen the last write yet, so compaction can remove its tombstones first.
         if random.random_bool(0.1) {

@@ -75,7 +75,9 @@ impl Locker {
             span.lock_end = self.lock_end;
         }
         self.wanted = self.wanted.saturating_sub(span.records());
-        let (first, last, delivery_count) = (span.first, span.end.advance(-1), span.delivery_count);
+        let first = span.first;
+        let last = span.end.advance(-1);
+        let delivery_count = span.delivery_count;
         match self.ranges.last_mut() {
             Some(range) if range.last.next() == first && range.delivery_count == delivery_count => {
                 range.last = last;
@@ -124,7 +126,9 @@ impl Delivery {
             room: self.room(),
             ranges: Vec::new(),
         };
-        let (mut cursor, mut position, mut sent) = (from.max(read.log_start), 0, None::<Range<usize>>);
+        let mut cursor = from.max(read.log_start);
+        let mut position = 0;
+        let mut sent = None::<Range<usize>>;
         while locker.wanted > 0 && cursor <= self.end {
             let Some(Ok(header)) = read.batches.get(position..).map(BatchHeader::parse) else { break };
             let offsets = cursor.max(Offset(header.base_offset))..Offset(header.next_offset());
@@ -135,7 +139,8 @@ impl Delivery {
             } else if self.lock_batch(offsets.clone(), &mut locker) {
                 sent = Some(sent.map_or(bytes.start, |sent| sent.start)..bytes.end);
             }
-            (cursor, position) = (cursor.max(offsets.end), bytes.end);
+            cursor = cursor.max(offsets.end);
+            position = bytes.end;
         }
         if position == read.batches.len() {
             self.skip(cursor..read.next_offset);
@@ -184,10 +189,12 @@ impl Delivery {
     /// Finishes the available offsets in a range that has nothing to deliver.
     fn skip(&mut self, offsets: Range<Offset>) {
         if offsets.contains(&self.end) {
-            (self.end, self.writes.is_dirty) = (offsets.end, true);
+            self.end = offsets.end;
+            self.writes.is_dirty = true;
         }
         for span in self.spans.within(offsets).iter_mut().filter(|span| span.state == State::Available) {
-            (span.state, self.writes.is_dirty) = (State::Finished, true);
+            span.state = State::Finished;
+            self.writes.is_dirty = true;
         }
     }
 

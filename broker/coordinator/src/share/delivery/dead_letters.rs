@@ -57,7 +57,8 @@ impl Delivery {
             if let [span] = self.spans.within(letter.offset..letter.offset.next())
                 && matches!(span.state, State::Archiving { .. })
             {
-                (span.state, self.writes.is_dirty) = (State::Finished, true);
+                span.state = State::Finished;
+                self.writes.is_dirty = true;
                 self.dead += 1;
             }
         }
@@ -85,7 +86,8 @@ pub fn dead_letter_batch(
         batches: source.map(|read| read.batches.clone()).unwrap_or_default(),
         ..Records::default()
     };
-    let (mut builder, mut count) = (BatchBuilder::new(BatchOptions::default()), 0);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    let mut count = 0;
     for letter in letters.iter().take(covered.max(1)) {
         let record = records.take(letter.offset, letters);
         let note =

@@ -140,10 +140,13 @@ impl Snapshot {
         bytes.try_get_u8().ok().filter(|version| *version == VERSION)?;
         let end = Offset(bytes.try_get_i64().ok().filter(|end| *end >= 0)?);
         let leader_epoch = Some(bytes.try_get_i32().ok()?).filter(|epoch| *epoch >= 0).map(LeaderEpoch);
-        let (dead, lost) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
-        let (mut ranges, mut lowest) = (Vec::new(), Offset::ZERO);
+        let dead = bytes.try_get_u64().ok()?;
+        let lost = bytes.try_get_u64().ok()?;
+        let mut ranges = Vec::new();
+        let mut lowest = Offset::ZERO;
         while !bytes.is_empty() {
-            let (first, last) = (Offset(bytes.try_get_i64().ok()?), Offset(bytes.try_get_i64().ok()?));
+            let first = Offset(bytes.try_get_i64().ok()?);
+            let last = Offset(bytes.try_get_i64().ok()?);
             let delivery_count = bytes.try_get_u16().ok()?;
             let state = match bytes.try_get_u8().ok()? {
                 0 => StoredState::Available,

@@ -97,7 +97,8 @@ fn write(delivery: &mut Delivery, now: Now) -> Snapshot {
 
 #[test]
 fn acquisition_sends_only_the_batches_that_it_locks() {
-    let (log, mut delivery) = ([batch(0..4, None), batch(4..8, None), batch(8..12, None)], fresh(SETTINGS));
+    let log = [batch(0..4, None), batch(4..8, None), batch(8..12, None)];
+    let mut delivery = fresh(SETTINGS);
     let strict = delivery.acquire(A, Offset(0), &read(&log, Offset(0)), 2, true, at(0));
     assert_eq!((ranges(&strict), &strict.batches), (vec![(0, 1, 1)], log[0].bytes()));
     let whole = delivery.acquire(B, Offset(2), &read(&log, Offset(2)), 3, false, at(0));
@@ -111,7 +112,8 @@ fn acquisition_sends_only_the_batches_that_it_locks() {
 
 #[test]
 fn invalid_acknowledgement_changes_nothing() {
-    let (log, mut delivery) = ([batch(0..10, None)], fresh(Settings { may_renew: false, ..SETTINGS }));
+    let log = [batch(0..10, None)];
+    let mut delivery = fresh(Settings { may_renew: false, ..SETTINGS });
     take(&mut delivery, &log, A, 4, at(0));
     take(&mut delivery, &log, B, 4, at(0));
     let accept = |first, last| ack(first, last, AckKind::Accept);
@@ -135,7 +137,8 @@ fn invalid_acknowledgement_changes_nothing() {
 
 #[test]
 fn changes_during_a_write_wait_for_the_next() {
-    let (log, mut delivery) = ([batch(0..3, None)], fresh(SETTINGS));
+    let log = [batch(0..3, None)];
+    let mut delivery = fresh(SETTINGS);
     take(&mut delivery, &log, A, 3, at(0));
     assert_eq!(delivery.acknowledge(A, &[ack(0, 0, AckKind::Accept)], at(0)), Ok(1));
     assert_eq!(delivery.take_write().unwrap().snapshot.unwrap().start(), Offset(1));
@@ -155,7 +158,8 @@ fn changes_during_a_write_wait_for_the_next() {
 
 #[test]
 fn stuck_record_does_not_block_later_ones() {
-    let (log, mut delivery) = ([batch(0..1000, None)], fresh(Settings { unfinished_max: 3, ..SETTINGS }));
+    let log = [batch(0..1000, None)];
+    let mut delivery = fresh(Settings { unfinished_max: 3, ..SETTINGS });
     assert_eq!(take(&mut delivery, &log, A, 1, at(0)), [(0, 0, 1)]);
     for first in (1..999).step_by(2) {
         assert_eq!(take(&mut delivery, &log, B, 100, at(0)), [(first, first + 1, 1)]);
@@ -172,7 +176,8 @@ fn stuck_record_does_not_block_later_ones() {
 #[test]
 fn backoff_doubles_and_survives_a_failover() {
     let settings = Settings { backoff: Duration::from_millis(100), ..SETTINGS };
-    let (log, mut delivery) = ([batch(0..1, None)], fresh(settings));
+    let log = [batch(0..1, None)];
+    let mut delivery = fresh(settings);
     take(&mut delivery, &log, A, 1, at(0));
     delivery.acknowledge(A, &[ack(0, 0, AckKind::Renew)], at(500)).unwrap();
     assert_eq!(delivery.next_deadline(), Some(at(1500).monotonic));
@@ -220,7 +225,8 @@ fn markers_aborted_records_and_compacted_batches_are_finished() {
 
 #[test]
 fn retention_counts_lost_records_but_keeps_locks() {
-    let (log, mut delivery) = ([batch(0..20, None)], fresh(SETTINGS));
+    let log = [batch(0..20, None)];
+    let mut delivery = fresh(SETTINGS);
     take(&mut delivery, &log, A, 4, at(0));
     delivery.acknowledge(A, &[ack(0, 0, AckKind::Accept), ack(1, 2, AckKind::Release(None))], at(0)).unwrap();
     delivery.on_log_start(Offset(10));
@@ -248,7 +254,8 @@ fn state_beyond_the_log_is_dropped() {
 #[test]
 fn new_settings_archive_what_they_no_longer_allow() {
     let settings = Settings { has_dead_letters: true, ..SETTINGS };
-    let (log, mut delivery) = ([batch(0..2, None)], fresh(settings));
+    let log = [batch(0..2, None)];
+    let mut delivery = fresh(settings);
     take(&mut delivery, &log, A, 2, at(0));
     delivery.acknowledge(A, &[ack(0, 0, AckKind::Reject), ack(1, 1, AckKind::Release(None))], at(0)).unwrap();
     delivery.configure(Settings { delivery_limit: 1, ..settings });
@@ -269,8 +276,8 @@ fn snapshot_has_a_fixed_encoding_and_rejects_malformed_ranges() {
         state,
     };
     let encoded = |ranges| {
-        let (snapshot, mut bytes) =
-            (Snapshot { end: Offset(9), ranges, leader_epoch: Some(EPOCH), dead: 4, lost: 5 }, Vec::new());
+        let snapshot = Snapshot { end: Offset(9), ranges, leader_epoch: Some(EPOCH), dead: 4, lost: 5 };
+        let mut bytes = Vec::new();
         snapshot.encode(&mut bytes);
         (snapshot, bytes)
     };

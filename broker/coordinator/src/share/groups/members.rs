@@ -45,7 +45,8 @@ impl ShareGroups {
 
         let member = membership.members.get_mut(&id).ok_or(ShareError::UnknownMember)?;
         self.sessions.remove(&(member.expires, name.to_owned(), Arc::clone(&id)));
-        (member.epoch, member.expires) = (epoch, Monotonic(now.0 + catalog.settings.session_timeout));
+        member.epoch = epoch;
+        member.expires = Monotonic(now.0 + catalog.settings.session_timeout);
         self.sessions.insert((member.expires, name.to_owned(), Arc::clone(&id)));
 
         let mut records = Vec::from_iter(is_new_epoch.then_some(ShareRecord::Group(Some(epoch))));

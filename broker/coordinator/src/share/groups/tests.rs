@@ -25,7 +25,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(partitions: u32) -> Self {
-        let (groups, settings) = (ShareGroups::new(GroupOptions::default()), ShareSettings::default());
+        let groups = ShareGroups::new(GroupOptions::default());
+        let settings = ShareSettings::default();
         Self { groups, log: Vec::new(), now: Monotonic::default(), partitions, settings, tokens: 0 }
     }
 
@@ -170,7 +171,8 @@ fn large_topic_is_spread_evenly_and_each_partition_has_two_members() {
                 }
             }
         }
-        let (fewest, most) = (*readers.iter().min().unwrap(), *readers.iter().max().unwrap());
+        let fewest = *readers.iter().min().unwrap();
+        let most = *readers.iter().max().unwrap();
         assert!(
             fewest >= members.min(2) && most - fewest <= 2,
             "{partitions} partitions: {fewest} to {most}"
@@ -250,7 +252,8 @@ fn open_includes_a_write_in_flight_and_failed_writes_leave_no_trace() {
 #[test]
 fn reset_needs_an_empty_group_voids_the_token_and_keeps_the_totals() {
     let mut shard = Fixture::new(1);
-    let (offsets, topics) = ([(PARTITION, Offset(4))].into(), [JOBS].into());
+    let offsets = [(PARTITION, Offset(4))].into();
+    let topics = [JOBS].into();
     let (token, _) = shard.open(3, 0).unwrap();
     shard.write(token, 1, 9).unwrap();
     shard.heartbeat("a", 0).unwrap();

@@ -99,8 +99,8 @@ impl Ids {
         let registered = self.update(id, |entry| {
             let is_changed = entry.state.register(producer, partitions, now_ms)?;
             if is_changed && entry.abort_at.is_none() {
-                (entry.abort_at, entry.opened_on) =
-                    (Some(Monotonic(now.0 + entry.state.timeout)), connection);
+                entry.abort_at = Some(Monotonic(now.0 + entry.state.timeout));
+                entry.opened_on = connection;
             }
             Ok(is_changed)
         });

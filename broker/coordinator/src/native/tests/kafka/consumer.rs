@@ -133,7 +133,8 @@ fn static_member_keeps_its_partitions_until_it_returns_or_expires() {
 #[test]
 fn matched_topics_survive_a_reload_and_end_with_the_pattern() {
     let mut fixture = Fixture::new();
-    let (pattern, matched) = (Some("t.*".to_string()), Some(names(&["t"])));
+    let pattern = Some("t.*".to_string());
+    let matched = Some(names(&["t"]));
     let (a, owned) = fixture.follow(ConsumerHeartbeat { topics: None, pattern, matched, ..join("a") });
     assert_eq!(owned, Some(partitions(&[0, 1, 2, 3])));
     fixture.reload();
@@ -165,7 +166,8 @@ fn range_assignor_copartitions_topics_and_needs_a_majority() {
 fn commits_are_checked_per_partition() {
     let (mut fixture, [first, a, b]) = releasing();
     let allows = |fixture: &Fixture, id, epoch, index| {
-        let (sender, partitions) = (sender(id, epoch), || partitions(&[index]).into_iter());
+        let sender = sender(id, epoch);
+        let partitions = || partitions(&[index]).into_iter();
         let plain = fixture.group.check_kafka_commit(&sender, partitions());
         (plain.is_ok(), fixture.group.check_transactional_commit(&sender, partitions()).is_ok())
     };

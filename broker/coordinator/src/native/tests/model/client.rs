@@ -103,10 +103,12 @@ impl Client {
     pub(super) fn apply(&mut self) {
         let Some(assignment) = self.unapplied.take() else { return };
         if self.is_classic() && assignment != self.reading {
-            (self.phase, self.in_flight) = (Phase::Join, None);
+            self.phase = Phase::Join;
+            self.in_flight = None;
         }
         if self.kind == Kind::Native {
-            (self.applied, self.in_flight) = (self.known, None);
+            self.applied = self.known;
+            self.in_flight = None;
         }
         self.reading = assignment;
     }
@@ -161,7 +163,9 @@ impl Client {
             Response::Effect(NativeEffect::Respond(_, result)) => self.on_native(result, sent),
             Response::Effect(NativeEffect::Consumer(_, result)) => self.on_consumer(result, sent),
             Response::Effect(NativeEffect::Classic(Effect::Joined(_, Ok(joined)))) => {
-                (self.known, self.phase, self.acked_at) = (joined.generation, Phase::Sync, Some(sent));
+                self.known = joined.generation;
+                self.phase = Phase::Sync;
+                self.acked_at = Some(sent);
             }
             Response::Effect(NativeEffect::Classic(Effect::Synced(_, Ok(synced)))) => {
                 let partitions = assigned_partitions(&synced.assignment).unwrap().into_iter().flat_map(
@@ -174,7 +178,8 @@ impl Client {
                     },
                 );
                 self.receive(partitions.collect());
-                (self.phase, self.acked_at) = (Phase::Heartbeat, Some(sent));
+                self.phase = Phase::Heartbeat;
+                self.acked_at = Some(sent);
             }
             Response::Heartbeat(Ok(())) => self.acked_at = Some(sent),
             Response::Heartbeat(Err(error))
@@ -214,12 +219,15 @@ impl Client {
         self.reported = self.reporting.take().filter(|_| result.is_ok());
         match result {
             Ok(ConsumerUpdate { epoch, assigned, .. }) => {
-                (self.known, self.acked_at) = (epoch, Some(sent));
+                self.known = epoch;
+                self.acked_at = Some(sent);
                 assigned.into_iter().for_each(|assigned| self.receive(assigned));
             }
             // The client keeps its member id.
             Err(NativeError::UnknownMember | NativeError::FencedEpoch) => {
-                (self.known, self.reading, self.unapplied) = (0, BTreeSet::new(), None);
+                self.known = 0;
+                self.reading = BTreeSet::new();
+                self.unapplied = None;
             }
             Err(_) => {}
         }

@@ -50,13 +50,15 @@ impl Run {
             has_dead_letters: random.random(),
             ..SETTINGS
         };
-        let (mut log, mut end) = (Vec::new(), 0);
+        let mut log = Vec::new();
+        let mut end = 0;
         while end < RECORDS {
             log.push(batch(end..RECORDS.min(end + random.random_range(1..9)), None));
             end = log[log.len() - 1].header().next_offset();
         }
         let model = Model { records: (0..RECORDS).map(|_| (Stage::New, 0)).collect(), dead: 0, lost: 0 };
-        let (stored, log_start) = ((Snapshot::at(Offset::ZERO), model.clone()), Offset::ZERO);
+        let stored = (Snapshot::at(Offset::ZERO), model.clone());
+        let log_start = Offset::ZERO;
         let delivery = Delivery::open(&stored.0, EPOCH, log_start..Offset(RECORDS), settings, planted, at(0));
         Self {
             random,
@@ -75,10 +77,12 @@ impl Run {
     }
 
     fn acquire(&mut self, owner: Owner, max: usize) {
-        let (now_ms, durable) = (self.now_ms, self.durable);
+        let now_ms = self.now_ms;
+        let durable = self.durable;
         let is_unfinished = |(stage, _): &&(Stage, u16)| !matches!(stage, Stage::New | Stage::Done);
         let unfinished = self.model.records.iter().filter(is_unfinished).count();
-        let (mut room, mut expected) = (self.settings.unfinished_max as usize - unfinished, Vec::new());
+        let mut room = self.settings.unfinished_max as usize - unfinished;
+        let mut expected = Vec::new();
         for (offset, (stage, count)) in (0..).zip(&mut self.model.records) {
             match *stage {
                 _ if expected.len() == max => break,
@@ -86,7 +90,8 @@ impl Run {
                 Stage::Waiting { due_ms, write } if due_ms <= now_ms && write <= durable => {}
                 _ => continue,
             }
-            (*stage, *count) = (Stage::Locked { owner, until_ms: now_ms + LOCK_MS }, *count + 1);
+            *stage = Stage::Locked { owner, until_ms: now_ms + LOCK_MS };
+            *count = *count + 1;
             expected.push((offset, *count));
         }
         let taken = take(&mut self.delivery, &self.log, owner, max, at(now_ms));
@@ -98,7 +103,8 @@ impl Run {
 
     /// Ends one delivery in the model.
     fn apply(&mut self, index: usize, kind: AckKind) {
-        let ((stage, count), write) = (&mut self.model.records[index], self.sent + 1);
+        let (stage, count) = &mut self.model.records[index];
+        let write = self.sent + 1;
         *stage = match (kind, *stage) {
             (AckKind::Accept | AckKind::Gap, _) => Stage::Done,
             (AckKind::Renew, Stage::Locked { owner, .. }) => {
@@ -175,7 +181,8 @@ impl Run {
 
     fn send_dead_letters(&mut self) {
         let is_due = |(_, (stage, _)): &(i64, &mut (Stage, u16))| matches!(*stage, Stage::Archiving { write } if write <= self.durable);
-        let (letters, mut expected) = (self.delivery.dead_letters(3), Vec::new());
+        let letters = self.delivery.dead_letters(3);
+        let mut expected = Vec::new();
         for (offset, (stage, count)) in (0..).zip(&mut self.model.records).filter(is_due).take(3) {
             *stage = Stage::Done;
             self.model.dead += 1;
@@ -197,11 +204,15 @@ impl Run {
     }
 
     fn fail_over(&mut self) {
-        (self.model, self.in_flight, self.sent, self.durable) = (self.stored.1.clone(), None, 0, 0);
+        self.model = self.stored.1.clone();
+        self.in_flight = None;
+        self.sent = 0;
+        self.durable = 0;
         for (stage, count) in &mut self.model.records {
             match stage {
                 Stage::Locked { .. } => {
-                    (*stage, *count) = (Stage::Waiting { due_ms: 0, write: 0 }, *count - 1)
+                    *stage = Stage::Waiting { due_ms: 0, write: 0 };
+                    *count = *count - 1;
                 }
                 Stage::Waiting { write, .. } | Stage::Archiving { write } => *write = 0,
                 Stage::New | Stage::Done => {}
@@ -214,7 +225,8 @@ impl Run {
     }
 
     fn step(&mut self) {
-        let (owner, size) = (Owner(self.random.random_range(0..3)), self.random.random_range(1..7_u16));
+        let owner = Owner(self.random.random_range(0..3));
+        let size = self.random.random_range(1..7_u16);
         match self.random.random_range(0..100) {
             0..20 => self.acquire(owner, size.into()),
             20..28 => self.acknowledge(owner, AckKind::Accept),
