@@ -63,7 +63,9 @@ impl Line {
     }
 
     pub(super) fn json(&self, timestamp: &str, broker_id: Option<u32>) -> String {
-        let (level, broker_id, message) = (self.level, Value::from(broker_id), Value::from(&*self.message));
+        let level = self.level;
+        let broker_id = Value::from(broker_id);
+        let message = Value::from(&*self.message);
         let mut text = format!(
             r#"{{"timestamp":"{timestamp}","level":"{level}","broker_id":{broker_id},"fields":{{"message":{message}"#
         );

@@ -107,7 +107,8 @@ impl BatchTrace {
 
     fn record(&self, parent: &Context, outcome: &Result<Produced, ProduceError>) {
         let Tracer { tracer, clock, .. } = &self.tracer;
-        let (now, wall) = (clock.now(), clock.wall());
+        let now = clock.now();
+        let wall = clock.wall();
         let time = |at: Monotonic| wall.checked_sub(now.since(at)).unwrap_or(wall);
         let builder =
             tracer.span_builder("produce").with_kind(SpanKind::Server).with_start_time(time(self.admitted));
@@ -165,7 +166,8 @@ impl ProduceObserver for BatchTrace {
 /// Returns the first context of each sampled trace. If none is sampled, returns any one, so that the sampler can follow the
 /// client's decision.
 fn parents(contexts: impl Iterator<Item = SpanContext>) -> Vec<SpanContext> {
-    let (mut sampled, mut unsampled) = (Vec::<SpanContext>::new(), None);
+    let mut sampled = Vec::<SpanContext>::new();
+    let mut unsampled = None;
     for context in contexts {
         if !context.is_sampled() {
             unsampled = Some(context);

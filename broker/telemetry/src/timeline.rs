@@ -100,7 +100,8 @@ pub(super) fn submit(line: Line, time_ms: i64) {
             Value::String(text) => (name.to_owned(), bounded(text)),
             other => (name.to_owned(), other.to_string()),
         });
-    let (level, message) = (line.level.to_string(), bounded(line.message));
+    let level = line.level.to_string();
+    let message = bounded(line.message);
     SUBMITTED.push(Event { time_ms, level, kind, message, fields: fields.collect() });
 }
 
@@ -149,7 +150,8 @@ impl Timeline {
         let files = Files::new(disk, directory);
         let mut recent = Recent::default();
         files.load().iter().for_each(|event| recent.push(event));
-        let (stored, incarnation) = (recent.end, Uuid::new_v4().as_u64_pair().0);
+        let stored = recent.end;
+        let incarnation = Uuid::new_v4().as_u64_pair().0;
         let timeline = Self { queue, incarnation, recent: Arc::new(Mutex::new(recent)) };
         (timeline.clone(), Writer { timeline, files, stored, is_failing: false })
     }

@@ -64,7 +64,8 @@ pub struct ListenerMeters {
 
 impl ListenerMeters {
     fn new(listener: &'static str) -> Self {
-        let (produce, fetch) = (Arc::<ApiMeter>::default(), Arc::<ApiMeter>::default());
+        let produce = Arc::<ApiMeter>::default();
+        let fetch = Arc::<ApiMeter>::default();
         let by_api = [("Produce".into(), Arc::clone(&produce)), ("Fetch".into(), Arc::clone(&fetch))];
         Self { listener, produce, fetch, by_api: Mutex::new(by_api.into()) }
     }

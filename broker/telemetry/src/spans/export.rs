@@ -78,7 +78,8 @@ impl TlsFiles {
                 .map(Some)
                 .map_err(|error| format!("cannot read OTEL_EXPORTER_OTLP_{name} {path}: {error}"))
         };
-        let (chain, key) = (read("CLIENT_CERTIFICATE")?, read("CLIENT_KEY")?);
+        let chain = read("CLIENT_CERTIFICATE")?;
+        let key = read("CLIENT_KEY")?;
         if chain.is_some() != key.is_some() {
             return Err("set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY, or neither".into());
         }

@@ -56,7 +56,8 @@ impl Files {
         let is_new = !self.disk.exists(&path)?;
         let mode = if is_new { OpenMode::CreateNew } else { OpenMode::ReadWrite };
         let file = self.disk.open(&path, mode, Caching::Buffered)?;
-        let (end, mut last) = (file.len()?, [b'\n']);
+        let end = file.len()?;
+        let mut last = [b'\n'];
         if let Some(position) = end.checked_sub(1) {
             file.read_at(position, &mut last)?;
         }

@@ -13,7 +13,9 @@ fn open(directory: &Path) -> (Timeline, Writer) {
 
 fn record(timeline: &Timeline, times: Range<i64>) {
     for time_ms in times {
-        let (level, kind, message) = ("INFO".into(), "test".into(), "x".repeat(1000));
+        let level = "INFO".into();
+        let kind = "test".into();
+        let message = "x".repeat(1000);
         timeline.queue.push(Event { time_ms, level, kind, message, fields: BTreeMap::new() });
     }
 }
