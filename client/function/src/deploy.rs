@@ -135,11 +135,13 @@ impl Deployment {
         keeps_offsets: bool,
         now_ms: i64,
     ) -> Result<(Effect, Definition), PoolError> {
-        let (admin, group) = (client.admin(), cairn_pool::group(&self.pool, &self.name));
+        let admin = client.admin();
+        let group = cairn_pool::group(&self.pool, &self.name);
         let (editor, state) = Editor::open(client, &self.pool).await?;
         state.check_deployment(&self.name, &self.spec)?;
         let stored = state.definitions.get(&self.name);
-        let (mut start_offsets, mut has_module) = (None, false);
+        let mut start_offsets = None;
+        let mut has_module = false;
         let (effect, definition) = match stored {
             Some(Ok(current)) => {
                 has_module = self.is_module_stored(client, current).await?;

@@ -78,7 +78,8 @@ impl<'a> Editor<'a> {
 
 /// Waits for the commit marker, so that the caller's next command sees the change.
 async fn wait_until_visible(client: &Client, pool: &str, offset: Option<i64>) {
-    let (admin, topic) = (client.admin(), definitions_topic(pool));
+    let admin = client.admin();
+    let topic = definitions_topic(pool);
     while let Ok(stable) = admin.last_stable_offsets(&topic, &[DEFINITIONS_PARTITION]).await
         && stable.first().is_some_and(|stable| stable.offset <= offset)
     {
@@ -111,7 +112,8 @@ pub(crate) async fn retrying<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, 
 where
     F: Future<Output = Result<T, PoolError>>,
 {
-    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Duration::from_millis(200));
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut backoff = Duration::from_millis(200);
     loop {
         match Box::pin(attempt()).await {
             Err(

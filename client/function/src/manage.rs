@@ -68,8 +68,9 @@ pub async fn delete_group(client: &Client, pool: &str, name: &str) -> Result<(),
 /// # Errors
 /// Fails with [`GroupError::NotEmpty`] after 30 seconds.
 pub async fn wait_for_workers_to_leave(client: &Client, pool: &str, name: &str) -> Result<(), PoolError> {
-    let (admin, group, deadline) =
-        (client.admin(), cairn_pool::group(pool, name), Instant::now() + LEAVE_TIMEOUT);
+    let admin = client.admin();
+    let group = cairn_pool::group(pool, name);
+    let deadline = Instant::now() + LEAVE_TIMEOUT;
     while Instant::now() < deadline {
         match admin.describe_group(&group).await {
             Ok(description) if !description.members.is_empty() => sleep(Duration::from_millis(100)).await,

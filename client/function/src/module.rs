@@ -52,12 +52,14 @@ async fn read_chunks(
     module: &Module,
     offset: Option<i64>,
 ) -> Result<Vec<u8>, PoolError> {
-    let (topic, start) = (definitions_topic(pool), offset.map_or(StartAt::Beginning, StartAt::Offset));
+    let topic = definitions_topic(pool);
+    let start = offset.map_or(StartAt::Beginning, StartAt::Offset);
     let builder = client.consumer().assign(&*topic, [MODULES_PARTITION]).from(start);
     let mut consumer = Box::pin(builder.buffer_bytes(BUFFER_BYTES).build()).await?;
     // The commit marker may reach this partition later than the definition's, so the last stable offset could be too low.
     let end = consumer.high_watermark(&topic, MODULES_PARTITION);
-    let (mut bytes, mut index) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut index = 0;
     while index < module.chunks() && consumer.position(&topic, MODULES_PARTITION) < end {
         for record in next_run(&mut consumer, &topic).await? {
             let record = record?;

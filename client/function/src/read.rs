@@ -33,7 +33,8 @@ pub(crate) async fn read_definitions_before(
     pool: &str,
     end: Option<i64>,
 ) -> Result<Pool, PoolError> {
-    let (topic, mut state) = (definitions_topic(pool), Pool::default());
+    let topic = definitions_topic(pool);
+    let mut state = Pool::default();
     let Some(mut consumer) = open(client, &topic, OutOfRange::Error).await? else { return Ok(state) };
     let end = end.or(consumer.end_offset(&topic, DEFINITIONS_PARTITION));
     while consumer.position(&topic, DEFINITIONS_PARTITION) < end {

@@ -14,7 +14,8 @@ pub(crate) async fn resolve(
     start: Position,
     now_ms: i64,
 ) -> Result<Vec<(String, u32, i64)>, PoolError> {
-    let (topic, partitions) = (input.name.as_str(), Vec::from_iter(0..input.partitions));
+    let topic = input.name.as_str();
+    let partitions = Vec::from_iter(0..input.partitions);
     let starts = admin.list_offsets(topic, &partitions, OffsetAt::Earliest).await?;
     let ends = admin.list_offsets(topic, &partitions, OffsetAt::Latest).await?;
     let found = match start {

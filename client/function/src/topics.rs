@@ -34,7 +34,8 @@ pub(crate) async fn create_missing(
         settings.iter().fold(topic, |topic: NewTopic, (key, value)| topic.config(*key, *value))
     };
     let pool_topic = |name: &str| configure(NewTopic::named(name), &POOL_SETTINGS);
-    let (status, definitions) = (status_topic(pool), definitions_topic(pool));
+    let status = status_topic(pool);
+    let definitions = definitions_topic(pool);
     let retention = STATUS_RETENTION.as_millis().to_string();
     let status_settings = [("cleanup.policy", "compact,delete"), ("retention.ms", retention.as_str())];
     let mut wanted = vec![

@@ -22,7 +22,8 @@ pub(super) struct Definitions {
 
 /// Publishes the definitions whenever they change.
 pub(super) async fn follow(shared: &Shared, publish: &watch::Sender<Definitions>) -> Infallible {
-    let (topic, mut last_problem) = (definitions_topic(&shared.options.pool), String::new());
+    let topic = definitions_topic(&shared.options.pool);
+    let mut last_problem = String::new();
     loop {
         match read(shared, &topic, publish, &mut last_problem).await {
             Err(ConsumeError::UnknownTopic { .. }) => {
@@ -47,7 +48,8 @@ async fn read(
     let builder = shared.client.consumer().assign(topic, [DEFINITIONS_PARTITION]).from(StartAt::Beginning);
     let mut consumer = builder.buffer_bytes(1 << 20).build().await?;
     let end = consumer.end_offset(topic, DEFINITIONS_PARTITION);
-    let (mut pool, mut unreadable) = (Pool::default(), BTreeMap::new());
+    let mut pool = Pool::default();
+    let mut unreadable = BTreeMap::new();
     loop {
         let position = consumer.position(topic, DEFINITIONS_PARTITION);
         if position >= end {

@@ -54,7 +54,8 @@ impl Function {
     /// Waits until the worker has read all committed definitions. Succeeds only if this revision is still among them.
     pub(super) async fn confirm_current(&self) -> Result<(), Failure> {
         const ACTION: &str = "confirm that the function's definition is current";
-        let (admin, topic) = (self.shared.client.admin(), definitions_topic(&self.shared.options.pool));
+        let admin = self.shared.client.admin();
+        let topic = definitions_topic(&self.shared.options.pool);
         let ends = admin.last_stable_offsets(&topic, &[DEFINITIONS_PARTITION]).await;
         let end = ends.map_err(|error| Failure::cannot(ACTION, &error))?.first().and_then(|end| end.offset);
         let mut definitions = self.definitions.clone();

@@ -37,10 +37,12 @@ impl Policy {
     /// Returns how many of the leading `outcomes` to commit. They end before any run of failures that reaches the limit, so
     /// zero means that the function must halt.
     pub(super) fn admit(&self, outcomes: &[Outcome]) -> usize {
-        let (mut run_start, mut run) = (0, self.failures);
+        let mut run_start = 0;
+        let mut run = self.failures;
         for (index, outcome) in outcomes.iter().enumerate() {
             if outcome.is_ok() {
-                (run_start, run) = (index + 1, 0);
+                run_start = index + 1;
+                run = 0;
                 if run_start >= self.records_max {
                     break;
                 }

@@ -50,8 +50,9 @@ struct Reporter<'a> {
 impl Reporter<'_> {
     async fn report(&self, definitions: &mut watch::Receiver<Definitions>) {
         let heartbeat = Heartbeat { version: env!("CARGO_PKG_VERSION").to_owned() }.encode();
-        let (mut heartbeat_at, mut refresh_at, mut last_problem) =
-            (Instant::now(), Instant::now(), String::new());
+        let mut heartbeat_at = Instant::now();
+        let mut refresh_at = Instant::now();
+        let mut last_problem = String::new();
         while definitions.wait_for(|definitions| definitions.pool_exists).await.is_ok() {
             let now = Instant::now();
             let waiters = self.shared.statuses.take_waiters();
@@ -77,7 +78,8 @@ impl Reporter<'_> {
                     let _ = timeout_at(heartbeat_at, self.shared.statuses.changed.notified()).await;
                 }
                 Err(error) => {
-                    (heartbeat_at, refresh_at) = (now, now);
+                    heartbeat_at = now;
+                    refresh_at = now;
                     sleep(STATUS_INTERVAL).await;
                     // A deployment creates the two topics one after the other, so one failure is normal.
                     if last_problem.is_empty() && matches!(error, ProduceError::UnknownTopic { .. }) {

@@ -32,7 +32,8 @@ const FETCH_BUFFER_BYTES: usize = 8 << 20;
 pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::Receiver<Definitions>) {
     let current = || definitions.borrow().functions.get(&name).cloned();
     while let Some(definition) = current() {
-        let (incarnation, revision) = (definition.incarnation, definition.revision);
+        let incarnation = definition.incarnation;
+        let revision = definition.revision;
         let group = cairn_pool::group(&shared.options.pool, &name);
         let function = Function {
             shared: Arc::clone(&shared),
@@ -45,7 +46,9 @@ pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::R
             if status.incarnation != incarnation {
                 *status = Status { incarnation, ..Status::default() };
             }
-            (status.revision, status.state, status.error) = (revision, WorkerState::Starting, None);
+            status.revision = revision;
+            status.state = WorkerState::Starting;
+            status.error = None;
         });
         let overdue = async {
             function.ended().await;
@@ -63,7 +66,8 @@ pub(super) async fn run(shared: Arc<Shared>, name: String, definitions: watch::R
 }
 
 async fn run_revision(function: &Function) {
-    let (mut health, mut policy) = (Health::new(function), Policy::new(&function.definition.spec));
+    let mut health = Health::new(function);
+    let mut policy = Policy::new(&function.definition.spec);
     if function.definition.paused {
         health.set_state(WorkerState::Paused);
         function.report(EventKind::Paused, "paused".to_owned());
@@ -88,7 +92,8 @@ async fn run_revision(function: &Function) {
             Err(failure) => Err(failure),
         };
         let Err(failure) = result else { continue };
-        let (position, backoff) = (failure.position, health.fail(failure));
+        let position = failure.position;
+        let backoff = health.fail(failure);
         tokio::select! {
             () = function.ended() => return,
             () = sleep(backoff.unwrap_or_default()), if backoff.is_some() => {}
@@ -119,7 +124,8 @@ async fn prepare(
     let spec = match cached {
         Some(spec) => spec,
         None => {
-            let (shared, definition) = (&function.shared, &function.definition);
+            let shared = &function.shared;
+            let definition = &function.definition;
             let module = load_module(&shared.client, &shared.options.pool, &function.name, definition).await;
             let module = module.map_err(|error| Failure::cannot("load the module", &error))?;
             cached.insert(Spec::of(&function.name, &definition.spec, module))
@@ -137,7 +143,8 @@ async fn prepare(
 ///
 /// Expiry deletes the whole group. A group that exists without offsets for a recreated topic has therefore not read it yet.
 async fn committed_offsets(function: &Function) -> Result<BTreeMap<u32, i64>, Failure> {
-    let (admin, definition) = (function.shared.client.admin(), &function.definition);
+    let admin = function.shared.client.admin();
+    let definition = &function.definition;
     let is_recreated = function.is_input_recreated().await?;
     let offsets = match admin.describe_group(&function.group).await {
         Ok(group) => group.offsets.into_iter().filter(|entry| entry.topic == definition.spec.input),

@@ -192,7 +192,8 @@ impl<'a, 'f> Session<'a, 'f> {
             Some(sandbox) => sandbox,
             None => {
                 let shared = &self.function.shared;
-                let (launcher, registry) = (shared.options.launcher.clone(), Some(shared.client.schemas()));
+                let launcher = shared.options.launcher.clone();
+                let registry = Some(shared.client.schemas());
                 let sandbox = Box::pin(Sandbox::start(self.spec.clone(), launcher, registry)).await?;
                 self.health.set_state(WorkerState::Running);
                 self.sandbox.insert(sandbox)
@@ -218,7 +219,8 @@ impl<'a, 'f> Session<'a, 'f> {
 
     /// Ends a failure that has not recurred, and scales an idle function to zero.
     async fn tick(&mut self) -> Result<Flow, Failure> {
-        let (now, is_idle) = (Instant::now(), self.inputs.records().is_empty());
+        let now = Instant::now();
+        let is_idle = self.inputs.records().is_empty();
         self.tick_at = now + TICK_INTERVAL;
         if now >= self.started_at + RECOVERY_TIME && (is_idle || self.has_committed) {
             self.health.recover();

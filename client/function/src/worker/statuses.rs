@@ -32,7 +32,8 @@ impl Statuses {
         let mut entries = self.entries.lock();
         let entry = entries.entry(function.to_owned()).or_default();
         change(&mut entry.status);
-        (entry.is_written, entry.has_ended) = (false, false);
+        entry.is_written = false;
+        entry.has_ended = false;
         self.changed.notify_one();
     }
 

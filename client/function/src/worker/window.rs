@@ -133,7 +133,8 @@ mod tests {
     fn first_uncommitted_record_of_each_partition_is_found() {
         let mut inputs = Inputs::default();
         for (partition, offset) in [(0, 5), (0, 6), (1, 3), (0, 7), (2, 9), (1, 4)] {
-            let (topic, headers) = ("t".into(), Default::default());
+            let topic = "t".into();
+            let headers = Default::default();
             inputs.push(ConsumedRecord {
                 topic,
                 partition,

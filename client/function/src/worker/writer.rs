@@ -99,7 +99,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn start_producer(&self) -> Result<TransactionalProducer, TransactionError> {
-        let (shared, group) = (&self.function.shared, &self.function.group);
+        let shared = &self.function.shared;
+        let group = &self.function.group;
         let timeout = shared.options.transaction_timeout;
         let builder = shared.client.producer().delivery_timeout(timeout);
         builder
@@ -116,7 +117,8 @@ impl<'a> Writer<'a> {
         inputs: &Inputs,
         outcomes: &[Outcome],
     ) -> Result<(), TransactionError> {
-        let (mut transaction, mut sent) = (producer.begin(), 0_usize);
+        let mut transaction = producer.begin();
+        let mut sent = 0_usize;
         for (input, outcome) in inputs.records().iter().zip(outcomes) {
             let outputs = outcome.iter().flatten().filter_map(|output| self.record(input, output));
             let failed = outcome.as_ref().err().zip(self.dead_letters.as_ref());

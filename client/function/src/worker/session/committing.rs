@@ -41,8 +41,11 @@ impl Session<'_, '_> {
     ///
     /// Skipped and lost input leaves no record, so the status topic must have its count before the commit (F1).
     pub(super) async fn commit(&mut self, count: usize, lost: u64) -> Result<Flow, Failure> {
-        let (started, mut later, mut sandbox_failure) = (Instant::now(), self.outcomes.continuation(), None);
-        let (function, outcomes) = (self.function, self.outcomes.list().get(..count).unwrap_or_default());
+        let started = Instant::now();
+        let mut later = self.outcomes.continuation();
+        let mut sandbox_failure = None;
+        let function = self.function;
+        let outcomes = self.outcomes.list().get(..count).unwrap_or_default();
         let skipped = match function.definition.spec.dead_letters() {
             Some(_) => 0,
             None => outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64,
@@ -106,7 +109,8 @@ impl Session<'_, '_> {
         if blocked.is_none_or(|(partition, _)| inputs.iter().any(|input| input.partition == partition)) {
             self.health.recover();
         }
-        let (mut counters, mut faults) = (Counters::default(), Vec::new());
+        let mut counters = Counters::default();
+        let mut faults = Vec::new();
         let has_dead_letters = self.function.definition.spec.dead_letters().is_some();
         for (input, outcome) in inputs.iter().zip(outcomes).rev() {
             counters.input += 1;
@@ -117,7 +121,8 @@ impl Session<'_, '_> {
             if let Err(failed) = outcome
                 && faults.len() < LOGGED_FAILURES_MAX
             {
-                let (partition, offset) = (Some(input.partition), Some(input.offset));
+                let partition = Some(input.partition);
+                let offset = Some(input.offset);
                 faults.push(Fault {
                     message: failed.reason.clone(),
                     partition,

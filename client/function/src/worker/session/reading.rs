@@ -20,7 +20,8 @@ pub(super) async fn read(
     consumer: &mut GroupConsumer,
     inputs: &mut Inputs,
 ) -> Option<Result<GroupEvent, ConsumeError>> {
-    let (mut next, mut count) = (consumer.next_event().await, 0);
+    let mut next = consumer.next_event().await;
+    let mut count = 0;
     loop {
         match next {
             Some(Ok(GroupEvent::Record(record))) => inputs.push(record),
@@ -59,7 +60,8 @@ impl Session<'_, '_> {
         if self.sandbox.as_ref().is_some_and(|sandbox| sandbox.pending() > 0) {
             self.stop_sandbox();
         }
-        (self.inputs, self.outcomes) = (Inputs::default(), Outcomes::default());
+        self.inputs = Inputs::default();
+        self.outcomes = Outcomes::default();
         self.idle_positions.clear();
         self.consumer
             .rewind()
@@ -82,7 +84,8 @@ impl Session<'_, '_> {
     pub(super) async fn resolve(&mut self, error: ConsumeError) -> Result<Flow, Failure> {
         let (partition, problem, target) = match error {
             ConsumeError::OffsetOutOfRange { partition, offset, log_start, .. } if offset < log_start => {
-                let (revision, timestamp_ms) = (self.function.definition.revision, now_ms());
+                let revision = self.function.definition.revision;
+                let timestamp_ms = now_ms();
                 return self
                     .skip_deleted(Loss { partition, from: offset, to: log_start, revision, timestamp_ms })
                     .await;
