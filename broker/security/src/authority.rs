@@ -62,8 +62,10 @@ impl Authority {
             Purpose::Broker => (vec![BROKER_NAME.to_owned()], vec![ServerAuth, ClientAuth]),
         };
         let mut params = parameters(name, hosts, validity)?;
-        (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
-        (params.key_usages, params.extended_key_usages) = (vec![KeyUsagePurpose::DigitalSignature], usages);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         Ok(Issued { certificate: params.signed_by(&key, &self.0)?.pem(), key: key.serialize_pem() })
     }
@@ -74,6 +76,7 @@ fn parameters(name: &str, hosts: Vec<String>, validity: Range<u64>) -> Result<Ce
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
-    (params.not_before, params.not_after) = (time(validity.start), time(validity.end));
+    params.not_before = time(validity.start);
+    params.not_after = time(validity.end);
     Ok(params)
 }

@@ -122,7 +122,8 @@ impl KeySet {
         }
         let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, payload) = message.split_once('.').ok_or(TokenError::Malformed)?;
-        let (Header { alg, kid, crit }, signature) = (decode_json(header)?, decode(signature)?);
+        let Header { alg, kid, crit } = decode_json(header)?;
+        let signature = decode(signature)?;
         if signature.is_empty() || crit.is_some_and(|extensions| !extensions.is_empty()) {
             return Err(TokenError::Malformed);
         }
@@ -257,7 +258,8 @@ mod tests {
 
     #[test]
     fn unsigned_symmetric_and_foreign_tokens_are_rejected() {
-        let (key, claims) = (new_key(), claims("sub", json!("app")));
+        let key = new_key();
+        let claims = claims("sub", json!("app"));
         let signed = |algorithm, key: &EncodingKey| {
             jsonwebtoken::encode(&Header::new(algorithm), &claims, key).unwrap()
         };

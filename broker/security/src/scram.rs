@@ -203,8 +203,8 @@ mod tests {
     const PROOF: &str = "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 
     fn finish(password: &str, binding: &str, nonce: &str) -> Result<Option<String>, Malformed> {
-        let (mechanism, salt) =
-            (Mechanism::ScramSha256, STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap());
+        let mechanism = Mechanism::ScramSha256;
+        let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let stored =
             credential(mechanism, 4096, salt.clone(), &salted_password(mechanism, 4096, &salt, password));
         let first = ClientFirst::parse(format!("n,,n=user,r={CLIENT_NONCE}").as_bytes()).unwrap();

@@ -113,7 +113,8 @@ impl Identity {
             .with_client_cert_verifier(verifier.ok_or(TlsError::Authority(PemError::NoCertificate))?)
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = if is_grpc { vec![b"h2".to_vec()] } else { Vec::new() };
-        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
         Ok(config)
     }
 
@@ -135,7 +136,8 @@ impl Identity {
             .authorities
             .client_builder()?
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
-        (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.resumption = Resumption::disabled();
         Ok(config)
     }
 }

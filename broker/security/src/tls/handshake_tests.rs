@@ -15,7 +15,8 @@ const NOW: i64 = 1_600_000_000;
 
 /// Issues a certificate for [`BROKER_NAME`]. It is marked as a CA unless its name is `leaf`.
 fn issue(name: impl Into<DnValue>, issuer: Option<&Issued>, end_year: i32) -> Issued {
-    let (mut params, name) = (CertificateParams::new([BROKER_NAME.to_owned()]).unwrap(), name.into());
+    let mut params = CertificateParams::new([BROKER_NAME.to_owned()]).unwrap();
+    let name = name.into();
     if name != DnValue::from("leaf") {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     }
@@ -29,8 +30,8 @@ fn issue(name: impl Into<DnValue>, issuer: Option<&Issued>, end_year: i32) -> Is
 }
 
 fn identity(chain: &[&Issued], trusted: &Issued, now: i64) -> Identity {
-    let (file, key): (String, _) =
-        (chain.iter().map(|one| one.pem()).collect(), chain[0].key().serialize_pem());
+    let file: String = chain.iter().map(|one| one.pem()).collect();
+    let key = chain[0].key().serialize_pem();
     Identity::parse(file.as_bytes(), key.as_bytes(), Some(trusted.pem().as_bytes()), now).unwrap()
 }
 
@@ -39,7 +40,8 @@ fn handshake(client: &Identity, server: &Identity, host: &'static str) -> Result
         ClientConnection::new(client.broker_client_config().unwrap().into(), host.try_into().unwrap());
     let server =
         ServerConnection::new(server.server_config(ClientCertificates::Required, true).unwrap().into());
-    let (mut sender, mut receiver) = (Connection::from(client.unwrap()), Connection::from(server.unwrap()));
+    let mut sender = Connection::from(client.unwrap());
+    let mut receiver = Connection::from(server.unwrap());
     while sender.wants_write() {
         let mut bytes = Vec::new();
         sender.write_tls(&mut bytes).unwrap();
@@ -61,7 +63,8 @@ fn self_signed_certificate_must_be_trusted_current_and_name_the_host() {
     assert_eq!(handshake(&valid, &valid, BROKER_NAME), Ok(()));
     assert!(handshake(&valid, &valid, "elsewhere").unwrap_err().contains("not valid for name"));
     for (presented, trusted, problem) in [(&other, &own, "marked as a CA"), (&expired, &expired, "expired")] {
-        let (peer, verifier) = (identity(&[presented], &own, 0), identity(&[&own], trusted, 0));
+        let peer = identity(&[presented], &own, 0);
+        let verifier = identity(&[&own], trusted, 0);
         assert!(handshake(&peer, &verifier, BROKER_NAME).unwrap_err().contains(problem));
         assert!(handshake(&verifier, &peer, BROKER_NAME).unwrap_err().contains(problem));
     }
