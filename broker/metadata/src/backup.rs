@@ -164,7 +164,8 @@ impl Backup {
 
     /// Puts the source's defaults in force, whatever their origin. A shorter retention would delete restored records.
     fn defaults_command(&self, target: &TopicDefaults) -> Option<Command> {
-        let (mut set, none) = (self.topic_defaults.cluster.clone(), Values::new());
+        let mut set = self.topic_defaults.cluster.clone();
+        let none = Values::new();
         for setting in SETTINGS {
             let value = self.topic_defaults.effective(setting.name, &none);
             if value != target.effective(setting.name, &none) {

@@ -185,7 +185,8 @@ pub fn decode<P: StoredPosition>(file: &[u8]) -> Result<(ClusterState, Option<P>
     if magic != MAGIC {
         return Err(damaged("byte 0: it does not begin as a snapshot does"));
     }
-    let (format, length) = (u32::from_be_bytes(*format), u64::from_be_bytes(*length));
+    let format = u32::from_be_bytes(*format);
+    let length = u64::from_be_bytes(*length);
     if length != json.len() as u64 {
         return Err(SnapshotDecodeError::Damaged(format!(
             "byte 12: it says {length} bytes and has {}",

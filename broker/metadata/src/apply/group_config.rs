@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn group_settings_are_validated_stored_and_reset() {
-        let (mut state, session) = (cluster(FeatureLevel::LATEST), SESSION_TIMEOUT.name);
+        let mut state = cluster(FeatureLevel::LATEST);
+        let session = SESSION_TIMEOUT.name;
         alter(&mut state, &[(session, " 06000")], &[]).expect("valid");
         for invalid in [(session, "999"), (session, "x"), (HEARTBEAT_INTERVAL.name, "6000"), ("other", "1")] {
             assert!(matches!(alter(&mut state, &[invalid], &[]), Err(Rejection::Config(_))), "{invalid:?}");

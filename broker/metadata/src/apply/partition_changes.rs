@@ -56,7 +56,8 @@ impl ClusterState {
                     };
                     topic.partitions.iter().map(apply).collect()
                 });
-                let (name, configs) = (topic.name.clone(), topic.configs.clone());
+                let name = topic.name.clone();
+                let configs = topic.configs.clone();
                 (*id, Topic { partitions, name, configs, defaults: Arc::clone(&topic.defaults), ..**topic })
             })
             .collect();

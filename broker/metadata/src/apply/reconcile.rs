@@ -143,7 +143,8 @@ fn update_elr(
     let complete = before.elr.union(&before.isr);
     let left = complete.filter(|broker| !after.isr.contains(broker) && after.replicas.contains(broker));
     let is_suspect = |broker: BrokerId| change.is_unclean(broker) || is_unfit(after, broker);
-    let (suspect, intact) = (left.filter(is_suspect), left.filter(|broker| !is_suspect(broker)));
+    let suspect = left.filter(is_suspect);
+    let intact = left.filter(|broker| !is_suspect(broker));
     after.elr = intact;
     if !suspect.is_empty() && after.elr.is_empty() && after.isr.is_empty() {
         let cause = change.unclean.map_or(LossCause::DamagedLog, |(_, cause)| cause);

@@ -76,7 +76,8 @@ pub(super) fn elect_most_recent_log(after: &mut PartitionRecord, context: &Parti
     let best = after.log_ends().find(|end| end.broker == best.broker).unwrap_or(best);
     elect_with_loss(after, best.broker, LossCause::Accepted, context.index);
     // The former candidates may be far behind, and must not count in a later election by log end.
-    (after.last_elr, after.suspects) = (BrokerSet::default(), BrokerSet::default());
+    after.last_elr = BrokerSet::default();
+    after.suspects = BrokerSet::default();
     if let Some(event) = after.loss_events.last_mut() {
         event.log_end = Some((best.last_epoch, best.end));
     }

@@ -127,9 +127,12 @@ impl ClusterState {
 
     /// Creates the topic with `total` partitions, or grows it to that number.
     fn create_partitions(&mut self, step: &RestoredTopic, total: u32) -> Result<Outcome, Rejection> {
-        let (topic, assignment) = (step.id, Vec::new());
+        let topic = step.id;
+        let assignment = Vec::new();
         if step.first_partition > 0 {
-            let (partitions, set, reset) = (Some(total), Values::new(), Vec::new());
+            let partitions = Some(total);
+            let set = Values::new();
+            let reset = Vec::new();
             return self.alter_topic(&Command::AlterTopic { topic, partitions, assignment, set, reset });
         }
         let brokers = u32::try_from(ReplicaPlacer::of(self).count()).unwrap_or(u32::MAX);

@@ -45,7 +45,8 @@ impl ClusterState {
         // Turning this setting off would be a request to delete the topic's backup.
         topic.configs.retain(|name, _| name == REMOTE_STORAGE_ENABLE);
         topic.configs.extend(schemas_topic_configs());
-        (topic.internal, topic.defaults) = (true, self.defaults_for(true));
+        topic.internal = true;
+        topic.defaults = self.defaults_for(true);
         self.reconfigure_partitions(&mut topic)?;
         self.put_topic(Arc::new(topic));
         self.schema_ids.is_newly_adopted = true;

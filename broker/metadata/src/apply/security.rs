@@ -10,7 +10,8 @@ const ENTRIES_MAX: usize = 100_000;
 
 impl ClusterState {
     pub(crate) fn alter_security(&mut self, change: &SecurityChange) -> Result<Outcome, Rejection> {
-        let (index, security) = (self.index, Arc::make_mut(&mut self.security));
+        let index = self.index;
+        let security = Arc::make_mut(&mut self.security);
         security.apply(index, change).map_err(Rejection::Invalid)?;
         let counts = [
             ("users", security.users.len()),
@@ -64,7 +65,8 @@ impl SecurityState {
             self.alter_user(index, name, credentials, &[])?;
         }
         self.super_users.clone_from(&bootstrap.super_users);
-        (self.is_bootstrapped, self.acl_mode) = (true, self.acl_mode.max(bootstrap.acl_mode));
+        self.is_bootstrapped = true;
+        self.acl_mode = self.acl_mode.max(bootstrap.acl_mode);
         Ok(())
     }
 
@@ -129,7 +131,9 @@ mod tests {
     }
 
     fn bootstrap(key: u8, acl_mode: AclMode) -> Command {
-        let (salt, stored_key, server_key) = (vec![1], vec![key], vec![key]);
+        let salt = vec![1];
+        let stored_key = vec![key];
+        let server_key = vec![key];
         let credential =
             Credential { mechanism: Mechanism::ScramSha256, iterations: 4096, salt, stored_key, server_key };
         let users = [("admin".to_owned(), vec![credential])].into();
@@ -160,14 +164,16 @@ mod tests {
 
     #[test]
     fn mutation_quota_can_be_removed_but_not_set_below_its_level() {
-        let (mut old, level) = (Cluster::with_brokers(1), cairn_base::levels::Feature::Security.level());
+        let mut old = Cluster::with_brokers(1);
+        let level = cairn_base::levels::Feature::Security.level();
         let brokers = old.state.registrations().collect();
         old.apply(Command::RaiseLevel { level, brokers }).unwrap();
         let change = |value| SecurityChange::AlterQuotas {
             entity: QuotaEntity::user("u"),
             values: [(QuotaKey::ControllerMutationRate, value)].into(),
         };
-        let (set, remove) = (change(QuotaValue::new(0.5).ok()), change(None));
+        let set = change(QuotaValue::new(0.5).ok());
+        let remove = change(None);
         assert!(old.apply(Command::AlterSecurity(set.clone().at_level(level))).is_err());
         assert!(old.apply(Command::AlterSecurity(remove.clone())).is_err());
         old.apply(Command::AlterSecurity(remove.at_level(level))).unwrap();
@@ -207,7 +213,8 @@ mod tests {
     #[test]
     fn quotas_follow_kafkas_precedence() {
         let mut cluster = cluster();
-        let (user, client) = (Some(EntityName::Named("u".into())), Some(EntityName::Named("c".into())));
+        let user = Some(EntityName::Named("u".into()));
+        let client = Some(EntityName::Named("c".into()));
         let default = Some(EntityName::Default);
         let ascending = [
             (&None, &default),

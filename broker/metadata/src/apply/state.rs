@@ -145,7 +145,8 @@ impl ClusterState {
     ) -> Result<Outcome, Rejection> {
         assert!(index > self.index, "command {index:?} after {:?}", self.index);
         let mut next = self.clone();
-        (next.index, next.rules) = (index, rules);
+        next.index = index;
+        next.rules = rules;
         let outcome = next.execute(command)?;
         next.rules = Rules::default();
         *self = next;

@@ -153,10 +153,12 @@ impl ClusterState {
         move_to_epoch(record, leader_epoch);
         // Without a leader, the election after the recovery records the loss, or has done so.
         if let Some(replica) = record.leader {
-            let (index, cause) = (self.index, LossCause::Accepted);
+            let index = self.index;
+            let cause = LossCause::Accepted;
             record.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
             // The other replicas have the replaced records too, and rejoin once they have dropped them.
-            (record.isr, record.elr) = (BrokerSet::one(replica), BrokerSet::default());
+            record.isr = BrokerSet::one(replica);
+            record.elr = BrokerSet::default();
         }
     }
 
@@ -225,7 +227,8 @@ impl ClusterState {
 
 /// Raises the leader epoch without changing the leader or any set of replicas.
 pub(super) fn move_to_epoch(record: &mut PartitionRecord, leader_epoch: LeaderEpoch) {
-    (record.leader_epoch, record.partition_epoch) = (leader_epoch, record.partition_epoch.next());
+    record.leader_epoch = leader_epoch;
+    record.partition_epoch = record.partition_epoch.next();
 }
 
 #[cfg(test)]

@@ -172,7 +172,8 @@ impl ClusterState {
         if assignment.is_empty() {
             return Ok(());
         }
-        let (requested, given) = (topic.new_partition_replica_count(), assignment.len());
+        let requested = topic.new_partition_replica_count();
+        let given = assignment.len();
         if u32::try_from(given).ok() != Some(count) {
             return Err(Rejection::Invalid(format!("replicas are given for {given} partitions of {count}")));
         }

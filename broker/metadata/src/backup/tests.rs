@@ -14,7 +14,9 @@ use cairn_access::{
 use cairn_base::{ids::LeaderEpoch, levels::FeatureLevel};
 
 fn user(name: &str, key: u8) -> Command {
-    let (salt, stored_key, server_key) = (vec![1], vec![key], vec![key]);
+    let salt = vec![1];
+    let stored_key = vec![key];
+    let server_key = vec![key];
     let set = vec![Credential {
         mechanism: Mechanism::ScramSha256,
         iterations: 4096,
@@ -44,7 +46,8 @@ fn source() -> Cluster {
         cluster.apply(command).unwrap();
     }
     for broker in 1..=3 {
-        let (epoch, values) = (cluster.epoch(broker), map(&[("retention.ms", "-1")]));
+        let epoch = cluster.epoch(broker);
+        let values = map(&[("retention.ms", "-1")]);
         let broker = cairn_base::ids::BrokerId(broker);
         cluster.apply(Command::ReportTopicDefaults { broker, epoch, values }).unwrap();
     }
@@ -117,19 +120,22 @@ fn either_cluster_turns_on_the_backup_of_every_topic() {
 
 #[test]
 fn restore_can_be_resumed_after_every_command() {
-    let (source, mut target) = (source().state, target(8));
+    let source = source().state;
+    let mut target = target(8);
     let short = Command::AlterTopicDefaults { set: map(&[("retention.bytes", "1")]), reset: Vec::new() };
     for command in [user("admin", 2), named(9, "__consumer_offsets", &[COMPACT]), short] {
         target.apply(command).unwrap();
     }
-    let (backup, mut limit) = (Backup::of(&source).unwrap(), 1);
+    let backup = Backup::of(&source).unwrap();
+    let mut limit = 1;
     while !restore(&mut target, &backup, limit) {
         assert!(target.create(5, &[], 1).unwrap_err().to_string().contains("being restored"));
         assert_eq!(Backup::of(&target.state), None);
         assert_survives_snapshot(&target.state);
         limit += 1;
     }
-    let (state, security) = (&target.state, &target.state.security);
+    let state = &target.state;
+    let security = &target.state.security;
     assert!(state.topics.keys().eq(&[topic_id(1), topic_id(2)]));
     assert_eq!(state.tiering.pointers, source.tiering.pointers);
     assert_eq!(state.topics[&topic_id(1)].config(), source.topics[&topic_id(1)].config());
@@ -166,7 +172,8 @@ fn restore_needs_another_cluster_without_topics() {
 
 #[test]
 fn large_topic_is_restored_in_several_commands() {
-    let (mut backup, mut target) = (Backup::of(&source().state).unwrap(), target(8));
+    let mut backup = Backup::of(&source().state).unwrap();
+    let mut target = target(8);
     backup.topics[0].partitions = vec![backup.topics[0].partitions[0]; 4001];
     restore(&mut target, &backup, usize::MAX);
     assert_eq!(target.state.tiering.pointers_of(topic_id(1)).count(), 4001);

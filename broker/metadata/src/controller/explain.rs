@@ -209,7 +209,8 @@ pub fn explain(state: &ClusterState, id: TopicPartition) -> Vec<Reason> {
 }
 
 fn too_few_replicas(state: &ClusterState, id: TopicPartition, record: &PartitionRecord) -> Option<Reason> {
-    let (replicas, topic) = (record.replicas.len(), state.topic(id.topic)?);
+    let replicas = record.replicas.len();
+    let topic = state.topic(id.topic)?;
     let wanted = topic.replication_factor;
     let has_fewer = u32::try_from(replicas).is_ok_and(|replicas| replicas < wanted);
     (has_fewer && topic.lacks_replicas()).then_some(Reason::TooFewReplicas { replicas, wanted })

@@ -186,7 +186,8 @@ impl Liveness {
 
     /// Records the links that arrived with a heartbeat, after [`Liveness::record_heartbeat`]. Returns whether they changed.
     pub fn record_links(&mut self, heartbeat: &Heartbeat, links: InboundLinks, now: Monotonic) -> bool {
-        let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
+        let broker = heartbeat.broker;
+        let epoch = heartbeat.epoch;
         self.session(broker, epoch).is_some() && self.reachability.record(broker, epoch, links, now)
     }
 

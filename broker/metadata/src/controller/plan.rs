@@ -55,7 +55,8 @@ pub fn plan_brokers(state: &ClusterState, liveness: &Liveness, now: Monotonic) -
     }
     let mut commands = Vec::new();
     for (broker, record) in &state.brokers {
-        let (broker, epoch) = (*broker, record.epoch);
+        let broker = *broker;
+        let epoch = record.epoch;
         let Some(last) = liveness.last_heartbeat(broker, epoch) else { continue };
         if status(epoch, broker) != SessionStatus::Alive {
             continue;

@@ -240,7 +240,9 @@ fn lost_brokers(
 fn adopt_unknown_logs(state: &mut ClusterState, survivor: &Survivor) -> Result<(), PlanError> {
     // Topic creation requires a running broker. The caller replaces all broker records afterwards.
     if let Some(record) = state.brokers.get_mut(&survivor.broker) {
-        (record.fenced, record.shutting_down, record.disk) = (false, false, DiskCondition::Healthy);
+        record.fenced = false;
+        record.shutting_down = false;
+        record.disk = DiskCondition::Healthy;
     }
     for (log, _) in survivor.logs.range(state.next_log..) {
         state.next_log = *log;
@@ -285,7 +287,8 @@ fn skip_epochs(record: &mut PartitionRecord, gap: i32) {
 
 /// Removes the leader and the ISR, and prepares an election by log end. Returns the outcome by the survivor's metadata.
 fn remove_leader(record: &mut PartitionRecord, survivor: &Survivor, lost: &BrokerSet) -> PartitionOutcome {
-    let (survivor_only, complete) = (BrokerSet::one(survivor.broker), complete_replicas(record));
+    let survivor_only = BrokerSet::one(survivor.broker);
+    let complete = complete_replicas(record);
     let offsets = survivor.logs.get(&record.log);
     if !record.replicas.contains(survivor.broker) && offsets.is_some_and(|offsets| !offsets.is_empty()) {
         // The partition may have been reassigned to the survivor.
@@ -302,20 +305,25 @@ fn remove_leader(record: &mut PartitionRecord, survivor: &Survivor, lost: &Broke
         (false, true, true) => (survivor_only, PartitionOutcome::Behind),
         (false, true, false) => (complete, PartitionOutcome::Lost),
     };
-    (record.leader, record.isr, record.suspects) = (None, BrokerSet::default(), BrokerSet::default());
+    record.leader = None;
+    record.isr = BrokerSet::default();
+    record.suspects = BrokerSet::default();
     record.leaderless =
         Some(Box::new(Leaderless { candidates: candidates.clone(), ..Leaderless::default() }));
     // The election records the loss event.
-    (record.elr, record.last_elr) = (BrokerSet::default(), candidates);
+    record.elr = BrokerSet::default();
+    record.last_elr = candidates;
     record.recovery_state = RecoveryState::Suspect(LossCause::Accepted);
     outcome
 }
 
 /// Makes the survivor the only eligible replica, so that it leads as soon as it is unfenced.
 fn choose_survivor(record: &mut PartitionRecord, replica: BrokerId, index: MetadataIndex) {
-    (record.elr, record.last_elr) = (BrokerSet::one(replica), BrokerSet::default());
+    record.elr = BrokerSet::one(replica);
+    record.last_elr = BrokerSet::default();
     record.recovery_state = RecoveryState::Recovered;
-    let (leader_epoch, cause) = (record.leader_epoch, LossCause::Accepted);
+    let leader_epoch = record.leader_epoch;
+    let cause = LossCause::Accepted;
     record.loss_events.push(LossEvent { leader_epoch, index, replica, cause, log_end: None });
 }
 

@@ -80,7 +80,8 @@ impl History {
             self.demotions = 0;
         }
         if self.is_slow != is_slow {
-            (self.is_slow, self.since) = (is_slow, now);
+            self.is_slow = is_slow;
+            self.since = now;
         }
         let doublings = if is_slow { 0 } else { self.demotions.min(DOUBLINGS_MAX) };
         let is_due =

@@ -72,7 +72,8 @@ impl GroupSetting {
 
     /// Validates a value, and returns the form in which the metadata stores it.
     fn normalize(&self, value: &str) -> Result<String, ConfigError> {
-        let (text, word) = (value.trim(), value.trim().to_ascii_lowercase());
+        let text = value.trim();
+        let word = value.trim().to_ascii_lowercase();
         let normalized = match self.kind {
             Kind::Number(min, max) => {
                 let number = text.parse::<u32>().ok().filter(|number| (min..=max).contains(number));

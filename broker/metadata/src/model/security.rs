@@ -65,7 +65,8 @@ impl Quotas {
         }
         let choices =
             |name: &str| [Some(EntityName::Named(name.to_owned())), Some(EntityName::Default), None];
-        let (users, clients) = (choices(user), choices(client_id));
+        let users = choices(user);
+        let clients = choices(client_id);
         let mut entities = users.iter().flat_map(|user| {
             clients.iter().map(|client| QuotaEntity::new(user.clone(), client.clone(), None))
         });

@@ -60,7 +60,8 @@ pub struct TierPointer {
 impl TierPointer {
     /// A pointer without records, at offset 0.
     pub const fn empty(kind: TierKind) -> Self {
-        let (start, end) = (Offset::ZERO, Offset::ZERO);
+        let start = Offset::ZERO;
+        let end = Offset::ZERO;
         Self {
             kind,
             manifest: None,
@@ -87,11 +88,14 @@ impl TierPointer {
     #[must_use]
     pub fn starting_at(mut self, start: Offset) -> Self {
         if start > self.end {
-            (self.end, self.last_epoch) = (start, None);
+            self.end = start;
+            self.last_epoch = None;
         }
         self.start = self.start.max(start);
         if self.is_empty() {
-            (self.bytes, self.oldest_timestamp_ms, self.newest_timestamp_ms) = (0, None, None);
+            self.bytes = 0;
+            self.oldest_timestamp_ms = None;
+            self.newest_timestamp_ms = None;
         }
         self
     }

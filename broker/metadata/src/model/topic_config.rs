@@ -117,7 +117,8 @@ impl TopicConfig {
         let unless_negative = |number: i64| (number >= 0).then_some(number);
         let unless_unlimited = |number: i64| (number < i64::MAX).then_some(number);
         let conflict = |name: &'static str, other: &'static str, reason: &'static str| {
-            let (value, other_value) = (value(name).to_string(), value(other).to_string());
+            let other_value = value(other).to_string();
+            let value = value(name).to_string();
             Err(ConfigError::Conflict { name, value, other, other_value, reason })
         };
         if number(MIN_COMPACTION_LAG_MS) > number(MAX_COMPACTION_LAG_MS) {

@@ -12,7 +12,8 @@ use cairn_base::{
 
 fn cluster(id: u128) -> Cluster {
     let mut cluster = Cluster::with_brokers(1);
-    (cluster.state.cluster, cluster.state.feature_level) = (Some(ClusterId(uuid(id))), FeatureLevel::LATEST);
+    cluster.state.cluster = Some(ClusterId(uuid(id)));
+    cluster.state.feature_level = FeatureLevel::LATEST;
     cluster.apply(Command::AlterTiering(TieringChange::SetStore(StoreId(uuid(9))))).unwrap();
     cluster
 }
@@ -62,7 +63,8 @@ fn ids_rise_past_imports_and_survive_a_snapshot() {
 
 #[test]
 fn restore_skips_the_ids_that_the_source_allocates_after_its_backup() {
-    let (mut source, mut target) = (cluster(1), cluster(2));
+    let mut source = cluster(1);
+    let mut target = cluster(2);
     create_and_adopt(&mut source, 1, &[]).unwrap();
     source.apply(Command::ReserveSchemaId { id: 5 }).unwrap();
     restore(&source, &mut target).unwrap();

@@ -108,7 +108,8 @@ fn format_1_log_replays_under_original_rules() {
         reset: Vec::new(),
     };
     logged(&mut cluster, alter(None, map(&[("durability", "fsync")]))).expect("valid");
-    let (partition, partition_epoch) = (partition(1, 0), current_epoch(&cluster));
+    let partition = partition(1, 0);
+    let partition_epoch = current_epoch(&cluster);
     let confirm = |partition_epoch| Command::ConfirmDurability {
         partition,
         replica: None,
@@ -353,7 +354,8 @@ fn topic_created_during_drain_reports_missing_replicas() {
     cluster.apply(more).expect("a place for as many as the others have");
     assert_eq!(cluster.record(1, 2).replicas.len(), 2);
     for index in 0..3 {
-        let (partition, replicas) = (partition(1, index), set(&[1, 2, 3]));
+        let partition = partition(1, index);
+        let replicas = set(&[1, 2, 3]);
         let partition_epoch = cluster.record(1, index).partition_epoch;
         cluster.apply(Command::ReassignPartition { partition, partition_epoch, replicas }).expect("current");
         assert!(!reasons(&cluster).iter().any(|reason| reason == lacks));

@@ -117,7 +117,8 @@ impl ClusterState {
     }
 
     fn require(&self, feature: Feature, subject: &str) -> Result<(), Rejection> {
-        let (needed, level) = (feature.level(), self.feature_level);
+        let needed = feature.level();
+        let level = self.feature_level;
         match level.allows(feature) {
             true => Ok(()),
             false => Err(ConfigError::NeedsLevel { subject: subject.into(), needed, level }.into()),
@@ -125,7 +126,8 @@ impl ClusterState {
     }
 
     fn check_registered_level(&self, registration: &Registration) -> Result<(), Rejection> {
-        let (broker, level) = (registration.broker, self.feature_level);
+        let broker = registration.broker;
+        let level = self.feature_level;
         if registration.level_max.is_some() && !level.allows(Feature::MetadataFormat3) {
             return Err(Rejection::Invalid(format!(
                 "a registration has no level_max at feature level {level}"

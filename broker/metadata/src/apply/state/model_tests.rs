@@ -177,7 +177,8 @@ impl World {
 
     fn run_operator_command(&mut self, broker: u32) {
         let record = self.record();
-        let (partition, partition_epoch) = (partition(1, 0), record.partition_epoch);
+        let partition = partition(1, 0);
+        let partition_epoch = record.partition_epoch;
         let epoch = self.cluster.epoch(broker);
         let command = match self.random.random_range(0..7) {
             0 => Command::MoveLeader { partition, partition_epoch, to: Some(BrokerId(broker)) },

@@ -43,7 +43,8 @@ fn restart_raises_broker_epoch_and_leader_epoch() {
     assert_eq!(cluster.state.brokers, before.brokers);
     let stale = Command::UnfenceBroker { broker: BrokerId(1), epoch: BrokerEpoch(epoch - 1) };
     assert!(matches!(cluster.apply(stale), Err(Rejection::StaleBrokerEpoch { .. })));
-    let (broker, epoch) = (BrokerId(1), BrokerEpoch(epoch));
+    let broker = BrokerId(1);
+    let epoch = BrokerEpoch(epoch);
     cluster.apply(Command::UnfenceBroker { broker, epoch }).expect("registered");
     let leading = cluster.record(1, 0);
     assert_eq!(
@@ -79,10 +80,11 @@ fn delayed_registration_does_not_replace_current_one() {
     let following = |registration, epoch| Registration { follows: Some(epoch), ..registration };
     // Both follow the same incarnation. The earlier registration was delayed until its process had exited and the next
     // had registered.
-    let (late, current) =
-        (following(cluster.registration(1), epoch), following(cluster.registration(1), epoch));
+    let late = following(cluster.registration(1), epoch);
+    let current = following(cluster.registration(1), epoch);
     cluster.apply(Command::RegisterBroker(current.clone())).expect("a new incarnation");
-    let (before, epoch) = (cluster.state.brokers.clone(), cluster.epoch(1));
+    let before = cluster.state.brokers.clone();
+    let epoch = cluster.epoch(1);
     let rejected = cluster.apply(Command::RegisterBroker(late.clone()));
     assert_eq!(rejected, Err(Rejection::RegisteredMeanwhile { broker: BrokerId(1), epoch }));
     assert_eq!(
@@ -163,7 +165,8 @@ fn replicas_leaving_isr_below_minimum_stay_eligible() {
         let epoch = cluster.epoch(*broker);
         cluster.apply(Command::FenceBroker { broker: BrokerId(*broker), epoch }).expect("registered");
         let record = cluster.record(1, 0);
-        let (isr, elr) = (record.isr.clone(), record.elr.clone());
+        let isr = record.isr.clone();
+        let elr = record.elr.clone();
         match fenced_count {
             0 => {
                 assert_eq!((isr, elr, record.leader), (set(&order[1..]), set(&[]), Some(BrokerId(order[1]))))
@@ -194,7 +197,8 @@ fn isr_change_is_compare_and_set() {
     let before = cluster.record(1, 0).clone();
     let leader = before.leader.expect("led");
     let other = before.replicas.iter().find(|broker| *broker != leader).expect("two");
-    let (leader_be, other_be) = (cluster.epoch(leader.get()), cluster.epoch(other.get()));
+    let leader_be = cluster.epoch(leader.get());
+    let other_be = cluster.epoch(other.get());
     let change =
         |isr: &[(BrokerId, BrokerEpoch)], le: i32, pe: i32, be: BrokerEpoch| Command::ChangePartition {
             partition: partition(1, 0),
@@ -259,7 +263,9 @@ fn colliding_name_is_free_after_deletion() {
     assert_eq!(cluster.apply(create(1, "x")), Err(Rejection::TopicIdExists { topic: topic_id(1) }));
     cluster.apply(create(2, "a_b")).expect("free again");
     assert_eq!(cluster.record(2, 0).log, LogId(2), "log numbers are never used again");
-    let (broker, epoch, topics) = (BrokerId(1), cluster.epoch(1), vec![topic_id(1)]);
+    let broker = BrokerId(1);
+    let epoch = cluster.epoch(1);
+    let topics = vec![topic_id(1)];
     cluster.apply(Command::ConfirmDeletion { broker, epoch, topics }).expect("registered");
     assert!(cluster.state.deleted.is_empty());
     assert_eq!(cluster.state.partition_count, 1);

@@ -12,10 +12,13 @@ use rand_chacha::ChaCha8Rng;
 /// Returns how often the pointer moved, or the first rule that a move broke.
 fn run(cluster: &mut Cluster, seed: u64) -> Result<u32, &'static str> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let (mut in_flight, mut moves) = (Vec::new(), 0);
+    let mut in_flight = Vec::new();
+    let mut moves = 0;
     for _ in 0..300 {
-        let (range, epoch) = (offsets(cluster, 1).unwrap_or(0..0), cluster.record(1, 0).leader_epoch);
-        let (broker, distance) = (random.random_range(1..=3), random.random_range(-2..10));
+        let range = offsets(cluster, 1).unwrap_or(0..0);
+        let epoch = cluster.record(1, 0).leader_epoch;
+        let broker = random.random_range(1..=3);
+        let distance = random.random_range(-2..10);
         match random.random_range(0..24) {
             0 => cluster.fence(broker),
             1..=3 => cluster.unfence(broker),

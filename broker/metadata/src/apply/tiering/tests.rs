@@ -52,14 +52,16 @@ pub(crate) fn named(topic: u128, name: &str, configs: &[(&str, &str)]) -> Comman
 }
 
 pub(crate) fn alter(values: &[(&str, &str)]) -> Command {
-    let (assignment, reset) = (Vec::new(), Vec::new());
+    let assignment = Vec::new();
+    let reset = Vec::new();
     Command::AlterTopic { topic: topic_id(1), partitions: None, assignment, set: map(values), reset }
 }
 
 /// The entry with which the current leader would commit a manifest of the topic's first partition.
 fn entry(cluster: &Cluster, topic: u128, offsets: Range<i64>) -> TierCommit {
-    let (state, partition, epoch) =
-        (&cluster.state, partition(topic, 0), cluster.record(topic, 0).leader_epoch);
+    let state = &cluster.state;
+    let partition = partition(topic, 0);
+    let epoch = cluster.record(topic, 0).leader_epoch;
     let pointer = TierPointer {
         manifest: Some(ObjectId { epoch, sequence: state.index.get(), cluster: state.cluster.unwrap() }),
         start: Offset(offsets.start),
@@ -155,7 +157,8 @@ fn invalid_entry_is_ignored_and_does_not_fail_the_others() {
         let mut cluster = tiered();
         cluster.create_on(2, &[ON], &[1]);
         cluster.apply(commit(&cluster, 1, 0..10)).unwrap();
-        let (before, mut invalid) = (cluster.state.clone(), entry(&cluster, 1, 0..20));
+        let before = cluster.state.clone();
+        let mut invalid = entry(&cluster, 1, 0..20);
         defect(&mut invalid);
         let commits = vec![invalid, entry(&cluster, 2, 0..5)];
         cluster.apply(Command::CommitTiers { broker: BrokerId(1), commits }).unwrap();
@@ -196,7 +199,9 @@ fn turning_off_needs_consent_and_its_cleanup_spares_later_objects() {
     let first = commit(&cluster, 1, 0..10);
     cluster.apply(first.clone()).unwrap();
     assert_eq!(cluster.apply(alter(&OFF[..1])), Err(ConfigError::DisablesTiering.into()));
-    let (topic, assignment, reset) = (topic_id(1), Vec::new(), Vec::new());
+    let topic = topic_id(1);
+    let assignment = Vec::new();
+    let reset = Vec::new();
     let grow = Command::AlterTopic { topic, partitions: Some(3), assignment, set: map(&[ON]), reset };
     for command in [alter(OFF), grow, first] {
         cluster.apply(command).unwrap();
@@ -259,13 +264,15 @@ fn policy_resolves_the_special_values() {
 #[test]
 fn recovered_cluster_leaves_the_store_alone_until_adoption() {
     let mut cluster = tiered();
-    let (lost, own) = (entry(&cluster, 1, 0..10), cluster.state.cluster.unwrap());
+    let lost = entry(&cluster, 1, 0..10);
+    let own = cluster.state.cluster.unwrap();
     recover(&mut cluster);
     assert_survives_snapshot(&cluster.state);
     let level_max = Some(FeatureLevel::LATEST);
     let registration = crate::Registration { level_max, ..cluster.registration(1) };
     cluster.start(registration);
-    let (partition, partition_epoch) = (lost.partition, cluster.record(1, 0).partition_epoch);
+    let partition = lost.partition;
+    let partition_epoch = cluster.record(1, 0).partition_epoch;
     let replica = BrokerId(1);
     cluster
         .apply(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })

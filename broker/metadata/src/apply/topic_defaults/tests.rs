@@ -34,7 +34,8 @@ fn config(cluster: &Cluster, topic: u128) -> TopicConfig {
 }
 
 fn alter(cluster: &mut Cluster, topic: u128, values: &[(&str, &str)]) {
-    let (topic, set) = (topic_id(topic), map(values));
+    let topic = topic_id(topic);
+    let set = map(values);
     let command =
         Command::AlterTopic { topic, partitions: None, assignment: Vec::new(), set, reset: Vec::new() };
     cluster.apply(command).expect("accepted");

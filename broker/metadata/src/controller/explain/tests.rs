@@ -121,7 +121,9 @@ fn manual_election_is_advised_if_too_few_replicas_are_trusted() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[1, 2, 3]);
     let mut record = cluster.record(1, 0).clone();
-    (record.leader, record.isr, record.last_elr) = (None, set(&[]), set(&[1, 2, 3]));
+    record.leader = None;
+    record.isr = set(&[]);
+    record.last_elr = set(&[1, 2, 3]);
     record.leaderless = Some(Default::default());
     record.recovery_state = RecoveryState::Suspect(LossCause::DamagedLog);
     for (suspects, expected) in [(set(&[1]), "Start its other brokers"), (set(&[1, 2]), "disks mounted")] {

@@ -46,7 +46,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (state, mut liveness) = (state(), Liveness::new(LivenessOptions::default(), at(0)));
+        let state = state();
+        let mut liveness = Liveness::new(LivenessOptions::default(), at(0));
         liveness.poll(&state, at(0));
         Self { state, liveness }
     }
@@ -104,7 +105,8 @@ fn abandoned_connection_that_arrives_last_does_not_hide_the_live_one() {
 fn closed_port_expires_only_that_incarnation() {
     let mut fixture = Fixture::new();
     fixture.heartbeat(1, ONE, 100);
-    let (one, two) = ((ONE, fixture.epoch(ONE)), (TWO, fixture.epoch(TWO)));
+    let one = (ONE, fixture.epoch(ONE));
+    let two = (TWO, fixture.epoch(TWO));
     assert_eq!(fixture.liveness.suspects(&fixture.state, at(100)), [two], "broker 2 has not connected yet");
     fixture.liveness.record_disconnect(1, ONE, at(600));
     assert_eq!(fixture.liveness.suspects(&fixture.state, at(600)), [one, two]);

@@ -33,7 +33,8 @@ impl Fixture {
     }
 
     fn heartbeat_with_disk(&mut self, broker: u32, disk: DiskCondition, ms: u64) {
-        let (stream_id, epoch) = (u64::from(broker), self.cluster.epoch(broker));
+        let stream_id = u64::from(broker);
+        let epoch = self.cluster.epoch(broker);
         let heartbeat = Heartbeat {
             broker: BrokerId(broker),
             epoch,
@@ -106,7 +107,8 @@ fn broker_stays_fenced_until_it_applies_its_registration() {
     let mut fixture = Fixture::new(2);
     fixture.cluster.fence(2);
     fixture.heartbeat_from(&[1], 0);
-    let (broker, epoch) = (BrokerId(2), fixture.cluster.epoch(2));
+    let broker = BrokerId(2);
+    let epoch = fixture.cluster.epoch(2);
     let lagging = Heartbeat {
         broker,
         epoch,

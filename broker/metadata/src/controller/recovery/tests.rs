@@ -40,14 +40,16 @@ fn recover_and_start(
 fn recovery_reuses_no_number_that_the_lost_majority_handed_out() {
     let mut cluster = Cluster::with_brokers(3);
     cluster.create_on(1, &[], &[2, 1, 3]);
-    let (known, survivor) = (cluster.state.clone(), survivor(&cluster, &[1, 2]));
+    let known = cluster.state.clone();
+    let survivor = survivor(&cluster, &[1, 2]);
     cluster.create_on(2, &[], &[2, 3]);
     for broker in [2, 3].repeat(20) {
         let registration = cluster.registration(broker);
         cluster.start(registration);
         cluster.apply(Command::AllocateProducerIds { count: 1000 }).expect("allocated");
     }
-    let (lost_record, lost) = (cluster.record(1, 0).clone(), std::mem::replace(&mut cluster.state, known));
+    let lost_record = cluster.record(1, 0).clone();
+    let lost = std::mem::replace(&mut cluster.state, known);
     recover_and_start(&mut cluster, &survivor, &RecoveryOptions::default());
     assert!(cluster.epoch(1).get() > lost.index.get());
     assert!(cluster.record(1, 0).leader_epoch > lost_record.leader_epoch);
@@ -103,7 +105,8 @@ fn longest_log_of_the_intact_brokers_leads() {
     cluster.start(registration);
     for (broker, end) in [(1, 10), (4, 20)] {
         assert_eq!(cluster.record(1, 0).leader, None);
-        let (partition, leader_epoch) = (partition(1, 0), cluster.record(1, 0).leader_epoch);
+        let partition = partition(1, 0);
+        let leader_epoch = cluster.record(1, 0).leader_epoch;
         let ends = vec![LogEnd {
             partition,
             leader_epoch,

@@ -182,7 +182,8 @@ fn manual_lists_every_setting() {
     let page = include_str!("../../../../../docs/reference/topic-settings.md");
     let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
     for Setting { name, broker_name, default, documentation, .. } in SETTINGS {
-        let (default, broker_name) = (code(default), code(broker_name.unwrap_or_default()));
+        let default = code(default);
+        let broker_name = code(broker_name.unwrap_or_default());
         let row = format!("| `{name}` | {default} | {broker_name} | {documentation} |");
         assert!(page.contains(&row), "docs/reference/topic-settings.md lacks this row:\n{row}");
     }

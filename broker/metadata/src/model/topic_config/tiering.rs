@@ -119,7 +119,8 @@ impl<'a> TierSettings<'a> {
             return Ok(());
         }
         for limits in [&TIME, &SIZE] {
-            let (total, local) = (self.limit(limits.total), self.local(limits));
+            let total = self.limit(limits.total);
+            let local = self.local(limits);
             if local.unwrap_or(i64::MAX) > total.unwrap_or(i64::MAX) {
                 let reason = "the local retention exceeds the total retention, so lower it or set it to -2";
                 return Err(self.conflict(limits.local, limits.total, reason));
@@ -168,7 +169,8 @@ impl<'a> TierSettings<'a> {
     }
 
     fn conflict(self, name: &'static str, other: &'static str, reason: &'static str) -> ConfigError {
-        let (value, other_value) = (self.value(name).to_owned(), self.value(other).to_owned());
+        let value = self.value(name).to_owned();
+        let other_value = self.value(other).to_owned();
         ConfigError::Conflict { name, value, other, other_value, reason }
     }
 }

@@ -159,7 +159,8 @@ impl World {
                 Build::Old => FeatureLevel::default(),
                 Build::New(limit) => self.cluster.state.level_to_report(*limit),
             };
-            let (epoch, applied) = (self.cluster.epoch(broker.get()), self.cluster.state.index);
+            let epoch = self.cluster.epoch(broker.get());
+            let applied = self.cluster.state.index;
             let heartbeat = Heartbeat {
                 broker: *broker,
                 epoch,

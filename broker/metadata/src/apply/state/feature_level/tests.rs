@@ -53,7 +53,8 @@ fn level_rises_to_the_minimum_that_all_brokers_report() {
 #[test]
 fn stopped_broker_or_unregistered_voter_holds_the_level() {
     let mut cluster = Cluster::with_brokers(3);
-    let (voters, mut liveness) = (ids(&[1, 2, 3]), reports(&cluster, &[2, 2, 2]));
+    let voters = ids(&[1, 2, 3]);
+    let mut liveness = reports(&cluster, &[2, 2, 2]);
     assert_eq!(plan_level(&cluster.state, &ids(&[1, 2, 4]), &liveness, NOW), None);
     assert_eq!(plan_level(&cluster.state, &[], &liveness, NOW), None, "the voters are not known yet");
     liveness.record_disconnect(3, BrokerId(3), NOW);

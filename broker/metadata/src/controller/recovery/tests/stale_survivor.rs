@@ -21,11 +21,14 @@ fn recovered(level: FeatureLevel, replicas: &[u32], joined: &[u32]) -> Cluster {
 /// Starts a broker whose last registration the survivor never saw, and reports its log. Returns the leader.
 fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64) -> Option<u32> {
     let mut registration = cluster.registration(broker);
-    (registration.disk_epoch, registration.level_max) = (Some(BrokerEpoch(999)), Some(FeatureLevel::LATEST));
+    registration.disk_epoch = Some(BrokerEpoch(999));
+    registration.level_max = Some(FeatureLevel::LATEST);
     cluster.start(registration);
-    let (partition, leader_epoch) = (partition(1, 0), cluster.record(1, 0).leader_epoch);
+    let partition = partition(1, 0);
+    let leader_epoch = cluster.record(1, 0).leader_epoch;
     assert!(cluster.state.unreported_log_ends(BrokerId(broker)).contains(&partition));
-    let (last_epoch, end) = (LeaderEpoch(last_epoch), Offset(end));
+    let last_epoch = LeaderEpoch(last_epoch);
+    let end = Offset(end);
     let ends = vec![LogEnd { partition, leader_epoch, last_epoch, end, suspect: false }];
     let report = Command::ReportLogEnds { broker: BrokerId(broker), epoch: cluster.epoch(broker), ends };
     cluster.apply(report).expect("registered");
@@ -33,7 +36,8 @@ fn report(cluster: &mut Cluster, broker: u32, last_epoch: i32, end: i64) -> Opti
 }
 
 fn log_on(broker: u32, last_epoch: i32, end: i64) -> LocalLog {
-    let (offsets, last_epoch) = (Offset(0)..Offset(end), Some(LeaderEpoch(last_epoch)));
+    let offsets = Offset(0)..Offset(end);
+    let last_epoch = Some(LeaderEpoch(last_epoch));
     LocalLog { broker: BrokerId(broker), id: LogId(1), offsets, last_epoch, was_assigned: false }
 }
 
@@ -93,8 +97,10 @@ fn election_waits_while_the_most_recent_log_is_offline_or_damaged() {
     cluster.fence(4);
     assert_eq!(report(&mut cluster, 5, -1, 0), None);
     for (fitness, leader) in [(ReplicaHealth::Damaged, None), (ReplicaHealth::Fit, Some(BrokerId(4)))] {
-        let (broker_epoch, partition_epoch) = (cluster.epoch(4), cluster.record(1, 0).partition_epoch);
-        let (partition, broker) = (partition(1, 0), BrokerId(4));
+        let broker_epoch = cluster.epoch(4);
+        let partition_epoch = cluster.record(1, 0).partition_epoch;
+        let partition = partition(1, 0);
+        let broker = BrokerId(4);
         let command = Command::ReportFitness { partition, broker, broker_epoch, partition_epoch, fitness };
         cluster.apply(command).expect("a replica");
         cluster.unfence(4);
