@@ -23,8 +23,8 @@ fn main() -> Result<(), String> {
         let elapsed = started.elapsed();
         let copied = plan.moves.iter().map(|planned| planned.copy_bytes).sum::<u64>() as f64;
         let stored = plan.brokers.iter().map(|broker| broker.before.disk_bytes).sum::<u64>() as f64;
-        let (disk, traffic) =
-            (spread(&plan, |usage| usage.disk_bytes), spread(&plan, |usage| usage.bytes_per_second));
+        let disk = spread(&plan, |usage| usage.disk_bytes);
+        let traffic = spread(&plan, |usage| usage.bytes_per_second);
         println!("{name}: planned in {elapsed:.2?}, a step takes {:.0?}", step_time(&cluster));
         println!("  {} moves copy {:.1} % of the data", plan.moves.len(), copied / stored * 100.0);
         println!(

@@ -40,7 +40,8 @@ impl TrafficMeter {
         }
         let kept = (-seconds / TIME_CONSTANT.as_secs_f64()).exp();
         self.rates.retain(|_, (produced, fetched)| {
-            (*produced, *fetched) = (*produced * kept, *fetched * kept);
+            *produced = *produced * kept;
+            *fetched = *fetched * kept;
             *produced + *fetched >= 1.0
         });
         let gain =
@@ -53,7 +54,8 @@ impl TrafficMeter {
                 *fetched += gain(total.fetched, before.fetched);
             }
         }
-        (self.sampled_at, self.totals) = (now, totals);
+        self.sampled_at = now;
+        self.totals = totals;
     }
 
     /// Returns the bytes per second of each partition that is not idle.
@@ -75,7 +77,8 @@ mod tests {
 
     #[test]
     fn sum_over_brokers_is_constant_while_a_partition_moves() {
-        let (mut old, mut new) = (TrafficMeter::new(Duration::ZERO), TrafficMeter::new(Duration::ZERO));
+        let mut old = TrafficMeter::new(Duration::ZERO);
+        let mut new = TrafficMeter::new(Duration::ZERO);
         let after = |seconds: u64| HashMap::from([(7, Counters { produced: seconds * 1000, fetched: 0 })]);
         let rate = |meter: &TrafficMeter| meter.rates().map(|(_, rate)| rate.produced).sum::<u64>();
         for second in (10..=1200).step_by(10) {

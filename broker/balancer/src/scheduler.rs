@@ -93,7 +93,8 @@ impl Scheduler {
                 self.discard_plan();
                 self.progress = Progress { rebalance, ..Progress::default() };
             }
-            (self.triggered_since, self.cooldown_until) = (None, now + COOLDOWN);
+            self.triggered_since = None;
+            self.cooldown_until = now + COOLDOWN;
         }
         if cluster.pause().is_some() {
             self.triggered_since = None;
@@ -102,7 +103,9 @@ impl Scheduler {
         let brokers: Vec<u32> = cluster.up().map(|broker| broker.id).collect();
         if brokers != self.brokers {
             self.discard_plan();
-            (self.brokers, self.triggered_since, self.cooldown_until) = (brokers, None, now);
+            self.brokers = brokers;
+            self.triggered_since = None;
+            self.cooldown_until = now;
         }
         match mode {
             Mode::Rebalance(_) => self.rebalance(cluster),
@@ -129,7 +132,8 @@ impl Scheduler {
 
     fn discard_plan(&mut self) {
         self.progress.planned = self.progress.planned.saturating_sub(self.queue.len() as u64);
-        (self.queue, self.plans) = (Vec::new(), 0);
+        self.queue = Vec::new();
+        self.plans = 0;
     }
 
     fn watch(&mut self, cluster: &Cluster, now: Duration) -> Action {

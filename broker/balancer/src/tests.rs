@@ -70,6 +70,7 @@ fn partition_of<'a>(cluster: &'a mut Cluster, planned: &Move) -> &'a mut Partiti
 fn apply(cluster: &mut Cluster, moves: &[Move]) {
     for planned in moves {
         let partition = partition_of(cluster, planned);
-        (partition.replicas, partition.leader) = (planned.to.clone(), planned.to.first().copied());
+        partition.replicas = planned.to.clone();
+        partition.leader = planned.to.first().copied();
     }
 }

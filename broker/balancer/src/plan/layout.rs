@@ -148,7 +148,8 @@ impl<'a> Layout<'a> {
     /// Returns [`Self::can_copy`] for one replica, as a function of the destination.
     pub(super) fn copy_test(&self, partition: usize, from: usize) -> impl Fn(usize) -> bool {
         let (source, replicas) = &self.partitions[partition];
-        let (size_bytes, rack) = (source.load.size_bytes, self.nodes[from].rack);
+        let size_bytes = source.load.size_bytes;
+        let rack = self.nodes[from].rack;
         let shares_rack = self.replicas_in_rack_of(partition, from) > 1;
         move |to| {
             let target = &self.nodes[to];
@@ -167,7 +168,8 @@ impl<'a> Layout<'a> {
 
     /// The usage of the step's two brokers after it.
     pub(super) fn usage_after(&self, Step { partition, from, to }: Step) -> (Usage, Usage) {
-        let (given, taken) = (self.replica_usage(partition, from), self.replica_usage(partition, to));
+        let given = self.replica_usage(partition, from);
+        let taken = self.replica_usage(partition, to);
         (self.nodes[from].usage.minus(given).plus(taken), self.nodes[to].usage.minus(taken).plus(given))
     }
 

@@ -82,7 +82,8 @@ impl<'a, 'c> Search<'a, 'c> {
         if self.ranking.iter().all(|(deviation, _)| deviation.abs() <= 1.0) {
             return 0;
         }
-        let (mut untried, mut steps) = (self.candidates(), 0);
+        let mut untried = self.candidates();
+        let mut steps = 0;
         loop {
             let has_untried =
                 |(_, node): &&(f64, usize)| untried.get(*node).is_some_and(|left| !left.is_empty());
@@ -132,8 +133,8 @@ impl<'a, 'c> Search<'a, 'c> {
         let mut targets =
             self.ranking.iter().take_while(|(target, _)| is_apart(*target)).map(|(_, to)| *to).peekable();
         targets.peek()?;
-        let (can_copy, overloads) =
-            (self.layout.copy_test(partition, from), self.overload_test(partition, from));
+        let can_copy = self.layout.copy_test(partition, from);
+        let overloads = self.overload_test(partition, from);
         let possible = targets.filter(|to| can_copy(*to)).take(DESTINATIONS_MAX);
         possible.filter(|to| !overloads(*to)).map(step_to).find(|step| self.helps(*step))
     }
@@ -141,13 +142,15 @@ impl<'a, 'c> Search<'a, 'c> {
     /// Returns a quick test for destinations that `helps` would reject, as it does most of them in a large cluster: the
     /// replica takes them further beyond the tolerance of an earlier goal, for which the source has nothing to gain.
     fn overload_test(&self, partition: usize, from: usize) -> impl Fn(usize) -> bool {
-        let (layout, added) = (&*self.layout, self.layout.replica_usage(partition, from));
+        let layout = &*self.layout;
+        let added = self.layout.replica_usage(partition, from);
         let goals =
             Goal::ALL.map(|goal| (goal < self.goal && layout.deviation(from, goal) <= 1.0).then_some(goal));
         move |to| {
             let node = layout.node(to);
             goals.iter().flatten().any(|goal| {
-                let (share, before) = (node.share.of(*goal), goal.of(node.usage));
+                let share = node.share.of(*goal);
+                let before = goal.of(node.usage);
                 before + goal.of(added) - share > goal.tolerance(share).max((before - share).abs())
             })
         }
@@ -160,10 +163,13 @@ impl<'a, 'c> Search<'a, 'c> {
             return false;
         }
         let must_fit = matches!(self.sweep, Sweep::SpreadingReplicas | Sweep::FittingReplicas);
-        let (from, to, goal) = (self.layout.node(step.from), self.layout.node(step.to), self.goal);
+        let from = self.layout.node(step.from);
+        let to = self.layout.node(step.to);
+        let goal = self.goal;
         let (from_after, to_after) = self.layout.usage_after(step);
         let gap = from.share.deviation(goal, from.usage) - to.share.deviation(goal, to.usage);
-        let (source, target) = (from.share.deviation(goal, from_after), to.share.deviation(goal, to_after));
+        let source = from.share.deviation(goal, from_after);
+        let target = to.share.deviation(goal, to_after);
         // A step that mostly reverses the imbalance would be undone by a small change in load.
         if target - source > gap / 2.0 || (must_fit && (source < -1.0 || target > 1.0)) {
             return false;

@@ -20,7 +20,8 @@ type Condition = fn(usize, usize, usize) -> bool;
 
 /// Returns the number of changes.
 pub(super) fn spread(layout: &mut Layout<'_>) -> usize {
-    let (nodes, mut changes) = (layout.nodes().len(), 0);
+    let nodes = layout.nodes().len();
+    let mut changes = 0;
     for role in [Role::Replica, Role::Leader] {
         for from in 0..nodes {
             for distance in (1..nodes).take(PEERS_MAX) {
@@ -44,7 +45,8 @@ impl Pair {
         let is_uneven: Condition = |from, to, tolerance| from > to + tolerance.max(from / 10);
         let has_more: Condition = |from, to, _| from > to;
         let reverse = Self { from: self.to, to: self.from, ..self };
-        let (mut partners, mut changes) = (None, 0);
+        let mut partners = None;
+        let mut changes = 0;
         for candidate in self.candidates(layout, is_uneven) {
             let Some(step) = self.step(layout, candidate.1, is_uneven) else { continue };
             if !is_harmless(layout, step, None) {
@@ -100,7 +102,8 @@ impl Pair {
 
     /// The step that transfers the role, if it is possible and the topic's counts satisfy `condition`.
     fn step(self, layout: &Layout<'_>, partition: usize, condition: Condition) -> Option<Step> {
-        let (step, replicas) = (Step { partition, from: self.from, to: self.to }, layout.replicas(partition));
+        let step = Step { partition, from: self.from, to: self.to };
+        let replicas = layout.replicas(partition);
         let is_possible = match self.role {
             Role::Replica => replicas.contains(&self.from) && layout.can_copy(step),
             Role::Leader => replicas.first() == Some(&self.from) && replicas.contains(&self.to),
@@ -113,7 +116,8 @@ impl Pair {
 
 /// Whether no goal suffers from `step` together with `back`, which goes in the opposite direction.
 fn is_harmless(layout: &Layout<'_>, step: Step, back: Option<Step>) -> bool {
-    let (from, to) = (layout.node(step.from), layout.node(step.to));
+    let from = layout.node(step.from);
+    let to = layout.node(step.to);
     let (mut from_after, mut to_after) = layout.usage_after(step);
     if let Some(back) = back {
         let (to_alone, from_alone) = layout.usage_after(back);

@@ -55,7 +55,8 @@ proptest! {
     fn three_to_five_brokers_ends_within_the_target(sizes in prop::collection::vec(GIB / 4..GIB, 24..200)) {
         let mut cluster = grown(5, u32::try_from(sizes.len()).unwrap(), 0);
         cluster.partitions.iter_mut().zip(&sizes).for_each(|(partition, size)| partition.load.size_bytes = *size);
-        let (plan, total) = (plan(&cluster).unwrap(), sizes.iter().sum::<u64>() * 3);
+        let plan = plan(&cluster).unwrap();
+        let total = sizes.iter().sum::<u64>() * 3;
         for broker in &plan.brokers {
             prop_assert!(broker.after.disk_bytes.abs_diff(total / 5) <= total / 5 * 15 / 100, "{broker:?}");
         }

@@ -173,7 +173,8 @@ fn broker_that_joins_during_a_rebalance_gets_its_share() {
 
 #[test]
 fn plan_waits_for_a_measurement_and_rejected_moves_are_repeated() {
-    let (mut cluster, mut scheduler) = (grown(5, 50, GIB), Scheduler::default());
+    let mut cluster = grown(5, 50, GIB);
+    let mut scheduler = Scheduler::default();
     let mut step = |cluster: &Cluster| scheduler.step(cluster, Mode::Rebalance(1), Duration::ZERO);
     assert_eq!(step(&Cluster { is_measured: false, ..cluster.clone() }), Action::Measure);
     let first = step(&cluster);

@@ -24,7 +24,8 @@ fn new_broker_gets_its_share_of_each_topic_without_extra_copies() {
         cluster.partitions.iter_mut().for_each(|partition| partition.topic = partition.id / 20);
         assert!(rebalance(&mut cluster) <= 60);
         for topic in 0..4 {
-            let (replicas, leaders) = (counts(&cluster, topic, 3), counts(&cluster, topic, 1));
+            let replicas = counts(&cluster, topic, 3);
+            let leaders = counts(&cluster, topic, 1);
             assert!(replicas.iter().all(|count| (13..=17).contains(count)), "{replicas:?}");
             assert!(leaders.iter().all(|count| (4..=6).contains(count)), "{leaders:?}");
         }
