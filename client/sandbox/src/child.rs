@@ -54,8 +54,9 @@ pub(crate) fn serve(input: File, output: File) -> ! {
     let outbox = Arc::new(Outbox::new(output));
     let mut inbox = Inbox::new(input, outbox.clone());
     let Ok(start) = Start::parse(inbox.frame().1) else { exit("the first frame is malformed") };
-    let (time, host, shared) =
-        (start.spec.limits.time, Host::new(inbox, outbox.clone(), &start), outbox.clone());
+    let time = start.spec.limits.time;
+    let host = Host::new(inbox, outbox.clone(), &start);
+    let shared = outbox.clone();
     let engine = thread::Builder::new().name("function".into()).stack_size(STACK_BYTES).spawn(move || {
         if let Err(error) = confine(&start.spec) {
             exit(&format!("cannot set the resource limits: {error}"));

@@ -126,7 +126,8 @@ impl Host {
 
     fn reset(&mut self) {
         self.outputs.clear();
-        (self.slept, self.requests) = (Duration::ZERO, 0);
+        self.slept = Duration::ZERO;
+        self.requests = 0;
     }
 
     /// Prepares for a new instance after a module's instance has ended. Only an instance's first record fails. A later

@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn clock_jump_adds_only_the_cap_and_each_step_starts_at_zero() {
-        let (mut meter, ms) = (Meter::default(), Duration::from_millis);
+        let mut meter = Meter::default();
+        let ms = Duration::from_millis;
         let samples = [(1, 50), (1, 150), (1, 60_000), (2, 60_100)];
         assert_eq!(samples.map(|(step, now)| meter.sample(step, ms(now), ms(200))), [0, 100, 300, 0].map(ms));
     }

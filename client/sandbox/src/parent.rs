@@ -117,7 +117,8 @@ impl Sandbox {
             Some(process) => process,
             None => {
                 let mut process = Process::spawn(&self.launcher, &self.spec.name)?;
-                let (has_registry, unbuffered) = (self.registry.is_some(), self.recovery.suspects);
+                let has_registry = self.registry.is_some();
+                let unbuffered = self.recovery.suspects;
                 Start { spec: self.spec.clone(), has_registry, unbuffered }.put(&mut process.outgoing);
                 self.process.insert(process)
             }
@@ -152,7 +153,8 @@ impl Sandbox {
             }
             Ok(Event::Invalid(reason)) => Err(Error::Invalid(reason)),
             Err(death) => {
-                (self.process, self.in_flight_bytes) = (None, 0);
+                self.process = None;
+                self.in_flight_bytes = 0;
                 self.restarts += 1;
                 Ok(self.recovery.on_death(death, &self.spec.limits)?.map(Err))
             }

@@ -194,7 +194,8 @@ impl Process {
     fn advance(&mut self, count: usize) {
         self.written += count;
         if self.written == self.outgoing.len() {
-            (self.written, self.response_end) = (0, 0);
+            self.written = 0;
+            self.response_end = 0;
             self.outgoing.clear();
             self.outgoing.shrink_to(CHUNK_BYTES * 2);
         }

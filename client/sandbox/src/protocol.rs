@@ -218,7 +218,8 @@ pub(crate) struct OutputWriter {
 
 impl OutputWriter {
     pub(crate) fn new(spec: &Spec) -> Self {
-        let (bytes_max, topics) = (output_bytes_max(&spec.limits), spec.outputs.len());
+        let bytes_max = output_bytes_max(&spec.limits);
+        let topics = spec.outputs.len();
         Self { body: Vec::new(), charged: 0, bytes_max, topics }
     }
 
@@ -286,7 +287,8 @@ pub(crate) fn parse_outputs(mut body: Bytes, spec: &Spec) -> Result<Vec<Output>,
         if topic >= spec.outputs.len() {
             return Err(Malformed);
         }
-        let (key, value) = (take_field(&mut body)?, take_field(&mut body)?);
+        let key = take_field(&mut body)?;
+        let value = take_field(&mut body)?;
         charge(&key, &value)?;
         let mut headers = Vec::new();
         while let name @ Some(_) = take_field(&mut body)? {

@@ -44,13 +44,16 @@ impl Recovery {
 
     fn advance(&mut self) {
         self.suspects = self.suspects.saturating_sub(1);
-        (self.is_alone, self.deaths) = (false, 0);
+        self.is_alone = false;
+        self.deaths = 0;
     }
 
     /// Returns the reason if the oldest record has failed. In either case, a new child continues.
     pub(crate) fn on_death(&mut self, death: Death, limits: &Limits) -> Result<Option<String>, Error> {
         let Self { is_ready, in_flight, is_alone, is_used, .. } = *self;
-        (self.is_ready, self.in_flight, self.is_used) = (false, 0, false);
+        self.is_ready = false;
+        self.in_flight = 0;
+        self.is_used = false;
         self.deaths += 1;
         let (reason, is_proven) = match death {
             Death::Lost(_) if self.deaths < DEATHS_MAX => return Ok(None),
@@ -80,7 +83,8 @@ impl Recovery {
             self.advance();
             return Ok(Some(reason));
         }
-        (self.suspects, self.is_alone) = (self.suspects.max(in_flight), true);
+        self.suspects = self.suspects.max(in_flight);
+        self.is_alone = true;
         Ok(None)
     }
 }
@@ -100,7 +104,8 @@ mod tests {
 
     #[test]
     fn crash_fails_a_record_only_when_it_runs_alone() {
-        let (mut recovery, crash) = (Recovery::default(), || Death::Crashed("crash".into()));
+        let mut recovery = Recovery::default();
+        let crash = || Death::Crashed("crash".into());
         assert_eq!(die(&mut recovery, 9, crash()), Ok(None));
         assert_eq!(recovery.suspects, 9);
         recovery.on_outcome();
@@ -125,7 +130,8 @@ mod tests {
             assert_eq!(die(&mut recovery, 1, Death::Lost("kill".into())), Ok(None));
         }
         assert!(matches!(die(&mut recovery, 1, Death::Lost("kill".into())), Err(Error::Unavailable(_))));
-        let (mut recovery, limits) = (Recovery::default(), Limits::default());
+        let mut recovery = Recovery::default();
+        let limits = Limits::default();
         assert_eq!(recovery.on_death(Death::OutOfMemory, &limits), Ok(None));
         assert!(matches!(recovery.on_death(Death::OutOfMemory, &limits), Err(Error::Invalid(_))));
     }

@@ -97,7 +97,8 @@ async fn send(registry: &SchemaRegistry, request: &Request) -> Result<Result<Fou
         }
     };
     let resolved = registry.schema(id).await?;
-    let (schema, mut resolver) = (resolved.schema, Resolver::default());
+    let schema = resolved.schema;
+    let mut resolver = Resolver::default();
     resolver.extend(resolved.dependencies);
     let dependencies = resolver
         .dependencies(&schema)

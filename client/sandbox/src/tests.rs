@@ -36,7 +36,8 @@ fn only_the_records_that_end_the_child_fail() {
         elif . == 999 then repeat("x" * 10000)
         else empty end"#,
     );
-    (spec.limits.time, spec.limits.output_bytes) = (Duration::from_millis(700), 50_000);
+    spec.limits.time = Duration::from_millis(700);
+    spec.limits.output_bytes = 50_000;
     let (outcomes, _) =
         testing::run(spec, (0..1000).map(|n| testing::input(&n.to_string())).collect()).unwrap();
     let expected = (0..1000).map(|n| match n {

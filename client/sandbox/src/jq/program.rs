@@ -90,8 +90,8 @@ fn syntax_error(source: &str, expected: &str, found: &str) -> String {
     let expected = if expected == "nothing" { "an operator or the end" } else { expected };
     match source.split_at_checked(offset) {
         Some((before, rest)) if !rest.is_empty() => {
-            let (line, column) =
-                (before.split('\n').count(), before.chars().rev().take_while(|&c| c != '\n').count() + 1);
+            let line = before.split('\n').count();
+            let column = before.chars().rev().take_while(|&c| c != '\n').count() + 1;
             let excerpt: String = rest.chars().take_while(|&c| c != '\n').take(20).collect();
             format!("expected {expected} at line {line}, column {column}, before `{excerpt}`")
         }

@@ -98,7 +98,9 @@ pub(super) struct Payload<'a> {
 impl<'a> Payload<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
-        let (key, value, count) = (reader.nullable()?, reader.nullable()?, reader.count()?);
+        let key = reader.nullable()?;
+        let value = reader.nullable()?;
+        let count = reader.count()?;
         let headers = reader;
         for _ in 0..count {
             reader.header()?;
@@ -132,7 +134,8 @@ mod tests {
             headers in vec((bytes(), option::of(bytes())), 0..3),
         ) {
             let headers = headers.into_iter().map(|(key, value)| Header { key, value }).collect();
-            let (input, mut encoded) = (Input { key, value, headers, ..Input::default() }, Vec::new());
+            let input = Input { key, value, headers, ..Input::default() };
+            let mut encoded = Vec::new();
             put_payload(&mut encoded, &input);
             let payload = Payload::parse(&encoded).unwrap();
             prop_assert_eq!((payload.key, payload.value), (input.key.as_deref(), input.value.as_deref()));

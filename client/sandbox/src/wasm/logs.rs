@@ -81,7 +81,8 @@ mod tests {
     use super::*;
 
     fn message(stderr: &str) -> String {
-        let (mut error, mut line) = (ErrorMessage::default(), Vec::new());
+        let mut error = ErrorMessage::default();
+        let mut line = Vec::new();
         for piece in stderr.as_bytes().chunks(7) {
             split_lines(&mut line, piece, |line| error.observe(str::from_utf8(line).unwrap()));
         }

@@ -13,7 +13,8 @@ pub(super) const MODULE: &str = "redpanda_transform";
 const TOPIC_OPTION: u8 = 1;
 
 pub(super) fn define(linker: &mut Linker<Guest>, spec: &Spec) -> Result<(), LinkerError> {
-    let (fuel, outputs) = (spec.limits.fuel, spec.outputs.clone());
+    let fuel = spec.limits.fuel;
+    let outputs = spec.outputs.clone();
     // Version 2 only adds `write_record_with_options`.
     linker.func_wrap(MODULE, "check_abi_version_1", || {})?;
     linker.func_wrap(MODULE, "check_abi_version_2", || {})?;

@@ -68,7 +68,8 @@ fn define_strings(
     strings: impl IntoIterator<Item = String>,
 ) -> Result<(), LinkerError> {
     let strings: Arc<[String]> = strings.into_iter().map(|string| string + "\0").collect();
-    let (count, bytes) = (strings.len(), strings.iter().map(String::len).sum());
+    let count = strings.len();
+    let bytes = strings.iter().map(String::len).sum();
     let sizes = move |mut caller: Caller<'_, Guest>, count_out: u32, bytes_out: u32| -> Errno {
         let (mut memory, _) = guest::split(&mut caller)?;
         memory.put(count_out, &guest::length(count)?.to_le_bytes())?;
@@ -148,7 +149,8 @@ fn fd_write(
     let mut written = 0_u32;
     // WASI allows a short write.
     for buffer in memory.array::<8>(buffers, count.min(ITEMS_MAX))? {
-        let (pointer, length) = (u32::from_le_bytes(field(buffer, 0)), u32::from_le_bytes(field(buffer, 4)));
+        let pointer = u32::from_le_bytes(field(buffer, 0));
+        let length = u32::from_le_bytes(field(buffer, 4));
         let bytes = memory.get(pointer, length as usize)?;
         let Some(total) = written.checked_add(length) else { break };
         written = total;
@@ -176,9 +178,10 @@ impl Event {
     fn of(subscription: &[u8; 48]) -> Self {
         const CLOCK: u8 = 0;
         const ABSOLUTE_TIME: u8 = 1;
-        let ([kind], [flags]) = (field(subscription, 8), field(subscription, 40));
-        let (source, timeout) =
-            (u32::from_le_bytes(field(subscription, 16)), u64::from_le_bytes(field(subscription, 24)));
+        let [kind] = field(subscription, 8);
+        let [flags] = field(subscription, 40);
+        let source = u32::from_le_bytes(field(subscription, 16));
+        let timeout = u64::from_le_bytes(field(subscription, 24));
         let (delay_nanoseconds, errno) = match (kind, now(source)) {
             (CLOCK, Some(now)) if flags & ABSOLUTE_TIME != 0 => (timeout.saturating_sub(now), SUCCESS),
             (CLOCK, Some(_)) => (timeout, SUCCESS),
