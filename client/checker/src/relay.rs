@@ -239,7 +239,8 @@ async fn forward_connection(
     shared: Arc<Shared>,
 ) -> io::Result<()> {
     let Some(target) = *shared.target.lock() else { return Ok(()) };
-    let (own_link, relay) = (shared.link.clone(), client.local_addr()?);
+    let own_link = shared.link.clone();
+    let relay = client.local_addr()?;
     let routed = match shared.router {
         Some(_) => spawn_blocking(move || shared.router.as_ref()?.link_from(source, relay)).await?,
         None => None,
@@ -248,7 +249,8 @@ async fn forward_connection(
     let mut server = small_socket()?.connect(target).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     tokio::try_join!(
         forward(from_client, to_server, &link, Direction::Upstream),
         forward(from_server, to_client, &link, Direction::Downstream),

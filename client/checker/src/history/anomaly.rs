@@ -108,7 +108,8 @@ impl fmt::Display for Anomaly {
                 write!(f, "consumer {consumer} received {} after {}", At(*next), At(*after))
             }
             Self::NonMonotonicSend { earlier, later } => {
-                let (earlier, later) = ((earlier.0, At(earlier.1)), (later.0, At(later.1)));
+                let earlier = (earlier.0, At(earlier.1));
+                let later = (later.0, At(later.1));
                 write!(
                     f,
                     "{} is at {}, after {} at {}, which was sent later",

@@ -141,7 +141,8 @@ fn an_offset_that_holds_two_records_is_found() {
     // One consumer received a different record at this offset than the others.
     let other = value(id(0, 4));
     let seen = &mut standalone_reading(&mut history).seen[5];
-    (seen.id, seen.digest) = (identify(&other), digest(Some(b"key"), Some(&other)));
+    seen.id = identify(&other);
+    seen.digest = digest(Some(b"key"), Some(&other));
     let found = check(&history);
     let expected = Anomaly::InconsistentOffset { position: (0, 5), ids: [Some(id(0, 4)), Some(id(1, 4))] };
     assert!(found.contains(&expected), "{found:?}");

@@ -65,7 +65,8 @@ impl Bucket {
     }
 
     fn put(&self, name: &str, body: &[u8], is_conditional: bool) -> io::Result<Response> {
-        let (path, version) = (self.directory.join(name), rand::random::<u64>());
+        let path = self.directory.join(name);
+        let version = rand::random::<u64>();
         let staged = self.directory.join(format!(".{version}"));
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::write(&staged, body)?;
@@ -101,7 +102,8 @@ impl Bucket {
     fn list(&self, request: &Parts) -> io::Result<Response> {
         let Query(query) =
             Query::<BTreeMap<String, String>>::try_from_uri(&request.uri).map_err(io::Error::other)?;
-        let (prefix, objects) = (query.get("prefix").map_or("", String::as_str), self.objects.lock());
+        let prefix = query.get("prefix").map_or("", String::as_str);
+        let objects = self.objects.lock();
         let entries = objects.range(prefix.to_owned()..).map_while(|(name, size)| {
             Some(match name.strip_prefix(prefix)?.split_once('/').filter(|_| query.contains_key("delimiter")) {
                 Some((segment, _)) => format!("<CommonPrefixes><Prefix>{prefix}{segment}/</Prefix></CommonPrefixes>"),

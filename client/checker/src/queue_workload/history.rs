@@ -112,7 +112,8 @@ impl Input {
 
     fn anomaly(&self, is_complete: bool) -> Option<&'static str> {
         let accepts = self.confirmed(|delivery| delivery.action == Action::Accept);
-        let (fatal, is_dead) = (self.confirmed(Delivery::is_fatal), self.dead_letter.is_some());
+        let fatal = self.confirmed(Delivery::is_fatal);
+        let is_dead = self.dead_letter.is_some();
         let mut confirmed = self.deliveries.iter().filter(|delivery| delivery.outcome == Outcome::Confirmed);
         let mut counts = BTreeSet::new();
         if accepts + fatal > 1 || (accepts > 0 && is_dead) {

@@ -139,7 +139,8 @@ impl Shared {
 
     /// Waits until the queue has no waiting or unfinished record.
     async fn drain(&self) -> Result<(), String> {
-        let (mut lowest, mut stalled) = (u64::MAX, Stopwatch::start());
+        let mut lowest = u64::MAX;
+        let mut stalled = Stopwatch::start();
         loop {
             let described = self.client.admin().describe_queue(&self.options.name).await;
             let left = described.as_ref().ok().and_then(|queue| {
@@ -147,7 +148,10 @@ impl Shared {
             });
             match left {
                 Some(0) => return Ok(()),
-                Some(left) if left < lowest => (lowest, stalled) = (left, Stopwatch::start()),
+                Some(left) if left < lowest => {
+                    lowest = left;
+                    stalled = Stopwatch::start();
+                }
                 _ if stalled.elapsed() > STALL_TIMEOUT => {
                     return Err(format!("the queue stalled: {:?}", described.map(|queue| queue.partitions)));
                 }
@@ -198,7 +202,8 @@ impl QueueWorkload {
             stop_inputs: AtomicBool::new(false),
             stop_members: AtomicBool::new(false),
         });
-        let (mut producers, mut members) = (JoinSet::new(), JoinSet::new());
+        let mut producers = JoinSet::new();
+        let mut members = JoinSet::new();
         for _ in 0..shared.options.producers {
             producers.spawn(send_inputs(Arc::clone(&shared), client.producer().build().await?));
         }
@@ -243,7 +248,8 @@ async fn join(mut tasks: JoinSet<()>) -> Result<(), WorkloadError> {
 
 /// Sends numbered inputs until the workload finishes, and records the acknowledged ones.
 async fn send_inputs(shared: Arc<Shared>, producer: Producer) {
-    let (mut ticks, topic) = (tokio::time::interval(TICK), Arc::<str>::from(shared.options.name.as_str()));
+    let mut ticks = tokio::time::interval(TICK);
+    let topic = Arc::<str>::from(shared.options.name.as_str());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut owed_thousandths = 0;
     while !shared.stop_inputs.load(Ordering::Relaxed) {
@@ -266,7 +272,8 @@ async fn send_inputs(shared: Arc<Shared>, producer: Producer) {
 }
 
 async fn run_member(shared: Arc<Shared>) {
-    let (name, is_stopped) = (&shared.options.name, || shared.stop_members.load(Ordering::Relaxed));
+    let name = &shared.options.name;
+    let is_stopped = || shared.stop_members.load(Ordering::Relaxed);
     while !is_stopped() {
         let mut queue = match Box::pin(shared.client.queue(name).topics([name]).build()).await {
             Ok(queue) => queue,
@@ -276,8 +283,9 @@ async fn run_member(shared: Arc<Shared>) {
                 continue;
             }
         };
-        let (joined, stay, mut results) =
-            (Stopwatch::start(), MEMBERSHIP_MAX.mul_f64(rand::random()), JoinSet::new());
+        let joined = Stopwatch::start();
+        let stay = MEMBERSHIP_MAX.mul_f64(rand::random());
+        let mut results = JoinSet::new();
         while !is_stopped() && joined.elapsed() < stay {
             match timeout(POLL_INTERVAL, queue.next_message()).await {
                 Ok(Some(Ok(message))) => drop(results.spawn(process(Arc::clone(&shared), message))),

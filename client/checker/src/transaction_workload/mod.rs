@@ -137,11 +137,15 @@ impl Shared {
     where
         F: Future<Output = Result<i64, Error>>,
     {
-        let (mut lowest, mut stalled) = (i64::MAX, Stopwatch::start());
+        let mut lowest = i64::MAX;
+        let mut stalled = Stopwatch::start();
         loop {
             match remaining().await {
                 Ok(0) => return true,
-                Ok(count) if count < lowest => (lowest, stalled) = (count, Stopwatch::start()),
+                Ok(count) if count < lowest => {
+                    lowest = count;
+                    stalled = Stopwatch::start();
+                }
                 last if stalled.elapsed() > self.options.stall_timeout => {
                     let found = last.map_or_else(|error| error.to_string(), |count| count.to_string());
                     self.recorder.record_failure(format!("stalled while waiting for {noun}: {found}"));
@@ -177,9 +181,12 @@ impl TransactionWorkload {
         options: TransactionOptions,
         recorder: &TransactionRecorder,
     ) -> Result<Self, WorkloadError> {
-        let (options, control) = (Arc::new(options), Arc::default());
+        let options = Arc::new(options);
+        let control = Arc::default();
         let shared = Shared { client: client.clone(), options, recorder: recorder.clone(), control };
-        let (mut producers, mut members, mut readers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+        let mut producers = JoinSet::new();
+        let mut members = JoinSet::new();
+        let mut readers = JoinSet::new();
         readers.spawn(read(shared.clone(), "following", shared.reader().await?));
         for _ in 0..shared.options.producers {
             producers.spawn(send_inputs(shared.clone(), client.producer().build().await?));

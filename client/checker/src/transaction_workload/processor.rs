@@ -73,7 +73,8 @@ struct Member<'a> {
 impl Member<'_> {
     /// Returns the inputs of the next transaction, which may be none.
     async fn next_batch(&mut self) -> Result<Vec<u64>, Error> {
-        let (mut inputs, age) = (Vec::new(), Stopwatch::start());
+        let mut inputs = Vec::new();
+        let age = Stopwatch::start();
         while inputs.len() < BATCH_RECORDS {
             let wait =
                 if inputs.is_empty() { POLL_INTERVAL } else { BATCH_WAIT.saturating_sub(age.elapsed()) };

@@ -52,7 +52,8 @@ struct Member<'a> {
 impl Member<'_> {
     /// Reads until it is time to leave, or until the membership has ended.
     async fn read(&mut self) {
-        let (joined_at, mut committed_at) = (self.shared.tally.now(), self.shared.tally.now());
+        let joined_at = self.shared.tally.now();
+        let mut committed_at = self.shared.tally.now();
         let rejoins = self.number > 0;
         while !is_done(self.shared) {
             let now = self.shared.tally.now();

@@ -81,7 +81,8 @@ impl Sender {
             (Route::Key(number), record.key(key.clone()), Some(key))
         };
         let digest = digest(key.as_ref().map(String::as_bytes), Some(&value));
-        let (send, sent_at) = (self.shared.recorder.record_send(id, route, digest), self.shared.tally.now());
+        let send = self.shared.recorder.record_send(id, route, digest);
+        let sent_at = self.shared.tally.now();
         self.shared.tally.sent();
         match self.producer.send(record.value(value)).await {
             // If the collector has exited, the outcome stays unknown.
@@ -101,7 +102,8 @@ async fn collect(shared: Shared, mut pending: mpsc::UnboundedReceiver<Pending>) 
     while let Some(Pending { sent_at, send, delivery }) = pending.recv().await {
         match delivery.await {
             Ok(delivered) => {
-                let (partition, offset) = (delivered.partition, delivered.offset);
+                let partition = delivered.partition;
+                let offset = delivered.offset;
                 shared.recorder.record_outcome(send, Outcome::Acknowledged { partition, offset });
                 shared.tally.acknowledged(sent_at);
             }

@@ -9,7 +9,8 @@ pub(super) fn lost_and_unseen(history: &History, indexed: &HistoryIndex) -> Vec<
     let missing =
         indexed.observations.iter().filter(|observation| observation.is_acknowledged && !observation.is_seen);
     let anomaly = |observation: &Observation| {
-        let (id, acknowledged) = (observation.id?, observation.position);
+        let id = observation.id?;
+        let acknowledged = observation.position;
         let was_passed = read_to.get(&acknowledged.0).is_some_and(|end| *end > acknowledged.1);
         Some(match was_passed {
             true => Anomaly::LostWrite { id, acknowledged },

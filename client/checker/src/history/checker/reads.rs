@@ -13,11 +13,13 @@ fn number(reader: Reader) -> u32 {
 }
 
 pub(super) fn poll_order(reading: &Reading, indexed: &HistoryIndex) -> Vec<Anomaly> {
-    let (consumer, partition) = (number(reading.reader), reading.partition);
+    let consumer = number(reading.reader);
+    let partition = reading.partition;
     let mut expected = reading.from;
     let mut anomalies = Vec::new();
     for seen in &reading.seen {
-        let (after, next) = ((partition, expected - 1), (partition, seen.offset));
+        let after = (partition, expected - 1);
+        let next = (partition, seen.offset);
         if seen.offset < expected {
             anomalies.push(Anomaly::NonMonotonicPoll { consumer, after, next });
         } else if seen.offset > expected && indexed.any_between(partition, expected, seen.offset) {
@@ -30,7 +32,8 @@ pub(super) fn poll_order(reading: &Reading, indexed: &HistoryIndex) -> Vec<Anoma
 
 /// Finds records at or above the high watermark that the consumer knew, and high watermarks that decrease.
 pub(super) fn high_watermark_violations(reading: &Reading) -> Vec<Anomaly> {
-    let (consumer, partition) = (number(reading.reader), reading.partition);
+    let consumer = number(reading.reader);
+    let partition = reading.partition;
     let mut anomalies = Vec::new();
     let mut known = i64::MIN;
     let mut start = 0;
