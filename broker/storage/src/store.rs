@@ -224,7 +224,8 @@ impl Store {
     /// Returns whether the disk has room for a segment's largest allocation step, on top of a full reserve. Queries the
     /// file system.
     pub fn has_space(&self) -> bool {
-        let (files, options) = (&self.engine.files, &self.engine.options);
+        let files = &self.engine.files;
+        let options = &self.engine.options;
         self.engine.check_reserve().is_ok()
             && files.disk.free_bytes(&files.path).is_ok_and(|free| free >= options.allocate_bytes_max)
     }
@@ -232,7 +233,8 @@ impl Store {
     /// Returns how many bytes must be freed so that appends can continue for a while; 0 unless the disk is nearly full.
     /// Queries the file system.
     pub fn space_shortfall(&self) -> u64 {
-        let (files, options) = (&self.engine.files, &self.engine.options);
+        let files = &self.engine.files;
+        let options = &self.engine.options;
         let (Ok(total), Ok(free)) = (files.disk.total_bytes(&files.path), files.disk.free_bytes(&files.path))
         else {
             return 0;

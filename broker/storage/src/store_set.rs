@@ -162,7 +162,8 @@ impl StoreSet {
         let mut totals = StoreStatus { reserve_present: true, ..StoreStatus::default() };
         let describe = |store: Result<&Store, &String>| match store {
             Ok(store) => {
-                let (status, failure) = (store.status(), store.failure().map(|failure| failure.to_string()));
+                let status = store.status();
+                let failure = store.failure().map(|failure| failure.to_string());
                 let log_bytes = status.log_bytes;
                 totals.add(status);
                 DirectoryStatus { failure, log_bytes }

@@ -28,7 +28,8 @@ struct Verification<'a> {
 
 impl Verification<'_> {
     fn damage(&mut self, file: &Path, position: u64, detail: impl Into<String>) {
-        let (file, detail) = (file.to_path_buf(), detail.into());
+        let file = file.to_path_buf();
+        let detail = detail.into();
         self.report.damage.push(VerifyDamage { file, position, offsets: None, detail });
     }
 
@@ -38,7 +39,8 @@ impl Verification<'_> {
 
     fn read_bytes(&mut self, file: &Path, bytes: u64) {
         self.report.bytes += bytes;
-        let (bytes_done, bytes_total) = (self.report.bytes, self.bytes_total.max(self.report.bytes));
+        let bytes_done = self.report.bytes;
+        let bytes_total = self.bytes_total.max(self.report.bytes);
         (self.progress)(VerifyProgress { bytes_done, bytes_total, file: file.to_path_buf() });
     }
 }

@@ -166,8 +166,8 @@ impl Engine {
         }
         // Idle time counts from when the store was opened or the wall clock last jumped. The time elapsed before that
         // is unknown, and if a producer expires too early its retries are treated as new batches.
-        let (expiry_ms, steady_since_ms) =
-            (self.options.producer_expiry_ms, self.clock_watch.lock().steady_since_ms());
+        let expiry_ms = self.options.producer_expiry_ms;
+        let steady_since_ms = self.clock_watch.lock().steady_since_ms();
         if let Some(now_ms) = now_ms.filter(|now_ms| now_ms.saturating_sub(steady_since_ms) >= expiry_ms) {
             state.producers.expire(now_ms, expiry_ms);
             state.producers.limit_to(self.level.get());

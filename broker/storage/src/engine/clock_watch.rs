@@ -45,7 +45,8 @@ impl ClockWatch {
             let by_ms = now.wall_ms.saturating_sub(expected_ms);
             self.errors.record_jump((self.steady_since_ms, expected_ms), by_ms);
             self.paused_until = Some(Monotonic(now.at.0.saturating_add(BASELINE)));
-            (self.baseline, self.steady_since_ms) = (now, now.wall_ms);
+            self.baseline = now;
+            self.steady_since_ms = now.wall_ms;
         } else if elapsed >= BASELINE {
             self.baseline = now;
         }

@@ -19,7 +19,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Turns copy-on-write off for the store's new files and for its journal. Call it before recovery opens any file.
 pub(crate) fn prepare(mut files: SegmentFiles, reserve: &Reserve) -> SegmentFiles {
-    let (disk, store) = (&*files.disk, files.path.as_path());
+    let disk = &*files.disk;
+    let store = files.path.as_path();
     let journal = store.join(JOURNAL_DIRECTORY);
     match disable_in_directories(disk, store) {
         Ok(CopyOnWrite::Never) => {}
@@ -62,7 +63,8 @@ fn disable_in_directories(disk: &dyn Disk, store: &Path) -> DiskResult<CopyOnWri
     if mode != CopyOnWrite::Disabled {
         return Ok(mode);
     }
-    let (journal, logs) = (store.join(JOURNAL_DIRECTORY), store.join(LOGS_DIRECTORY));
+    let journal = store.join(JOURNAL_DIRECTORY);
+    let logs = store.join(LOGS_DIRECTORY);
     if disk.exists(&journal)? {
         disk.disable_copy_on_write(&journal)?;
     }
@@ -94,7 +96,8 @@ fn convert_journal(disk: &dyn Disk, journal: &Path, reserve: &Reserve) -> DiskRe
 
 /// Both files have the same bytes, so a crash at any point leaves a valid journal. The next startup removes a leftover copy.
 fn replace_with_copy(disk: &dyn Disk, journal: &Path, name: &str) -> DiskResult<()> {
-    let (file, copy) = (journal.join(name), journal.join(format!("{name}{TEMPORARY_SUFFIX}")));
+    let file = journal.join(name);
+    let copy = journal.join(format!("{name}{TEMPORARY_SUFFIX}"));
     let replaced = copy_file(disk, &file, &copy).and_then(|()| disk.rename(&copy, &file));
     if replaced.is_err()
         && let Err(error) = disk.remove_file(&copy)
@@ -110,7 +113,8 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> DiskResult<()> {
     let source = disk.open(from, OpenMode::Read, Caching::Buffered)?;
     let target = disk.open(to, OpenMode::CreateOrTruncate, Caching::Buffered)?;
     target.allocate(0, source.len()?)?;
-    let (mut chunk, mut position) = (vec![0; CHUNK_BYTES], 0);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut position = 0;
     loop {
         let bytes = source.read_at(position, &mut chunk)?;
         if bytes == 0 {

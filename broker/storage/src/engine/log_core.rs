@@ -73,7 +73,8 @@ impl LogCore {
         self.transactions.publish(state);
         self.start.store(state.start.get(), Ordering::Release);
         self.end.store(state.end.get(), Ordering::Release);
-        let (before, first_damaged) = (load(&self.first_damaged), state.first_damaged());
+        let before = load(&self.first_damaged);
+        let first_damaged = state.first_damaged();
         self.first_damaged.store(first_damaged.get(), Ordering::Release);
         self.cleaning.publish(state);
         before < first_damaged

@@ -207,9 +207,12 @@ impl Committer {
     /// Encodes the frames consecutively into the staging buffer and pads it with zeros. Returns the last frame's
     /// checksum.
     fn encode_group(&mut self, end: GenerationEnd, synced: u64, group_bytes: usize, padded: usize) -> u32 {
-        let (mut at, mut chain, count) = (0, end.chain, self.group.len());
+        let mut at = 0;
+        let mut chain = end.chain;
+        let count = self.group.len();
         for (index, (frame, sequence)) in self.group.iter().zip(end.sequence..).enumerate() {
-            let (first, last) = (index == 0, index + 1 == count);
+            let first = index == 0;
+            let last = index + 1 == count;
             let position = FramePosition { generation: end.generation, sequence, synced, chain, first, last };
             let out = self.staging.as_mut_slice().get_mut(at..group_bytes).unwrap_or_default();
             chain = encode(frame, position, out);
@@ -258,15 +261,18 @@ fn take_group(
     group_bytes_max: usize,
     block: u64,
 ) -> GroupBytes {
-    let (mut taken, mut has_appends) = (GroupBytes::default(), false);
+    let mut taken = GroupBytes::default();
+    let mut has_appends = false;
     while let Some(queued) = frames.front() {
-        let (appends, frame_bytes) = (has_appends || is_append(&queued.frame), encoded_bytes(&queued.frame));
+        let appends = has_appends || is_append(&queued.frame);
+        let frame_bytes = encoded_bytes(&queued.frame);
         let written = taken.written + in_place.bytes_of(queued);
         let fits = (written as u64).next_multiple_of(block) <= ring.space(appends);
         if !group.is_empty() && (taken.bytes + frame_bytes > group_bytes_max || !fits) {
             break;
         }
-        (taken.bytes, taken.written) = (taken.bytes + frame_bytes, written);
+        taken.bytes = taken.bytes + frame_bytes;
+        taken.written = written;
         taken.ring_bytes += (frame_bytes as u64).next_multiple_of(block);
         has_appends = appends;
         if let FrameBody::Append { position, batch, .. } = &queued.frame.body

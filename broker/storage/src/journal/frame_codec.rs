@@ -186,7 +186,8 @@ impl FrameHead {
         let epoch = cursor.i32().ok()?;
         cursor.u32().ok()?;
         let synced = cursor.u64().ok()?;
-        let (first, last) = (flags & FLAG_FIRST != 0, flags & FLAG_LAST != 0);
+        let first = flags & FLAG_FIRST != 0;
+        let last = flags & FLAG_LAST != 0;
         let position = FramePosition { generation, sequence, synced, chain, first, last };
         (length >= FRAME_HEADER_BYTES).then_some(FrameHead {
             position,
@@ -300,7 +301,8 @@ fn decode_append(head: &FrameHead, payload: Bytes) -> Result<FrameBody, FrameErr
         return Err(FrameError::Malformed("an append does not have exactly one batch"));
     };
     check_location(head, segment_base, batch.header())?;
-    let (base, epoch) = (batch.header().base_offset, batch.header().leader_epoch);
+    let base = batch.header().base_offset;
+    let epoch = batch.header().leader_epoch;
     let batch: StampedBatch = batch.stamp(base, epoch, None);
     Ok(FrameBody::Append { segment_base, position, batch })
 }
@@ -325,7 +327,8 @@ fn decode_location(cursor: &mut Cursor<'_>) -> Result<(Offset, u64), FrameError>
 }
 
 fn check_location(head: &FrameHead, segment_base: Offset, header: &BatchHeader) -> Result<(), FrameError> {
-    let (base, epoch) = (header.base_offset, header.leader_epoch);
+    let base = header.base_offset;
+    let epoch = header.leader_epoch;
     if segment_base.get() < 0 || segment_base.get() > base || base != head.offset || epoch != head.epoch {
         return Err(FrameError::Malformed("an append's frame header and batch disagree"));
     }

@@ -41,7 +41,8 @@ impl InPlace {
         if queued_bytes < options.in_place_bytes_min {
             return;
         }
-        let (mut all_bytes, mut in_place_bytes) = (0, 0);
+        let mut all_bytes = 0;
+        let mut in_place_bytes = 0;
         for queued in queue {
             let bytes = encoded_bytes(&queued.frame);
             if all_bytes > 0 && all_bytes + bytes > options.group_bytes_max {

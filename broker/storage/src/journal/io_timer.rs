@@ -69,7 +69,9 @@ mod tests {
 
     #[test]
     fn sync_is_in_flight_until_it_is_counted() {
-        let (timer, clock, pause) = (IoTimer::default(), SystemClock::shared(), Duration::from_millis(2));
+        let timer = IoTimer::default();
+        let clock = SystemClock::shared();
+        let pause = Duration::from_millis(2);
         let during = timer.sync(&*clock, || {
             clock.sleep(pause);
             timer.stats(&*clock)

@@ -93,7 +93,8 @@ impl Shared {
             return Ok(true);
         }
         let Some(unfinished) = preparation.unfinished.take() else { return Ok(false) };
-        let (number, bytes) = (unfinished.number(), unfinished.bytes());
+        let number = unfinished.number();
+        let bytes = unfinished.bytes();
         let file = unfinished.finish(&*self.disk, &self.directory)?;
         preparation.next_number = number + 1;
         preparation.last_bytes = bytes;

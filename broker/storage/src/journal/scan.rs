@@ -118,7 +118,8 @@ impl Scan {
             end: GenerationEnd { sequence: from, ..GenerationEnd::default() },
             generation_max: files.with_header.last().map_or(0, |last| last.header.generation),
         };
-        let (mut in_chain, mut off_chain) = (Vec::new(), Vec::new());
+        let mut in_chain = Vec::new();
+        let mut off_chain = Vec::new();
         for (index, entry) in files.with_header.into_iter().enumerate() {
             if chain.contains(&index) {
                 in_chain.push(entry);
@@ -220,7 +221,8 @@ impl Scan {
         let minor_damage = walked.minor_damage.iter();
         self.minor_damage
             .extend(minor_damage.map(|(at, reason)| (path.to_path_buf(), *at as u64, reason.clone())));
-        let (sequence, chain) = (walked.sequence, walked.chain);
+        let sequence = walked.sequence;
+        let chain = walked.chain;
         self.end = GenerationEnd { generation: entry.header.generation, position, sequence, chain };
         match &walked.stop {
             Stop::Bound => return Ok(true),
@@ -234,7 +236,8 @@ impl Scan {
                 self.damage.push(damage_at(path, walked, detail.clone(), false));
             }
             Stop::Newer(found) => {
-                let (file, found) = (path.to_path_buf(), u32::from(*found));
+                let file = path.to_path_buf();
+                let found = u32::from(*found);
                 return Err(OpenError::NewerFormat { file, found, known: u32::from(FRAME_VERSION) });
             }
         }
@@ -252,7 +255,8 @@ impl Scan {
         if next <= self.from {
             return;
         }
-        let (block, end) = (entry.header.block_bytes as usize, bytes.len());
+        let block = entry.header.block_bytes as usize;
+        let end = bytes.len();
         let mut later = search(bytes, entry.header.generation, block, walked.position, end, walked.sequence);
         walked.spans.append(&mut later.spans);
         let detail =
@@ -273,7 +277,8 @@ impl Scan {
             // Leave a gap so that the next startup reports the corruption again, even if nothing after it was readable.
             self.next_sequence = later_end.max(self.next_sequence + 1);
         } else if self.end.sequence < self.from {
-            let (ended, from) = (self.end.sequence, self.from);
+            let ended = self.end.sequence;
+            let from = self.from;
             let detail = format!("the journal ends at frame {ended}, the checkpoint covers all below {from}");
             let file = self.live.last().map(|live| live.file.file.path().to_path_buf());
             self.minor_damage.push((file.unwrap_or_default(), self.end.position, detail));
@@ -362,7 +367,8 @@ fn damage_at(path: &Path, walked: &WalkResult, detail: String, is_known: bool) -
 
 /// Finds all intact groups in a file.
 fn all_groups(bytes: &mut FileBytes, entry: &FileWithHeader) -> LaterGroups {
-    let (block, end) = (entry.header.block_bytes as usize, bytes.len());
+    let block = entry.header.block_bytes as usize;
+    let end = bytes.len();
     let start = usize::try_from(entry.header.data_start()).unwrap_or(usize::MAX);
     search(bytes, entry.header.generation, block, start, end, 0)
 }

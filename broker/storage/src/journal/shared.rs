@@ -93,7 +93,9 @@ impl Shared {
         assert!(queue.synced < below, "the synced sequence went from {} to {below}", queue.synced);
         queue.synced = below;
         queue.last_group_at = queue.last_group_at.map(|_| now);
-        (queue.unsynced_since, queue.unsynced_bytes, queue.is_sync_wanted) = (None, 0, false);
+        queue.unsynced_since = None;
+        queue.unsynced_bytes = 0;
+        queue.is_sync_wanted = false;
         drop(queue);
         self.queue.notify_progress();
     }

@@ -125,7 +125,8 @@ pub(super) fn walk(bytes: &mut FileBytes, header: &FileHeader, limits: Limits) -
         later: LaterGroups::default(),
     };
     let block = header.block_bytes as usize;
-    let (generation, file_bytes) = (header.generation, header.file_bytes);
+    let generation = header.generation;
+    let file_bytes = header.file_bytes;
     let mut walker = Walker { bytes, generation, file_bytes, block, limits, in_group: false, result };
     while walker.step() {}
     walker.result
@@ -183,7 +184,8 @@ impl Walker<'_> {
 
     /// Returns the file's length if it has been truncated and the expected frame may have extended beyond that.
     fn truncated_at(&mut self) -> Option<usize> {
-        let (position, length) = (self.result.position, self.bytes.len());
+        let position = self.result.position;
+        let length = self.bytes.len();
         if length as u64 >= self.file_bytes {
             return None;
         }
@@ -196,7 +198,8 @@ impl Walker<'_> {
 
     /// Handles a missing frame. Continues after the gap if the checkpoint covers all missing frames.
     fn handle_missing(&mut self, reason: &'static str) -> bool {
-        let (position, sequence) = (self.result.position, self.result.sequence);
+        let position = self.result.position;
+        let sequence = self.result.sequence;
         let end = self.limits.bound.map_or(self.bytes.len(), |(end, _, _)| end);
         let mut later = search(self.bytes, self.generation, self.block, position, end, sequence);
         let truncated_at = self.truncated_at();
@@ -216,7 +219,8 @@ impl Walker<'_> {
                 .push((position, format!("{detail}; the checkpoint covers what is missing")));
             self.result.spans.push(Span { start: next.position, end: next.position });
             self.result.position = next.position;
-            (self.result.sequence, self.result.chain) = (next.sequence, next.chain);
+            self.result.sequence = next.sequence;
+            self.result.chain = next.chain;
             self.in_group = !next.begins_group;
             return true;
         }
@@ -331,8 +335,9 @@ fn collect_group(
         if !expected.accepts(&head) {
             break;
         }
-        let (sequence, chain, begins_group) =
-            (frame_position.sequence, frame_position.chain, frame_position.first);
+        let sequence = frame_position.sequence;
+        let chain = frame_position.chain;
+        let begins_group = frame_position.first;
         later.first.get_or_insert(FirstLaterFrame { position, sequence, chain, begins_group });
         later.has_sync_marker |= frame_position.synced > missing;
         later.sequence_end = later.sequence_end.max(frame_position.sequence + 1);

@@ -44,8 +44,10 @@ mod tests {
 
     #[test]
     fn logs_that_fill_together_are_written_back_one_piece_at_a_time() {
-        let (mut write_back, mut started) = (WriteBack::<usize>::default(), [0; 12]);
-        let (groups, bytes) = (1000, 5000);
+        let mut write_back = WriteBack::<usize>::default();
+        let mut started = [0; 12];
+        let groups = 1000;
+        let bytes = 5000;
         for group in 0..groups {
             (0..started.len()).for_each(|log| write_back.record(&log, group * bytes, bytes));
             if let Some((log, range)) = write_back.next_due() {

@@ -148,7 +148,8 @@ impl Log {
         open: &Arc<OpenSegment>,
         bytes: u64,
     ) -> Option<Arc<BufferLease>> {
-        let (engine, now) = (&self.engine, self.engine.clock.now());
+        let engine = &self.engine;
+        let now = self.engine.clock.now();
         let is_wanted = state.activity.on_append(bytes, now, &engine.options.write_buffer);
         let active = state.segments.last_mut().filter(|_| is_wanted)?;
         let end = active.bytes + bytes;
@@ -238,7 +239,8 @@ impl Log {
         on_reserve: bool,
         now_ms: i64,
     ) -> DiskResult<(Arc<OpenSegment>, u64)> {
-        let (engine, log) = (&*self.engine, self.core.id);
+        let engine = &*self.engine;
+        let log = self.core.id;
         let rolls = state.segments.last().is_none_or(|active| must_roll(state, active, bytes, now_ms));
         let open = if rolls { None } else { active_file(engine, log, state)? };
         let needs_free_space = !on_reserve

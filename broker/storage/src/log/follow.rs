@@ -42,8 +42,8 @@ impl Log {
     /// As [`Log::append`], and `NotContiguous` for a batch below the log end or from an older epoch.
     pub fn append_as_follower(&self, batch: &Batch) -> Result<Appended, AppendError> {
         self.append_all_as_follower(std::slice::from_ref(batch), Urgency::Awaited)?;
-        let (base_offset, end_offset) =
-            (Offset(batch.header().base_offset), Offset(batch.header().next_offset()));
+        let base_offset = Offset(batch.header().base_offset);
+        let end_offset = Offset(batch.header().next_offset());
         Ok(Appended { base_offset, end_offset, append_time_ms: None, duplicate: false })
     }
 
@@ -82,7 +82,8 @@ impl Log {
         check_open(&self.engine, state)?;
         self.check_size(batch.total_bytes(), usize::MAX)?;
         let header = batch.header();
-        let (base_offset, leader_epoch) = (Offset(header.base_offset), LeaderEpoch(header.leader_epoch));
+        let base_offset = Offset(header.base_offset);
+        let leader_epoch = LeaderEpoch(header.leader_epoch);
         let stale = state.latest_epoch().is_some_and(|latest| leader_epoch < latest);
         if !state.can_append(header) || stale || leader_epoch.get() < 0 {
             return Err(AppendError::NotContiguous { base_offset, leader_epoch, log_end: state.end });
@@ -138,7 +139,8 @@ fn run_length(batches: &[Batch], bytes_max: u64) -> usize {
     let mut bytes = batches.first().map_or(0, Batch::total_bytes);
     let following = batches.array_windows().take(RUN_BATCHES_MAX - 1).take_while(|[before, next]| {
         bytes += next.total_bytes();
-        let (before, next) = (before.header(), next.header());
+        let before = before.header();
+        let next = next.header();
         bytes as u64 <= bytes_max
             && next.leader_epoch == before.leader_epoch
             && next.base_offset >= before.next_offset()

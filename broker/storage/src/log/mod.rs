@@ -51,7 +51,9 @@ pub struct Log {
 
 impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (id, start, end) = (self.id(), self.start(), self.end());
+        let id = self.id();
+        let start = self.start();
+        let end = self.end();
         f.debug_struct("Log")
             .field("id", &id)
             .field("start", &start)

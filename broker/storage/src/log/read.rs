@@ -102,7 +102,8 @@ impl Log {
         }
         state.activity.on_read();
         let ReadRequest { offset, bound, .. } = request;
-        let (start, end) = (state.start, state.end);
+        let start = state.start;
+        let end = state.end;
         if offset < start || offset > end {
             return Err(ReadError::OutOfRange { offset, start, end });
         }

@@ -54,7 +54,9 @@ pub(crate) fn rebuild_producers(
                 }
             }
             Found::Damage(bad, to) if bad.offset < end => {
-                let (offset, position, detail) = (bad.offset, bad.position, &bad.detail);
+                let offset = bad.offset;
+                let position = bad.position;
+                let detail = &bad.detail;
                 tracing::error!(%log, %offset, position, detail, "producer state is built without the damaged batches");
                 if to > from {
                     producers.transactions.skip_lost(offset..to.min(end));

@@ -60,7 +60,8 @@ impl Log {
         if start < self.end() {
             self.truncate(start)?;
         }
-        let (engine, log) = (&*self.engine, self.core.id);
+        let engine = &*self.engine;
+        let log = self.core.id;
         let mut producer_state = Producers::decode_snapshot(&producers, start).unwrap_or_else(|problem| {
             tracing::error!(%log, %start, %problem, "cannot decode the leader's producer snapshot, resetting the log without earlier producer state");
             Producers::lost()
@@ -99,7 +100,8 @@ impl Log {
     /// Removes the producer snapshots, so that recovery cannot restore state from a discarded history. Without them,
     /// recovery rebuilds the state.
     fn remove_snapshots(&self, state: &mut LogState) -> DiskResult<()> {
-        let (files, log) = (&self.engine.files, self.core.id);
+        let files = &self.engine.files;
+        let log = self.core.id;
         let snapshots = std::mem::take(&mut state.snapshots);
         // The snapshots may have been planned by a failed checkpoint that created no files.
         if snapshots.is_empty() || !state.has_directory {
@@ -124,7 +126,8 @@ impl Log {
             return Err(TruncateError::Closed);
         }
         if start > state.end || start.get() < 0 {
-            let (from, end) = (state.start, state.end);
+            let from = state.start;
+            let end = state.end;
             return Err(TruncateError::OutOfRange { offset: start, start: from, end });
         }
         if start <= state.start {

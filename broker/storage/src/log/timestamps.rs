@@ -43,7 +43,8 @@ impl Log {
         timestamp_ms: i64,
         offsets: Range<Offset>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let (start, bound) = (offsets.start.max(self.start()), offsets.end.min(self.end()));
+        let start = offsets.start.max(self.start());
+        let bound = offsets.end.min(self.end());
         let search = Search { timestamp_ms, start, bound };
         let mut from = search.start;
         while let Some(plan) = self.plan_for_timestamp(search, from)? {
@@ -106,7 +107,8 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub fn max_timestamp_in(&self, offsets: Range<Offset>) -> Result<Option<TimestampedOffset>, ReadError> {
-        let (start, bound) = (offsets.start.max(self.start()), offsets.end.min(self.end()));
+        let start = offsets.start.max(self.start());
+        let bound = offsets.end.min(self.end());
         let mut greatest = -1;
         let mut from = start;
         while let Some(plan) =

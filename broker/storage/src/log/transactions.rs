@@ -48,7 +48,8 @@ impl Log {
         let transactions = &state.producers.transactions;
         let overlaps = |unknown: &Range<Offset>| unknown.start < offsets.end && offsets.start < unknown.end;
         if let Some(Range { start: from, end: to }) = transactions.unknown().filter(overlaps) {
-            let (file, position) = (self.engine.files.directory(self.core.id), 0);
+            let file = self.engine.files.directory(self.core.id);
+            let position = 0;
             let detail = "corrupt batches hide whether these transactions committed".to_string();
             return Err(ReadError::Damaged { from, to, file, position, detail });
         }
@@ -58,7 +59,8 @@ impl Log {
     /// Returns the state of a transactional producer. May block.
     pub fn transactional_producer(&self, producer_id: i64) -> TransactionalProducer {
         let state = self.core.state.lock();
-        let (epoch, transactions) = (state.producers.epoch(producer_id), &state.producers.transactions);
+        let epoch = state.producers.epoch(producer_id);
+        let transactions = &state.producers.transactions;
         TransactionalProducer {
             epoch,
             marked: transactions.marked(producer_id),

@@ -35,7 +35,8 @@ impl Log {
     /// # Errors
     /// Nothing changed, except after `Failed`.
     pub fn truncate(&self, end: Offset) -> Result<(), TruncateError> {
-        let (engine, log) = (&*self.engine, self.core.id);
+        let engine = &*self.engine;
+        let log = self.core.id;
         let _write_guard = self.core.write_lock.lock();
         self.checkpoint_replaced()?;
         let mut state = self.core.state.lock();
@@ -75,13 +76,15 @@ impl Log {
         let sequence = engine.enqueue(log, &mut state, body)?;
         self.core.journaled.truncate(sequence, end);
         // A checkpoint may read the log while the frame is in flight. It must see the state before the frame.
-        (state.covers, state.truncating) = (covers, Some(sequence));
+        state.covers = covers;
+        state.truncating = Some(sequence);
         drop(state);
         engine.wait_synced(sequence + 1)?;
         // The lock keeps a checkpoint from writing an index or a snapshot for the old end after the swap.
         let _checkpoint_guard = engine.checkpoint.lock();
         let mut state = self.core.state.lock();
-        (state.covers, state.truncating) = (sequence + 1, None);
+        state.covers = sequence + 1;
+        state.truncating = None;
         engine.mark_dirty(log, &mut state);
         if let Some(mut producers) = producers {
             if engine.has_bug(StoreBug::TransactionsKeptByTruncation) {
@@ -119,7 +122,8 @@ impl Log {
         if !state.producers.reaches_beyond(end) {
             return Ok(None);
         }
-        let (files, now_ms) = (&self.engine.files, self.engine.clock.wall_ms());
+        let files = &self.engine.files;
+        let now_ms = self.engine.clock.wall_ms();
         rebuild_producers(files, self.core.id, state, end, now_ms).map(Some)
     }
 
@@ -130,7 +134,8 @@ impl Log {
         end: Offset,
         position: u64,
     ) -> Result<Option<PathBuf>, TruncateError> {
-        let (engine, log) = (&*self.engine, self.core.id);
+        let engine = &*self.engine;
+        let log = self.core.id;
         let is_split = |segment: &&mut Segment| segment.base < end && end < segment.end;
         let kept = state.segments.iter_mut().find(is_split).filter(|_| position > 0);
         let Some(segment) = kept else { return Ok(None) };
@@ -163,7 +168,8 @@ impl Log {
         position: u64,
         copy: Option<PathBuf>,
     ) -> DiskResult<()> {
-        let (files, log) = (&self.engine.files, self.core.id);
+        let files = &self.engine.files;
+        let log = self.core.id;
         let removed = state.lower_end(end, position);
         if let Some(kept) = state.segments.last_mut() {
             // Treat nothing as recently written: a page of the copy may be lost, and a reactivated segment may have
@@ -303,7 +309,8 @@ pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Seg
     }
     let from = segment.index.truncate(segment.bytes);
     let (offset, _) = segment.index.lookup_position(from);
-    (segment.index_complete, segment.index_on_disk) = (true, 0);
+    segment.index_complete = true;
+    segment.index_on_disk = 0;
     for_each_batch(segment, &open, (offset, from), |segment, found| {
         if let Found::Batch(batch, position) = found {
             let header = batch.header();

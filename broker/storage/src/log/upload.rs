@@ -64,11 +64,14 @@ impl Log {
     }
 
     fn read_runs(&self, offsets: Range<Offset>, bytes_max: usize) -> Result<(Vec<Bytes>, Offset), ReadError> {
-        let (mut runs, mut end, mut room) = (Vec::new(), offsets.start, bytes_max.max(1));
+        let mut runs = Vec::new();
+        let mut end = offsets.start;
+        let mut room = bytes_max.max(1);
         while room > 0 {
             match self.read(end, offsets.end, room, Residency::MayBlock) {
                 Ok(run) if !run.bytes.is_empty() && (runs.is_empty() || run.bytes.len() <= room) => {
-                    (end, room) = (run.next_offset, room.saturating_sub(run.bytes.len()));
+                    end = run.next_offset;
+                    room = room.saturating_sub(run.bytes.len());
                     runs.push(run.bytes);
                 }
                 Err(error) if runs.is_empty() => return Err(error),
@@ -82,7 +85,8 @@ impl Log {
     /// Estimates the size of the batches at `offsets`, without I/O. Returns 0 only if the log has none of these offsets.
     pub fn estimate_bytes(&self, offsets: Range<Offset>) -> u64 {
         let state = self.core.state.lock();
-        let (from, to) = (offsets.start.max(state.start), offsets.end.min(state.end));
+        let from = offsets.start.max(state.start);
+        let to = offsets.end.min(state.end);
         let bytes = |segment: &Segment| {
             estimate_position(segment, to).saturating_sub(estimate_position(segment, from))
         };

@@ -60,7 +60,8 @@ impl Maintenance {
         let mut out_of_space = false;
         if engine.work.take_checkpoint_request() || engine.checkpoint_is_urgent() {
             let written = engine.write_checkpoint()?;
-            (busy, out_of_space) = (busy || written, !written);
+            busy = busy || written;
+            out_of_space = !written;
         }
         let mut chunks = engine.journal.chunks_due();
         let mut more = true;
@@ -79,7 +80,8 @@ impl Maintenance {
         busy |=
             engine.driver == CommitDriver::Thread && engine.journal.synced() < engine.journal.next_sequence();
         engine.reserve.restore().map_err(|error| engine.fail(error))?;
-        let (compaction, scrub) = (self.compactor.step(engine)?, self.scrubber.step(engine));
+        let compaction = self.compactor.step(engine)?;
+        let scrub = self.scrubber.step(engine);
         let own_delay = if busy { Some(BUSY_INTERVAL) } else { out_of_space.then_some(NO_SPACE_BACKOFF) };
         Ok([own_delay, compaction, scrub].into_iter().flatten().min())
     }

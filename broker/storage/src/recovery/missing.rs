@@ -50,7 +50,8 @@ impl MissingFrames {
     pub(crate) fn suspects(&self, logs: &mut BTreeMap<LogId, LogState>) -> Vec<LogId> {
         if self.frames > self.recovered || self.uncounted {
             for (_, state) in logs.iter_mut().filter(|(log, _)| !self.confirmed.contains(*log)) {
-                (state.suspect, state.dirty) = (true, true);
+                state.suspect = true;
+                state.dirty = true;
             }
         }
         logs.iter().filter(|(_, state)| state.suspect).map(|(log, _)| *log).collect()

@@ -69,8 +69,10 @@ pub(crate) fn open(setup: StoreSetup) -> Result<(Arc<Engine>, RecoveryReport), O
     sweep(&files, &reserve, &mut recovered)?;
     let Recovered { checkpoint, scan, logs, deleted, mut report } = recovered;
     let journal = reserve.with_space(|| {
-        let (disk, directory) = (disk.clone(), path.join(JOURNAL_DIRECTORY));
-        let (options, clock) = (options.journal.clone(), clock.clone());
+        let disk = disk.clone();
+        let directory = path.join(JOURNAL_DIRECTORY);
+        let options = options.journal.clone();
+        let clock = clock.clone();
         Journal::open(JournalSetup { disk, directory, options, clock }, &scan)
     })?;
     if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -154,7 +156,9 @@ fn install(engine: &Engine, logs: BTreeMap<LogId, LogState>, next_sequence: u64)
     for (log, mut state) in logs {
         copy_on_write::roll_if_copy_on_write(&engine.files, log, &mut state);
         if state.covers > next_sequence {
-            (state.covers, state.dirty, any_ahead) = (next_sequence, true, true);
+            state.covers = next_sequence;
+            state.dirty = true;
+            any_ahead = true;
         }
         // Recovery only set the flag. `mark_dirty` sets it again and lists the log for the next checkpoint.
         if std::mem::take(&mut state.dirty) {
@@ -173,7 +177,8 @@ fn finalize_log(state: &mut LogState) {
     state.high_watermark = state.high_watermark.clamp(state.start, state.end);
     if let Some(active) = state.segments.last_mut() {
         // The bytes after the log end are unknown, whether or not frames were replayed.
-        (active.trim_due, active.allocated) = (true, 0);
+        active.trim_due = true;
+        active.allocated = 0;
     }
 }
 
@@ -200,7 +205,8 @@ pub(crate) fn recover(
         check_missing_checkpoint(files, &scan)?;
     }
     let mut deleted: BTreeSet<LogId> = checkpoint.deleted.keys().copied().collect();
-    let (mut removals, mut recreated) = (PendingRemovals::default(), BTreeMap::new());
+    let mut removals = PendingRemovals::default();
+    let mut recreated = BTreeMap::new();
     scan.replay(&mut |sequence, frame| {
         match frame.body {
             FrameBody::Delete { .. } => {
@@ -287,7 +293,8 @@ fn describe_journal(scan: &Scan, missing: &MissingFrames, report: &mut RecoveryR
         ));
     }
     if missing.any() {
-        let (frames, found) = (missing.frames, missing.recovered);
+        let frames = missing.frames;
+        let found = missing.recovered;
         let more = if missing.uncounted { " or more" } else { "" };
         report.problems.push(format!(
             "corruption in the journal destroyed {frames}{more} synced frames; {found} were recovered from the segments"

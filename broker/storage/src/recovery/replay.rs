@@ -81,7 +81,8 @@ impl Replay<'_> {
         }
         self.frames += 1;
         let applied = self.apply_to(log, &mut state, sequence, body);
-        (state.covers, state.dirty) = (sequence + 1, true);
+        state.covers = sequence + 1;
+        state.dirty = true;
         // The previous process may not have synced its directory changes for this frame.
         state.dir_changes += 1;
         self.logs.insert(log, state);
@@ -115,7 +116,8 @@ impl Replay<'_> {
             }
             FrameBody::Truncate { end, position, producers } => {
                 if end < state.start || end > state.end {
-                    let (start, log_end) = (state.start, state.end);
+                    let start = state.start;
+                    let log_end = state.end;
                     self.problems.push(format!(
                         "cannot truncate log {log} to {end}: outside its range {start} to {log_end}"
                     ));
@@ -235,7 +237,8 @@ impl Replay<'_> {
         let Some(active) = state.segments.last_mut() else {
             panic!("cannot replay an append frame: the log has no segment");
         };
-        let (id, published) = (active.id(), active.bytes);
+        let id = active.id();
+        let published = active.bytes;
         let open = match active.file(self.files, log) {
             Err(error) if error.kind == DiskErrorKind::NotFound => {
                 self.files.create_directory(log)?;
@@ -244,7 +247,8 @@ impl Replay<'_> {
                 state.dir_changes += 1;
                 if published > 0 {
                     let file = self.files.file(log, LogFile::Segment(id));
-                    let (from, to) = (id.base, active.end);
+                    let from = id.base;
+                    let to = active.end;
                     let detail = "the segment was missing at startup".to_string();
                     state.damaged.push(DamagedRange { from, to, file, position: 0, detail });
                 }
@@ -301,7 +305,8 @@ impl Replay<'_> {
                 other => other?,
             }
             // The file is truncated again before the next append. There are no readers yet.
-            (segment.trim_due, segment.allocated) = (true, 0);
+            segment.trim_due = true;
+            segment.allocated = 0;
         }
         if snapshot.is_some() || state.producers.reaches_beyond(end) {
             let rebuild = || rebuild_at_startup(self.files, log, state, end, self.now_ms);

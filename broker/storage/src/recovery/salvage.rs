@@ -166,7 +166,8 @@ impl Replay<'_> {
         let end = state.end;
         if let Some(last) = state.segments.last_mut().filter(|last| target.is_in(last) && end < target.base) {
             let hole = Hole { from: end, to: target.base, segment: last.base, position: last.bytes };
-            (last.end, last.bytes) = (target.base, target.position);
+            last.end = target.base;
+            last.bytes = target.position;
             // Trust nothing before this position: reads there must verify the bytes.
             last.fresh_from = target.position;
             last.index.force_entry(target.base, target.position);
@@ -224,7 +225,8 @@ impl Replay<'_> {
 
     fn new_salvaged_segment(&self, base: Offset) -> Segment {
         let mut segment = Segment::new(base, self.options.index_interval_bytes, self.now_ms);
-        (segment.trim_due, segment.generation) = (true, self.files.next_generation());
+        segment.trim_due = true;
+        segment.generation = self.files.next_generation();
         segment
     }
 
@@ -243,7 +245,8 @@ impl Replay<'_> {
         let end = target
             .map_or(Offset(i64::MAX), |target| local_target.map_or(target.segment, |target| target.base));
         let limit = local_target.map_or(u64::MAX, |target| target.position).min(open.file.len()?);
-        let (position, gapless) = (segment.bytes, segment.gapless);
+        let position = segment.bytes;
+        let gapless = segment.gapless;
         let byte_range = ByteRange {
             position,
             offset: state.end,

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn only_later_and_lower_truncations_undo_a_frame() {
-        let (log, mut removals) = (LogId(1), PendingRemovals::default());
+        let log = LogId(1);
+        let mut removals = PendingRemovals::default();
         for (sequence, end) in [(10, 50), (20, 40), (30, 45)] {
             removals.record_truncation(log, sequence, Offset(end));
         }

@@ -214,7 +214,8 @@ impl OpenSegment {
     pub(crate) fn sync(&self) -> DiskResult<()> {
         let mut failed = self.sync_failed.lock();
         if *failed {
-            let (path, detail) = (self.file.path().to_path_buf(), "an earlier sync of it failed".to_string());
+            let path = self.file.path().to_path_buf();
+            let detail = "an earlier sync of it failed".to_string();
             return Err(DiskError { kind: DiskErrorKind::Failed, operation: "sync", path, detail });
         }
         self.file.sync_data().inspect_err(|_| *failed = true)

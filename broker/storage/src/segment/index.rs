@@ -35,7 +35,8 @@ pub(crate) struct Index {
 impl Index {
     /// Creates the index of an empty segment, with at most one entry per `interval_bytes`.
     pub(crate) fn new(base: Offset, interval_bytes: u64) -> Self {
-        let (max_timestamp_ms, last_append_ms) = (NO_TIMESTAMP_MS, NO_TIMESTAMP_MS);
+        let max_timestamp_ms = NO_TIMESTAMP_MS;
+        let last_append_ms = NO_TIMESTAMP_MS;
         Self { base, interval_bytes, entries: Vec::new(), max_timestamp_ms, last_append_ms }
     }
 

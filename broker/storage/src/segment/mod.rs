@@ -174,7 +174,8 @@ impl Segment {
     /// Returns the zeros to write after an append of `bytes`, in the same write. They stay within allocated space.
     pub(crate) fn padding(&mut self, bytes: u64, window_bytes: usize) -> &'static [u8] {
         static ZEROS: [u8; WINDOW_BYTES_MAX] = [0; WINDOW_BYTES_MAX];
-        let (end, window_bytes) = (self.bytes + bytes, window_bytes as u64);
+        let end = self.bytes + bytes;
+        let window_bytes = window_bytes as u64;
         // Do not pad a small segment, which may never fill the window.
         if window_bytes == 0 || self.bytes < window_bytes || end <= self.filled_to {
             return &[];
@@ -186,7 +187,8 @@ impl Segment {
 
     /// Records a batch that was written at the published end.
     pub(crate) fn record_batch(&mut self, header: &BatchHeader, bytes: u64, now_ms: i64) {
-        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let base = Offset(header.base_offset);
+        let end = Offset(header.next_offset());
         assert!(base >= self.end && end > base, "a batch at {base} cannot follow {}", self.end);
         self.gapless &= base == self.end;
         self.index.record(base, self.bytes, header.max_timestamp_ms, now_ms);
@@ -235,7 +237,8 @@ impl Segment {
         if !complete.keep_first(self.index_on_disk) || complete.extend_from(&self.index).is_err() {
             return false;
         }
-        (self.index, self.index_complete) = (complete, true);
+        self.index = complete;
+        self.index_complete = true;
         true
     }
 
@@ -267,7 +270,8 @@ impl Segment {
     /// The data ends early or describes an impossible segment.
     pub(crate) fn decode(bytes: &mut Cursor<'_>, index_interval_bytes: u64) -> Result<Self, DecodeError> {
         let before = *bytes;
-        let (base, end) = (Offset(bytes.i64()?), Offset(bytes.i64()?));
+        let base = Offset(bytes.i64()?);
+        let end = Offset(bytes.i64()?);
         let length = bytes.u64()?;
         let first_append_ms = bytes.i64()?;
         let flags = bytes.u8()?;

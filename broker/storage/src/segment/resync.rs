@@ -62,7 +62,8 @@ impl<P: Pages + ?Sized> BatchFinder<'_, P> {
 
     /// Follows the length fields while the headers are plausible. Several consecutive batches may be corrupt.
     fn follow_lengths(&self, bad: &BadBatch) -> Option<(Offset, u64)> {
-        let (mut header, mut position) = (bad.header, bad.position);
+        let mut header = bad.header;
+        let mut position = bad.position;
         while let Some(damaged) = header {
             position += damaged.total_bytes() as u64;
             if position == self.byte_range.limit {
@@ -72,7 +73,8 @@ impl<P: Pages + ?Sized> BatchFinder<'_, P> {
             if let Some(following) = following.filter(|_| is_intact) {
                 // Offsets between the two batches belong to no batch, unless the corrupt batch's offset range is wrong
                 // too.
-                let (end, base) = (Offset(damaged.next_offset()), Offset(following.base_offset));
+                let end = Offset(damaged.next_offset());
+                let base = Offset(following.base_offset);
                 let has_gap = !self.byte_range.gapless && end > self.byte_range.offset && end < base;
                 return Some((if has_gap { end } else { base }, position));
             }

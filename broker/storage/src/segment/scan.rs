@@ -107,7 +107,8 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     }
 
     fn bad(&self, header: Option<BatchHeader>, detail: impl Into<String>) -> WalkError {
-        let (position, offset) = (self.position, self.offset);
+        let position = self.position;
+        let offset = self.offset;
         WalkError::Bad(Box::new(BadBatch { position, offset, header, detail: detail.into() }))
     }
 
@@ -225,8 +226,10 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
 
     /// Jumps forward to the batch with this offset and position.
     pub(crate) fn resume_at(&mut self, (offset, position): (Offset, u64)) {
-        (self.offset, self.position) = (offset, position);
-        (self.byte_range.offset, self.byte_range.position) = (offset, position);
+        self.offset = offset;
+        self.position = position;
+        self.byte_range.offset = offset;
+        self.byte_range.position = position;
     }
 
     /// Rescans with checksums to find the first corrupt batch. A scan of headers alone may have been misled by a wrong

@@ -102,7 +102,8 @@ impl Checkpoint {
         let mut found = Self { covers: bytes.u64()?, ..Self::default() };
         for _ in 0..bytes.count(9)? {
             let before = bytes;
-            let (log, cause) = (LogId(bytes.u64()?), bytes.u8()?);
+            let log = LogId(bytes.u64()?);
+            let cause = bytes.u8()?;
             let cause =
                 DeletionCause::from_code(cause).ok_or_else(|| before.error("unknown deletion cause"))?;
             found.deleted.insert(log, cause);
@@ -137,7 +138,9 @@ impl Checkpoint {
     /// Decodes a complete checkpoint file.
     pub(crate) fn decode_file(path: &Path, file: &[u8]) -> Result<LoadedCheckpoint, OpenError> {
         let (first, second) = file.split_at(file.len() / 2);
-        let (first, second) = (verify_copy(path, first, 0)?, verify_copy(path, second, first.len())?);
+        let second_start = first.len();
+        let first = verify_copy(path, first, 0)?;
+        let second = verify_copy(path, second, second_start)?;
         let (content, damaged_copy) = match (first, second) {
             (Ok(content), Ok(_)) => (content, None),
             (Ok(content), Err(damage)) | (Err(damage), Ok(content)) => (content, Some(damage)),
@@ -152,7 +155,8 @@ impl Checkpoint {
         match Self::decode(content) {
             Ok(checkpoint) => Ok(LoadedCheckpoint { checkpoint, damaged_copy }),
             Err(error) => {
-                let (position, detail) = ((HEADER_BYTES + error.at) as u64, error.to_string());
+                let position = (HEADER_BYTES + error.at) as u64;
+                let detail = error.to_string();
                 Err(OpenError::Damaged { file: path.to_path_buf(), position, detail })
             }
         }
@@ -207,7 +211,8 @@ mod tests {
             deleted: BTreeMap::from([(LogId(1), DeletionCause::Moved)]),
             logs: BTreeMap::from([(LogId(2), [0_u8; 100].into()), (LogId(3), [0_u8; 30].into())]),
         };
-        let (store, bytes) = (Path::new("store"), checkpoint.encode_file().len());
+        let store = Path::new("store");
+        let bytes = checkpoint.encode_file().len();
         assert!(checkpoint.check_size_limit(store, bytes).is_ok());
         let error = checkpoint.check_size_limit(store, bytes - 1).expect_err("one byte too many");
         assert_eq!(error.kind, DiskErrorKind::TooLarge);

@@ -109,7 +109,8 @@ impl CleaningOffsets {
     }
 
     pub(crate) fn get(&self) -> Cleaning {
-        let (floor, target) = (load(&self.floor), load(&self.target));
+        let floor = load(&self.floor);
+        let target = load(&self.target);
         Cleaning { floor, target, dropped_below: load(&self.dropped_below) }
     }
 

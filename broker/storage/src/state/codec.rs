@@ -85,7 +85,9 @@ impl LogState {
         let flags = bytes.u8()?;
         let covers = bytes.u64()?;
         let before = bytes;
-        let (start, end, high_watermark) = (Offset(bytes.i64()?), Offset(bytes.i64()?), Offset(bytes.i64()?));
+        let start = Offset(bytes.i64()?);
+        let end = Offset(bytes.i64()?);
+        let high_watermark = Offset(bytes.i64()?);
         if flags & !ALL != 0 || start.get() < 0 || end < start {
             return Err(before.error("a log's flags, start or end are out of range"));
         }
@@ -108,7 +110,9 @@ impl LogState {
         }
         if flags & HAS_HOLES != 0 {
             for _ in 0..bytes.count(HOLE_BYTES)? {
-                let (from, to, segment) = (Offset(bytes.i64()?), Offset(bytes.i64()?), Offset(bytes.i64()?));
+                let from = Offset(bytes.i64()?);
+                let to = Offset(bytes.i64()?);
+                let segment = Offset(bytes.i64()?);
                 state.holes.push(Hole { from, to, segment, position: bytes.u64()? });
             }
         }

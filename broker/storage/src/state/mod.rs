@@ -179,7 +179,8 @@ impl LogState {
 
     /// Records a batch written at the end of the active segment. Updates the index, producers, epochs and log end.
     pub(crate) fn record_batch(&mut self, header: &BatchHeader, marker: Option<Marker>, now_ms: i64) {
-        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let base = Offset(header.base_offset);
+        let end = Offset(header.next_offset());
         let Some(segment) = self.segments.last_mut() else {
             panic!("a batch was written to a log without a segment");
         };
@@ -200,7 +201,8 @@ impl LogState {
 
     /// Replaces the producer state with one that was rebuilt from the batches.
     pub(crate) fn replace_producers(&mut self, producers: Producers) {
-        (self.producers, self.snapshot_base) = (producers, None);
+        self.producers = producers;
+        self.snapshot_base = None;
         self.aborted_version += 1;
     }
 

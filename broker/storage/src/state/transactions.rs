@@ -98,7 +98,8 @@ pub(crate) fn is_in_transaction(header: &BatchHeader) -> bool {
 impl Transactions {
     /// Records the log's next batch. A batch that was already recorded changes nothing.
     pub(crate) fn record(&mut self, header: &BatchHeader, marker: Option<Marker>, now_ms: i64) {
-        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let base = Offset(header.base_offset);
+        let end = Offset(header.next_offset());
         if !is_in_transaction(header) || base < self.end {
             return;
         }

@@ -26,7 +26,8 @@ pub(super) fn resolve(
     let mut used: BTreeMap<LogId, (Recency, &Store)> = BTreeMap::new();
     let mut unused = Vec::new();
     for &(recency, store) in &stores {
-        let (unused_before, mut suspects) = (unused.len(), Vec::new());
+        let unused_before = unused.len();
+        let mut suspects = Vec::new();
         for log in store.log_ids() {
             match used.get(&log).copied() {
                 Some((known, other)) if known == recency => {
@@ -74,7 +75,8 @@ fn was_written(store: &Store, log: LogId) -> bool {
 
 /// Moves a log's files to quarantine and removes it from the store. The next startup repeats this after a crash.
 pub(super) fn set_aside(store: &Store, log: LogId, reason: &str) -> Result<Option<String>, OpenError> {
-    let (files, reserve) = (&store.engine().files, &store.engine().reserve);
+    let files = &store.engine().files;
+    let reserve = &store.engine().reserve;
     let directory = files.directory(log);
     let mut message = None;
     if let Some(name) = directory.file_name().filter(|_| was_written(store, log))

@@ -66,7 +66,8 @@ fn set_floor(log: &Log, floor: i64) {
 
 /// Returns the offset and value of every record, and checks that reads make progress.
 fn read_all(log: &Log) -> BTreeMap<i64, Option<String>> {
-    let (mut offset, mut found) = (log.start(), BTreeMap::new());
+    let mut offset = log.start();
+    let mut found = BTreeMap::new();
     while offset < log.end() {
         let run = log.read(offset, log.end(), 1 << 10, Residency::MayBlock).expect("readable");
         assert!(run.next_offset > offset, "a read at {offset} makes no progress");
@@ -85,7 +86,8 @@ fn read_all(log: &Log) -> BTreeMap<i64, Option<String>> {
 
 /// Returns the bytes of all batches.
 fn read_bytes(log: &Log) -> bytes::Bytes {
-    let (mut offset, mut found) = (log.start(), Vec::new());
+    let mut offset = log.start();
+    let mut found = Vec::new();
     while offset < log.end() {
         let run = log.read(offset, log.end(), 1 << 20, Residency::MayBlock).expect("readable");
         found.extend_from_slice(&run.bytes);
@@ -149,8 +151,8 @@ fn last_record_of_each_key_keeps_its_offset() {
 /// its own followers.
 #[test]
 fn replica_of_a_compacted_log_has_the_same_epoch_boundaries() {
-    let (directory, other) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("another"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let other = tempfile::tempdir().expect("another");
     let (store, log) = start(directory.path());
     for epoch in [EPOCH, LeaderEpoch(EPOCH.get() + 2), LeaderEpoch(EPOCH.get() + 3)] {
         log.begin_epoch(epoch);

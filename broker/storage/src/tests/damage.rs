@@ -71,7 +71,8 @@ fn adjacent_corrupt_batches_affect_no_others() {
     closed_store(&path);
     let file = segments(&path)[1].clone();
     let intact = std::fs::read(&file).expect("read");
-    let (mut position, mut lost) = (0, Vec::new());
+    let mut position = 0;
+    let mut lost = Vec::new();
     for at in 0..5 {
         let header = BatchHeader::parse(&intact[position..]).expect("a batch");
         if at >= 2 {

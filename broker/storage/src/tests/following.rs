@@ -56,7 +56,8 @@ fn run_stops_before_a_noncontiguous_batch() {
 #[test]
 fn backlog_is_written_once_and_its_sync_blocks_no_other_log() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
+    let path = directory.path().join("data");
+    let stall = Arc::new(Stall::default());
     let (store, _) =
         Store::open(setup_on(stall.disk(OsDisk::shared()), &path, small_options())).expect("it opens");
     let [lagging, other] =

@@ -213,7 +213,9 @@ fn offsets_in_neither_journal_nor_segment_fail_at_every_startup() {
         let field = |at: usize| {
             i64::from_le_bytes(content[frame.start + at..frame.start + at + 8].try_into().expect("eight"))
         };
-        let (log, offset, segment) = (LogId(u64::try_from(field(32)).expect("an id")), field(40), field(64));
+        let log = LogId(u64::try_from(field(32)).expect("an id"));
+        let offset = field(40);
+        let segment = field(64);
         let position = usize::try_from(field(72)).expect("a position");
         if log == LogId(9) {
             continue;

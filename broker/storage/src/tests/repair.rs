@@ -31,7 +31,8 @@ struct ReplicaPair {
 impl ReplicaPair {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let (damaged, good) = (directory.path().join("damaged"), directory.path().join("good"));
+        let damaged = directory.path().join("damaged");
+        let good = directory.path().join("good");
         closed_store(&damaged);
         closed_store(&good);
         Self { _directory: directory, damaged, good: open(&good).0 }
@@ -116,7 +117,8 @@ fn repair_rejects_wrong_batches_and_accepts_the_missing_ones() {
     let pair = ReplicaPair::new();
     flip(&segments(&pair.damaged)[1], 700);
     let (store, _) = open(&pair.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
+    let log = store.log(LOG).expect("there");
+    let replica = pair.replica();
     assert!(readable(&log).len() < 200);
     let mut repair = log.start_repair().expect("begun").expect("damage");
     let MissingRange { from, to } = repair.next_missing().expect("lacking");
@@ -159,7 +161,8 @@ fn truncation_during_a_repair_aborts_it_and_resurrects_nothing() {
     let pair = ReplicaPair::new();
     flip(&segments(&pair.damaged)[2], 700);
     let (store, _) = open(&pair.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
+    let log = store.log(LOG).expect("there");
+    let replica = pair.replica();
     assert!(readable(&log).len() < 200);
     let mut repair = log.start_repair().expect("begun").expect("damage");
     let MissingRange { from, to } = repair.next_missing().expect("lacking");
@@ -177,7 +180,8 @@ fn deletion_during_a_repair_aborts_it_without_side_effects() {
     // Corrupt the first batch, so that the repair has not created a file yet.
     flip(&segments(&pair.damaged)[1], 20);
     let (store, _) = open(&pair.damaged);
-    let (log, replica) = (store.log(LOG).expect("there"), pair.replica());
+    let log = store.log(LOG).expect("there");
+    let replica = pair.replica();
     assert!(readable(&log).len() < 200);
     let mut repair = log.start_repair().expect("begun").expect("damage");
     let MissingRange { from, to } = repair.next_missing().expect("lacking");

@@ -41,7 +41,8 @@ impl StoreListener for DamageRecorder {
 }
 
 fn open_with_scrubber(path: &Path) -> (Store, Arc<ManualClock>, Arc<DamageRecorder>) {
-    let (clock, recorder) = (Arc::new(ManualClock::default()), Arc::new(DamageRecorder::default()));
+    let clock = Arc::new(ManualClock::default());
+    let recorder = Arc::new(DamageRecorder::default());
     let scrub = ScrubOptions { bytes_per_second: RATE, interval: INTERVAL };
     let setup = StoreSetup {
         disk: OsDisk::shared(),
@@ -56,7 +57,8 @@ fn open_with_scrubber(path: &Path) -> (Store, Arc<ManualClock>, Arc<DamageRecord
 
 /// Runs maintenance whenever it is due, until a scrub pass ends. Returns the elapsed time.
 fn run_pass(store: &Store, clock: &ManualClock) -> Duration {
-    let (passes, begun) = (store.status().scrub.passes, clock.now());
+    let passes = store.status().scrub.passes;
+    let begun = clock.now();
     loop {
         let wait = store.maintain().expect("more to do");
         if store.status().scrub.passes > passes {
@@ -185,7 +187,8 @@ fn transient_corruption_is_served_again_within_minutes() {
     run_pass(&store, &clock);
     assert!(log.first_damaged().is_some());
     flip(&file, 100);
-    let (from, read_before) = (clock.now(), store.status().scrub.bytes_read);
+    let from = clock.now();
+    let read_before = store.status().scrub.bytes_read;
     while log.first_damaged().is_some() {
         assert!(clock.now().since(from) < Duration::from_secs(600), "the range is still withheld");
         fill(&log, 1);

@@ -36,7 +36,8 @@ fn logs_are_spread_over_the_working_stores() {
     let counts = || stores.all().map(|store| store.log_ids().len()).collect::<Vec<_>>();
     assert!(counts().iter().all(|count| (9..=11).contains(count)), "{:?}", counts());
 
-    let (failing, before) = (stores.all().nth(1).expect("a store"), counts());
+    let failing = stores.all().nth(1).expect("a store");
+    let before = counts();
     let detail = "injected".into();
     failing.engine().fail(DiskError {
         kind: DiskErrorKind::Failed,
@@ -81,7 +82,8 @@ fn newer_directory_keeps_a_log_that_two_hold() {
         assert_eq!(check_all(&stores.log(LOG).expect("the log")), 3);
         stores.maintain();
     }
-    let (disk, quarantine) = (OsDisk::shared(), root.path().join("1/quarantine"));
+    let disk = OsDisk::shared();
+    let quarantine = root.path().join("1/quarantine");
     let kept = quarantine.join(&disk.read_dir(&quarantine).expect("a quarantine")[0].name);
     assert!(disk.read_dir(&kept).expect("a log").iter().any(|file| file.name.ends_with(".log")));
 }

@@ -7,14 +7,17 @@ use std::thread;
 #[test]
 fn append_blocked_on_disk_does_not_block_nonblocking_reads() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
+    let path = directory.path().join("data");
+    let stall = Arc::new(Stall::default());
     let setup = setup_on(stall.disk(OsDisk::shared()), &path, small_options());
     let (store, _) = Store::open(setup).expect("the store opens");
     let log = store.create_log(LOG, Offset::ZERO, LogOptions::default()).expect("created");
     fill(&log, 3);
     // The second batch needs more space than the segment has.
     for (step, value_bytes) in [(DiskOp::Write, 100), (DiskOp::Allocate, 100_000)] {
-        let (end, writes, appended) = (log.end(), log.clone(), batch(0, value_bytes));
+        let end = log.end();
+        let writes = log.clone();
+        let appended = batch(0, value_bytes);
         stall.begin(step, &path.join("logs"));
         let writer = thread::spawn(move || writes.append(&appended, EPOCH).expect("appended"));
         stall.wait_until_stalled();

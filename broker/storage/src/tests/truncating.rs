@@ -122,7 +122,8 @@ fn epochs_end_where_the_next_begins() {
 #[test]
 fn offsets_reused_after_a_truncation_are_not_marked_corrupt() {
     let mut state = state::LogState::new(Offset(0), small_log());
-    let (file, detail) = (std::path::PathBuf::new(), String::new());
+    let file = std::path::PathBuf::new();
+    let detail = String::new();
     state.record_damage(DamagedRange { from: Offset(4), to: Offset(17), file, position: 0, detail });
     state.lower_end(Offset(13), 0);
     assert!(state.damage_at(Offset(12)).is_some(), "the kept part is still corrupt");

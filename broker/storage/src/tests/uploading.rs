@@ -11,7 +11,8 @@ fn range_crosses_segments_and_epochs_within_its_size_limit() -> anyhow::Result<(
     let log = store.create_log(LOG, Offset::ZERO, small_log())?;
     fill(&log, 60);
     log.append(&batch(60, 100), LeaderEpoch(5))?;
-    let (offsets, batch_bytes) = (Offset(10)..Offset(61), batch(0, 100).total_bytes());
+    let offsets = Offset(10)..Offset(61);
+    let batch_bytes = batch(0, 100).total_bytes();
     let range = log.read_upload(offsets.clone(), usize::MAX)?;
     assert_eq!((range.end, range.runs.concat().len()), (Offset(61), 51 * batch_bytes));
     assert_eq!(range.epochs, [(EPOCH, Offset(10)), (LeaderEpoch(5), Offset(60))]);

@@ -7,7 +7,8 @@ use cairn_disk::{CleanShutdown, DataDirectory};
 use std::path::PathBuf;
 
 fn data_directory(root: &Path) {
-    let (broker, identity) = (BrokerId(1), DirectoryId(uuid::Uuid::from_u128(7)));
+    let broker = BrokerId(1);
+    let identity = DirectoryId(uuid::Uuid::from_u128(7));
     let directory = DataDirectory::open_or_create(OsDisk::shared(), root, broker, identity).expect("opened");
     let clean = CleanShutdown { broker_epoch: BrokerEpoch(3), boot_id: None };
     let (store, _) = open(&root.join("data"));

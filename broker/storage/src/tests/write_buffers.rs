@@ -130,7 +130,8 @@ fn concurrent_reads_checkpoints_and_appends_share_a_write_buffer() {
 #[test]
 fn failed_flush_fences_the_directory_and_stays_readable() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (is_full, stall) = (Arc::new(AtomicBool::new(false)), Arc::new(Stall::default()));
+    let is_full = Arc::new(AtomicBool::new(false));
+    let stall = Arc::new(Stall::default());
     let disk_full = Arc::clone(&is_full);
     let disk = HookedDisk::shared(OsDisk::shared(), move |step, path| {
         let fails = step == DiskOp::Write && disk_full.load(Ordering::SeqCst);

@@ -63,7 +63,8 @@ pub(super) fn verify<'a>(
         if is_intact {
             verification.report.batches += 1;
         } else {
-            let (from, to) = (Offset(batch.header.base_offset), Offset(batch.header.next_offset()));
+            let from = Offset(batch.header.base_offset);
+            let to = Offset(batch.header.next_offset());
             verification.report.damage.push(VerifyDamage {
                 file: path.clone(),
                 position: batch.position,

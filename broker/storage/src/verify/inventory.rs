@@ -20,7 +20,8 @@ impl Store {
     /// The checkpoint or the journal cannot be read.
     pub fn inventory(disk: &dyn Disk, path: &Path) -> Result<BTreeMap<LogId, Range<Offset>>, OpenError> {
         let checkpoint = Checkpoint::read(disk, path)?.map(|found| found.checkpoint).unwrap_or_default();
-        let (mut logs, mut covered) = (BTreeMap::new(), BTreeMap::new());
+        let mut logs = BTreeMap::new();
+        let mut covered = BTreeMap::new();
         let interval = StoreOptions::default().index_interval_bytes;
         for (log, entry) in checkpoint.logs.iter().filter(|(log, _)| !checkpoint.deleted.contains_key(log)) {
             let (state, _) = LogState::decode(entry, LogOptions::default(), interval).map_err(|error| {

@@ -137,7 +137,8 @@ impl SegmentCheck<'_> {
         verification: &mut Verification<'_>,
         file: &dyn DiskFile,
     ) -> Result<(), OpenError> {
-        let (mut position, length) = (self.segment.bytes, file.len()?);
+        let mut position = self.segment.bytes;
+        let length = file.len()?;
         let mut chunk = vec![0; CHUNK_BYTES];
         while position < length {
             let read = file.read_at(position, &mut chunk)?;

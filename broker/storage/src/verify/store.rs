@@ -122,7 +122,8 @@ fn verify_journal(
             .note(format!("the journal ends in a torn write, which the next startup discards: {torn}"));
     }
     verification.read_bytes(&directory, checked.bytes_read);
-    let (mut changes_by_log, mut in_place) = (BTreeMap::<LogId, JournalChanges>::new(), Vec::new());
+    let mut changes_by_log = BTreeMap::<LogId, JournalChanges>::new();
+    let mut in_place = Vec::new();
     let scan = match Scan::read_with(verification.disk, &directory, covers, cairn_disk::OpenMode::Read) {
         Err(OpenError::Damaged { .. }) => return Ok((changes_by_log, in_place)),
         other => other?,

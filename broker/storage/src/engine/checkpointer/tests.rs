@@ -154,7 +154,8 @@ fn checkpoint_does_not_cover_a_truncate_frame_before_it_is_applied() {
     fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fixture.store.create_log(other, Offset(0), LogOptions::default()).expect("created");
     let (thread, sequence) = fixture.pause_truncation();
-    let (end, core) = (fixture.log(LOG).end(), fixture.core(LOG));
+    let end = fixture.log(LOG).end();
+    let core = fixture.core(LOG);
     while fixture.engine.journal.synced() <= sequence {
         thread::yield_now();
     }
@@ -189,7 +190,8 @@ fn checkpoint_after_a_failed_one_lists_only_written_files() {
         log.append(&idempotent(0, 100, Some((producer, 0, 0))), EPOCH).expect("appended");
     }
     fixture.sync();
-    let (engine, core) = (&fixture.engine, fixture.core(LOG));
+    let engine = &fixture.engine;
+    let core = fixture.core(LOG);
     for _ in 0..2 {
         let plan = engine.plan(&core, None);
         assert!(plan.small_files.len() > 3, "indexes and snapshots");
@@ -238,7 +240,8 @@ fn append_after_truncation_reallocates_space_released_by_a_failed_checkpoint() {
     let log = fixture.store.create_log(LOG, Offset(0), small_log()).expect("created");
     fill(&log, 50);
     fixture.sync();
-    let (engine, core) = (&fixture.engine, fixture.core(LOG));
+    let engine = &fixture.engine;
+    let core = fixture.core(LOG);
     let plan = engine.plan(&core, None);
     // Closed segments are trimmed here.
     engine.make_durable(std::slice::from_ref(&plan)).expect("durable");

@@ -47,7 +47,8 @@ fn sync_marker_reveals_corruption_in_the_last_group() {
 fn every_flipped_bit_in_synced_groups_is_detected() {
     let fixture = Fixture::new();
     let intact = write_synced_groups(&fixture);
-    let (start, end) = (group_at(&intact, 0), group_at(&intact, 3));
+    let start = group_at(&intact, 0);
+    let end = group_at(&intact, 3);
     let bits = (start * 8..end * 8).step_by(211).chain((0..8192 * 8).step_by(397));
     for bit in bits {
         fixture.corrupt(0, |content| {
@@ -147,7 +148,8 @@ fn frame_with_valid_checksum_and_wrong_chain_is_rejected() {
     commit(&journal, [append(1, 0, 10)]);
     commit(&journal, [append(1, 1, 10)]);
     let content = content_of(&fixture.path_of(0));
-    let (first, second) = (group_at(&content, 0), group_at(&content, 1));
+    let first = group_at(&content, 0);
+    let second = group_at(&content, 1);
     fixture.corrupt(0, |content| {
         // Replace the first frame with a different intact one.
         let mut frame = content[second..second + 4096].to_vec();

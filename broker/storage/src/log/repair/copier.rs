@@ -80,10 +80,12 @@ impl SegmentCopier {
         };
         let Some((from, to, position)) = damage else { return Ok(None) };
         if let Some(last) = self.sources.last().filter(|_| self.is_compacted) {
-            (self.replaced_count, self.offset) = (self.sources.len(), last.end);
+            self.replaced_count = self.sources.len();
+            self.offset = last.end;
             return Ok(Some(MissingRange { from, to: last.end }));
         }
-        (self.offset, self.position) = (to, position);
+        self.offset = to;
+        self.position = position;
         Ok(Some(MissingRange { from, to }))
     }
 

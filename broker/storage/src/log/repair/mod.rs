@@ -114,7 +114,8 @@ impl Log {
                 (RepairTarget::Segments(copier), replaced)
             }
             None => {
-                let (first, now_ms) = (SegmentId::original(range.from), self.engine.clock.wall_ms());
+                let first = SegmentId::original(range.from);
+                let now_ms = self.engine.clock.wall_ms();
                 let replaced = Replaced { first, appended_ms: (now_ms, now_ms), segment_bytes_max };
                 (RepairTarget::Gap(MissingRange { from: range.from, to: gap_to }), replaced)
             }

@@ -36,7 +36,8 @@ pub(super) struct Outputs {
 
 impl Outputs {
     pub(super) fn new(engine: &Arc<Engine>, core: &Arc<LogCore>, replaced: Replaced) -> Self {
-        let (engine, core) = (Arc::clone(engine), Arc::clone(core));
+        let engine = Arc::clone(engine);
+        let core = Arc::clone(core);
         Self { engine, core, replaced, finished: Vec::new(), writing: None }
     }
 

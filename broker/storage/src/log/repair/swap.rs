@@ -155,7 +155,8 @@ impl Repair {
 impl Log {
     /// Rebuilds the producer state, because what it says about offsets from `outdated_from` on is incomplete.
     fn rebuild_after_repair(&self, state: &mut LogState, outdated_from: Offset) -> DiskResult<()> {
-        let (files, log) = (&self.engine.files, self.core.id);
+        let files = &self.engine.files;
+        let log = self.core.id;
         state.snapshots_due.retain(|(at, _)| *at <= outdated_from);
         for snapshot in state.snapshots.extract_if(.., |at| *at > outdated_from) {
             files.remove(log, LogFile::Producers(snapshot))?;

@@ -57,13 +57,16 @@ pub(super) fn validate_batches(
             format!("received batches up to {to}, but offsets {from} to {wanted_to} are missing"),
         ));
     }
-    let (mut next, mut epoch_before, mut batches) = (missing_range.from, rules.epoch_before, Vec::new());
+    let mut next = missing_range.from;
+    let mut epoch_before = rules.epoch_before;
+    let mut batches = Vec::new();
     while !bytes.is_empty() {
         let split = Batch::split_first(&mut bytes).map_err(|error| reject(next, error.to_string()))?;
         let Some(batch) = split else { break };
         let batch = checked_batch(batch.bytes().clone(), None).map_err(|detail| reject(next, detail))?;
         let header = batch.header();
-        let (base, end) = (Offset(header.base_offset), Offset(header.next_offset()));
+        let base = Offset(header.base_offset);
+        let end = Offset(header.next_offset());
         let epoch = LeaderEpoch(header.leader_epoch);
         if rules.planted.is(StoreBug::RepairUnchecked) {
             batches.push(batch);
@@ -82,7 +85,8 @@ pub(super) fn validate_batches(
             let known = known.map_or(-1, LeaderEpoch::get);
             return Err(reject(base, format!("a batch of leader epoch {epoch} where the log has {known}")));
         }
-        (next, epoch_before) = (end, Some(epoch));
+        next = end;
+        epoch_before = Some(epoch);
         batches.push(batch);
     }
     if next < to && !rules.may_have_gaps && !rules.planted.is(StoreBug::RepairUnchecked) {

@@ -39,7 +39,8 @@ impl Output {
         first_append_ms: i64,
     ) -> DiskResult<Option<Self>> {
         engine.check_reserve()?;
-        let (log, interval_bytes) = (core.id, engine.options.index_interval_bytes);
+        let log = core.id;
+        let interval_bytes = engine.options.index_interval_bytes;
         let mut segment = Segment::new(first.base, interval_bytes, first_append_ms);
         // Hold the log's lock, so that no file is created in a directory that is being removed.
         let mut state = core.state.lock();

@@ -43,7 +43,8 @@ impl Engine {
 /// Returns the index range of `group` if its segments are all still present, unchanged, closed and consecutive.
 fn replaceable_indexes(engine: &Engine, state: &LogState, group: &[Source]) -> Option<Range<usize>> {
     // The last segment counts as closed once the next append has to begin a new one.
-    let (first, closed) = (group.first()?, state.segments.len().checked_sub(usize::from(!state.roll_due))?);
+    let first = group.first()?;
+    let closed = state.segments.len().checked_sub(usize::from(!state.roll_due))?;
     let from = state.segments.iter().position(|segment| segment.id() == first.id)?;
     let indexes = from..from + group.len();
     let same = state.segments.get(indexes.clone())?.iter().zip(group).all(|(segment, source)| {

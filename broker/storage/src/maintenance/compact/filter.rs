@@ -45,7 +45,8 @@ impl FromIterator<AbortedTransaction> for AbortedRanges {
 impl Round {
     /// Returns whether a batch holds records of an aborted transaction. They are dropped and supersede nothing.
     pub(super) fn is_aborted(&self, batch: &Batch) -> bool {
-        let (producer_id, base) = (batch.header().producer_id, Offset(batch.header().base_offset));
+        let producer_id = batch.header().producer_id;
+        let base = Offset(batch.header().base_offset);
         let mut begun = self.aborted.0.range((producer_id, Offset::ZERO)..=(producer_id, base));
         is_in_transaction(batch.header()) && begun.next_back().is_some_and(|(_, marker)| base < *marker)
     }
@@ -97,7 +98,8 @@ impl Round {
     /// Returns whether a batch that this round keeps may hold tombstones that a later round can drop. One without a delete horizon
     /// holds none, unless this round could not give it one.
     pub(super) fn may_drop_later(&self, kept: &Batch) -> bool {
-        let (header, mapped_to) = (kept.header(), self.mapped_to.get());
+        let header = kept.header();
+        let mapped_to = self.mapped_to.get();
         let lacks_horizon = self.now_ms.is_none() || header.next_offset() > mapped_to;
         !self.keeps_tombstones
             && header.base_offset < mapped_to

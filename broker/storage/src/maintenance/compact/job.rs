@@ -107,7 +107,8 @@ impl Job {
         engine: &Engine,
         budget_bytes: u64,
     ) -> Result<(u64, Progress), StoreFailure> {
-        let (mut used_bytes, mut progress) = (0, Progress::Working);
+        let mut used_bytes = 0;
+        let mut progress = Progress::Working;
         while used_bytes < budget_bytes && progress == Progress::Working {
             let is_cancelled = {
                 let state = self.core.state.lock();
@@ -177,7 +178,9 @@ impl Job {
     }
 
     fn next_group(&mut self, from: usize) {
-        (self.rewriting.from, self.rewriting.at, self.rewriting.is_changed) = (from, from, false);
+        self.rewriting.from = from;
+        self.rewriting.at = from;
+        self.rewriting.is_changed = false;
     }
 
     /// Collects the keys of one batch, or advances to the next segment or to the rewrite phase.
@@ -190,7 +193,8 @@ impl Job {
         let from = self.keys_from;
         let next = if source.end <= from { None } else { self.next_batch(engine, &source, from)? };
         let Some(batch) = next else {
-            (self.reader, self.collecting) = (None, Some(at + 1));
+            self.reader = None;
+            self.collecting = Some(at + 1);
             return Ok(());
         };
         *used_bytes += batch.total_bytes() as u64;
@@ -202,7 +206,8 @@ impl Job {
         if batch.header().is_control() || is_aborted {
             return Ok(());
         }
-        let (newest, mut full_at) = (&mut self.round.newest, None);
+        let newest = &mut self.round.newest;
+        let mut full_at = None;
         let collected = batch.visit_records(DECOMPRESS_LIMIT, |record| {
             let offset = Offset(record.offset);
             if let Some(key) = record.key.filter(|_| full_at.is_none() && offset >= from)
@@ -216,7 +221,8 @@ impl Job {
         })?;
         if let Some(full_at) = full_at {
             // Leave the remaining keys for another round.
-            (self.round.mapped_to, self.is_map_full) = (full_at, true);
+            self.round.mapped_to = full_at;
+            self.is_map_full = true;
             self.begin_rewriting();
         }
         Ok(())
@@ -237,7 +243,8 @@ impl Job {
     }
 
     fn begin_rewriting(&mut self) {
-        (self.collecting, self.reader) = (None, None);
+        self.collecting = None;
+        self.reader = None;
         let known_to = self.round.mapped_to;
         self.sources.retain(|source| source.id.base < known_to);
     }
@@ -265,7 +272,8 @@ impl Job {
             self.rewriting.output = Some(created.map_err(classify_error)?.ok_or(Interruption::Stale)?);
         }
         let Some(batch) = self.next_batch(engine, &source, Offset(i64::MIN))? else {
-            (self.reader, self.rewriting.at) = (None, at + 1);
+            self.reader = None;
+            self.rewriting.at = at + 1;
             return Ok(Progress::Working);
         };
         *used_bytes += batch.total_bytes() as u64;
@@ -345,7 +353,8 @@ impl Job {
 
     /// Replaces the current group with its output file, if there is one and it differs from the group.
     fn end_group(&mut self, engine: &Engine) -> Result<(), Interruption> {
-        let (from, at) = (self.rewriting.from, self.rewriting.at);
+        let from = self.rewriting.from;
+        let at = self.rewriting.at;
         let Some(output) = self.rewriting.output.take() else { return Ok(()) };
         let members = self.sources.get(from..at).unwrap_or_default();
         if !self.rewriting.is_changed && members.len() < 2 {

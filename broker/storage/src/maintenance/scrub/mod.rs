@@ -161,7 +161,9 @@ impl Pass {
             let after = self.log.map_or(Unbounded, Excluded);
             let logs = engine.logs.read();
             let (log, core) = logs.range((after, Unbounded)).next()?;
-            (self.log, self.below, self.end) = (Some(*log), Offset::ZERO, load(&core.end));
+            self.log = Some(*log);
+            self.below = Offset::ZERO;
+            self.end = load(&core.end);
         }
     }
 }

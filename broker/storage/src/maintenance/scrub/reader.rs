@@ -52,7 +52,8 @@ impl ScrubReader {
         let at = state.segments.partition_point(|segment| segment.base < offsets.start);
         let is_in = |segment: &&Segment| segment.base < offsets.end && segment.end > offsets.start;
         let segment = state.segments.get(at).filter(|segment| !state.closed && is_in(segment))?;
-        let (base, end) = (segment.base, segment.end);
+        let base = segment.base;
+        let end = segment.end;
         let is_in_segment = |range: &&DamagedRange| range.from >= base && range.to <= end;
         let known = state.damaged.iter().filter(is_in_segment).cloned().collect();
         Some((Self::begin(engine, core, state, at, known)?, end))
@@ -77,7 +78,9 @@ impl ScrubReader {
         if state.closed || !state.replaced.is_empty() || !contains_range {
             return None;
         }
-        let (offset, position, range_end) = (range.from, range.position, Some(range.to));
+        let offset = range.from;
+        let position = range.position;
+        let range_end = Some(range.to);
         let reader = Self::begin(engine, core, state, at, vec![range])?;
         Some(Self { offset, position, range_end, ..reader })
     }
@@ -92,7 +95,8 @@ impl ScrubReader {
         known: Vec<DamagedRange>,
     ) -> Option<Self> {
         let segment = state.segments.get(at)?;
-        let (source, base) = (Source::of(segment), segment.base);
+        let source = Source::of(segment);
+        let base = segment.base;
         let plan = ReadPlan::new(&state, segment, Paging::Read, |_| (base, 0), base);
         let epochs = state.epochs.clone();
         drop(state);
@@ -135,7 +139,8 @@ impl ScrubReader {
                 let Some((range, resume_at)) = log.quarantine(&self.plan, *bad) else {
                     return result(self, 0, true);
                 };
-                (self.offset, self.position) = (range.to, resume_at);
+                self.offset = range.to;
+                self.position = resume_at;
                 let found = log.damaged_ranges().len().saturating_sub(known);
                 result(self, found as u64, range.to >= self.source.end)
             }
@@ -191,7 +196,8 @@ impl ScrubReader {
                 Err(error) => break Err(error),
             }
         };
-        (self.offset, self.position) = (walk.offset, walk.position);
+        self.offset = walk.offset;
+        self.position = walk.position;
         checked.map(|()| is_done)
     }
 }

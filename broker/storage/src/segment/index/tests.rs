@@ -16,7 +16,8 @@ struct BatchInfo {
 }
 
 fn lay_out(shapes: &[(i64, u64, i64)]) -> Vec<BatchInfo> {
-    let (mut offset, mut position) = (BASE.get(), 0);
+    let mut offset = BASE.get();
+    let mut position = 0;
     let mut written = Vec::new();
     for (records, bytes, timestamp_ms) in shapes {
         written.push(BatchInfo { offset, position, bytes: *bytes, timestamp_ms: *timestamp_ms });

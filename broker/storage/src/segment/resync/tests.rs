@@ -67,7 +67,8 @@ fn flipped_bit_at_any_position_loses_only_one_batch() {
     // A record value that is itself a batch must not be mistaken for one.
     let inner = batch(5, 1, b"inner");
     let batches = [batch(0, 2, b"a"), batch(2, 3, &inner), batch(5, 1, b"c"), batch(6, 4, b"d")];
-    let (from, resume_position) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    let from = batches[0].len();
+    let resume_position = (batches[0].len() + batches[1].len()) as u64;
     let (mut file, byte_range) = segment(&batches, 10, true);
     assert!(find_corruption(&file, byte_range).is_none());
     for at in from..from + batches[1].len() {
@@ -98,7 +99,8 @@ fn reading_resumes_at_segment_end_if_no_intact_batch_follows() {
 fn reading_resumes_across_an_offset_gap_after_corruption() {
     let batches = [batch(1, 2, b"a"), batch(7, 3, b"b"), batch(20, 1, b"c"), batch(24, 1, b"d")];
     let (mut file, byte_range) = segment(&batches, 30, false);
-    let (from, resume_position) = (batches[0].len(), (batches[0].len() + batches[1].len()) as u64);
+    let from = batches[0].len();
+    let resume_position = (batches[0].len() + batches[1].len()) as u64;
     // If the length is corrupt, the offsets up to the next batch may have belonged to the corrupt batch.
     for (at, to) in [(from + 9, 20), (from + 50, 10), (from + 65, 10)] {
         file.0[at] ^= 1;

@@ -31,7 +31,8 @@ impl LogActivity {
             self.read_at = Some(now);
         }
         if now.since(self.counted_since) >= PERIOD {
-            (self.counted_since, self.counted_bytes) = (now, 0);
+            self.counted_since = now;
+            self.counted_bytes = 0;
         }
         self.counted_bytes += bytes;
         if self.counted_bytes >= options.bytes_per_second_min {

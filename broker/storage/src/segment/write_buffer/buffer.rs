@@ -92,7 +92,8 @@ impl WriteBuffer {
         let chunk = match &mut self.filling {
             Some(chunk) => chunk,
             None => {
-                let (buffer, pool) = (pool.take(self.block_bytes)?, Arc::clone(pool));
+                let buffer = pool.take(self.block_bytes)?;
+                let pool = Arc::clone(pool);
                 let position = self.end - self.partial_block.len() as u64;
                 let chunk = self.filling.insert(Chunk { position, length: 0, buffer, pool });
                 chunk.extend(&self.partial_block);

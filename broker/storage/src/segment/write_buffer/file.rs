@@ -81,7 +81,8 @@ impl DirectWriteFile {
                     Some(0) => self.flush_buffer().map(|()| 0)?,
                     Some(count) => count,
                 };
-                (position, rest) = (position + count as u64, rest.split_at(count).1);
+                position = position + count as u64;
+                rest = rest.split_at(count).1;
             }
         }
         Ok(())
@@ -110,7 +111,8 @@ impl DirectWriteFile {
         let Some(mut chunk) = self.write_buffer.lock().as_mut().and_then(WriteBuffer::take) else {
             return Ok(());
         };
-        let (block_bytes, end) = (self.file.block_bytes(), chunk.position + chunk.bytes().len() as u64);
+        let block_bytes = self.file.block_bytes();
+        let end = chunk.position + chunk.bytes().len() as u64;
         let written = self.file.write_uncached(chunk.position, chunk.blocks(block_bytes));
         self.after_write(&mut failure, chunk, written)?;
         self.buffered_from.store(end - end % block_bytes as u64, Ordering::Release);
@@ -168,7 +170,8 @@ impl DirectWriteFile {
         let mut filled = 0;
         for chunk in self.writing.lock().iter().flat_map(|failure| &failure.chunks) {
             let skipped = count_below(position + filled as u64, chunk.position, chunk.bytes().len());
-            let (bytes, room) = (chunk.bytes().split_at(skipped).1, buffer.split_at_mut(filled).1);
+            let bytes = chunk.bytes().split_at(skipped).1;
+            let room = buffer.split_at_mut(filled).1;
             let count = bytes.len().min(room.len());
             room.split_at_mut(count).0.copy_from_slice(bytes.split_at(count).0);
             filled += count;

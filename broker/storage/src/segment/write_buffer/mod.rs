@@ -74,7 +74,8 @@ impl WriteBuffers {
         if leases.len() >= self.files_max {
             return None;
         }
-        let (file, pool) = (Arc::clone(file), Arc::clone(&self.pool));
+        let file = Arc::clone(file);
+        let pool = Arc::clone(&self.pool);
         leases.push(Arc::new(BufferLease { file, _handle: handle, pool, used_at: Mutex::new(now) }));
         leases.last().cloned()
     }

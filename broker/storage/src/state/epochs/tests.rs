@@ -135,7 +135,9 @@ proptest! {
     fn agrees_with_the_epoch_of_every_record(steps in prop::collection::vec(step(), 0..60)) {
         let mut cache = EpochCache::default();
         // The epochs of the records from `start` on.
-        let (mut start, mut records, mut epoch) = (0_i64, Vec::<i32>::new(), 0);
+        let mut start = 0_i64;
+        let mut records = Vec::<i32>::new();
+        let mut epoch = 0;
         for step in steps {
             let end = start + records.len() as i64;
             match step {

@@ -151,8 +151,10 @@ fn decode_producer(bytes: &mut Cursor<'_>) -> Result<Producer, DecodeError> {
 
 fn decode_batch(bytes: &mut Cursor<'_>) -> Result<CachedBatch, DecodeError> {
     let start = *bytes;
-    let (base_sequence, last_sequence) = (bytes.i32()?, bytes.i32()?);
-    let (base_offset, end_offset) = (Offset(bytes.i64()?), Offset(bytes.i64()?));
+    let base_sequence = bytes.i32()?;
+    let last_sequence = bytes.i32()?;
+    let base_offset = Offset(bytes.i64()?);
+    let end_offset = Offset(bytes.i64()?);
     let append_time_ms = match (bytes.u8()?, bytes.i64()?) {
         (0, _) => None,
         (1, time_ms) => Some(time_ms),

@@ -175,7 +175,8 @@ fn duplicate_returns_the_original_append_time() {
 
 #[test]
 fn markers_have_no_sequence_and_open_transactions_do_not_expire() {
-    let (mut producers, id) = (Producers::default(), 1 << 48);
+    let mut producers = Producers::default();
+    let id = 1 << 48;
     let data = at(10, BatchHeader { attributes: 1 << 4, ..header(id, 0, 0, 2) });
     let marker = BatchHeader { attributes: 1 << 4 | 1 << 5, ..header(id, 1, -1, 1) };
     producers.record(&data, 0);

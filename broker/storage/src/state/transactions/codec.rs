@@ -59,8 +59,11 @@ impl Transactions {
         self.unknown = Some(offset(bytes)?..offset(bytes)?).filter(|unknown| !unknown.is_empty());
         self.forget_open();
         for _ in 0..bytes.count(34)? {
-            let (producer_id, epoch) = (bytes.i64()?, bytes.i16()?);
-            let (first_offset, end_offset, started_ms) = (offset(bytes)?, offset(bytes)?, bytes.i64()?);
+            let producer_id = bytes.i64()?;
+            let epoch = bytes.i16()?;
+            let first_offset = offset(bytes)?;
+            let end_offset = offset(bytes)?;
+            let started_ms = bytes.i64()?;
             let open = OpenTransaction { producer_id, epoch, first_offset, end_offset, started_ms };
             if self.open.insert(producer_id, open).is_some() || !self.first_offsets.insert(first_offset) {
                 return Err(bytes.error("an open transaction is listed twice"));
@@ -72,14 +75,18 @@ impl Transactions {
             self.unstable.ended.push_back(offset(bytes)?..offset(bytes)?);
         }
         for _ in 0..bytes.count(24)? {
-            let (producer_id, number, marker_end) = (bytes.i64()?, bytes.i64()?, offset(bytes)?);
+            let producer_id = bytes.i64()?;
+            let number = bytes.i64()?;
+            let marker_end = offset(bytes)?;
             if marker_end == Offset::ZERO {
                 return Err(bytes.error("a marker ends at offset 0"));
             }
             self.marked.insert(producer_id, (number, marker_end));
         }
         for _ in 0..bytes.count(32)? {
-            let (producer_id, first_offset, marker_offset) = (bytes.i64()?, offset(bytes)?, offset(bytes)?);
+            let producer_id = bytes.i64()?;
+            let first_offset = offset(bytes)?;
+            let marker_offset = offset(bytes)?;
             let last = self.aborted.back().map(|last| last.transaction.marker_offset);
             if last >= Some(marker_offset) || marker_offset == end {
                 return Err(bytes.error("the markers of aborted transactions are out of order"));

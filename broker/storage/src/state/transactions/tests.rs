@@ -27,7 +27,8 @@ fn state_of(log: &[Entry]) -> Transactions {
 
 /// Returns the first offsets of the open transactions, and the aborted transactions.
 fn model(log: &[Entry]) -> (BTreeMap<i64, Offset>, Vec<AbortedTransaction>) {
-    let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
+    let mut open = BTreeMap::new();
+    let mut aborted = Vec::new();
     for (offset, (producer_id, commits)) in (0..).map(Offset).zip(log.iter().copied()) {
         match commits {
             None => drop(open.entry(producer_id).or_insert(offset)),
@@ -54,7 +55,7 @@ proptest! {
             let expected = model(&log[..committed]).0.into_values().min().unwrap_or(high_watermark);
             prop_assert_eq!(state.unstable().stable_offset(high_watermark), expected);
         }
-        let (from, to) = (Offset(from), Offset(from + length));
+        let to = Offset(from + length); let from = Offset(from);
         let mut expected = model(&log).1;
         expected.retain(|aborted| aborted.marker_offset >= from && aborted.first_offset < to);
         prop_assert_eq!(state.aborted(from..to), expected);
@@ -63,10 +64,12 @@ proptest! {
     #[test]
     fn snapshot_and_delta_restore_the_state(log in logs(), at in 1..40_usize) {
         let at = at.min(log.len());
-        let (mut encoded, state) = (Vec::new(), state_of(&log));
+        let mut encoded = Vec::new();
+        let state = state_of(&log);
         state_of(&log[..at]).encode_since(Offset::ZERO, &mut encoded);
         state.encode_since(Offset(i64::try_from(at).expect("small")), &mut encoded);
-        let (mut decoded, mut bytes) = (Transactions::default(), Cursor::new(&encoded));
+        let mut decoded = Transactions::default();
+        let mut bytes = Cursor::new(&encoded);
         decoded.decode_onto(&mut bytes).expect("a snapshot");
         decoded.decode_onto(&mut bytes).expect("a delta");
         prop_assert_eq!(decoded, state);
@@ -91,7 +94,9 @@ fn transactional_attribute_of_an_ordinary_producer_opens_nothing() {
 #[test]
 fn new_replica_knows_the_numbers_of_markers_below_its_start() {
     use crate::state::producers::Producers;
-    let (early, late, start) = (producer(1), producer(2), Offset(2));
+    let early = producer(1);
+    let late = producer(2);
+    let start = Offset(2);
     let mut leader = Producers::default();
     leader.transactions = state_of(&[(early, None), (early, Some(true)), (early, None), (late, Some(true))]);
 

@@ -6,7 +6,8 @@ use cairn_disk::{DiskError, DiskErrorKind, DiskResult};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 fn no_space<T>(path: &Path) -> DiskResult<T> {
-    let (path, detail) = (path.to_path_buf(), "injected by the test".to_string());
+    let path = path.to_path_buf();
+    let detail = "injected by the test".to_string();
     Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "allocate space in", path, detail })
 }
 

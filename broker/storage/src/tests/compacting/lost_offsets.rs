@@ -29,7 +29,8 @@ fn offsets_lost_between_segments_stay_lost_and_later_tombstones_are_kept() {
         (9, "c", Some("9")),
         (10, "d", Some("10")),
     ]);
-    let (engine, lost) = (store.engine(), (Offset(2), Offset(8)));
+    let engine = store.engine();
+    let lost = (Offset(2), Offset(8));
     let core = Arc::clone(&engine.logs.read()[&LOG]);
     let mut state = core.state.lock();
     let hole = Hole { from: lost.0, to: lost.1, segment: Offset(1), position: state.segments[1].bytes };

@@ -70,7 +70,8 @@ fn race(path: &Path, options: &StoreOptions, step: usize, change: &Change) -> (S
     store.checkpoint().expect("written");
     store.maintain();
     log.record_high_watermark(log.durable());
-    let (change, changed) = (Arc::clone(change), (store.clone(), log.clone()));
+    let change = Arc::clone(change);
+    let changed = (store.clone(), log.clone());
     *trigger.lock() = Some((step, Box::new(move || change(&changed.0, &changed.1))));
     store.maintain();
     let late = trigger.lock().take();

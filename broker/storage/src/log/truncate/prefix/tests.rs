@@ -17,7 +17,9 @@ impl MemoryFile {
     }
 
     fn read_error(&self) -> DiskError {
-        let (kind, path, detail) = (DiskErrorKind::Failed, self.path().to_path_buf(), "lost".to_string());
+        let kind = DiskErrorKind::Failed;
+        let path = self.path().to_path_buf();
+        let detail = "lost".to_string();
         DiskError { kind, operation: "read", path, detail }
     }
 }
@@ -37,7 +39,8 @@ impl DiskFile for MemoryFile {
         Ok(available.len())
     }
     fn write_at(&self, position: u64, parts: &[&[u8]]) -> DiskResult<()> {
-        let (bytes, from) = (parts.concat(), usize::try_from(position).expect("small"));
+        let bytes = parts.concat();
+        let from = usize::try_from(position).expect("small");
         self.0.lock()[from..from + bytes.len()].copy_from_slice(&bytes);
         Ok(())
     }
@@ -84,7 +87,8 @@ fn only_the_unreadable_page_is_lost() {
 
 #[test]
 fn short_source_is_padded_with_zeros() {
-    let (mut content, bytes) = (vec![7; 2 * PAGE_BYTES + 100], 4 * PAGE_BYTES);
+    let mut content = vec![7; 2 * PAGE_BYTES + 100];
+    let bytes = 4 * PAGE_BYTES;
     let source = MemoryFile(Mutex::new(content.clone()), 0..0);
     let target = MemoryFile(Mutex::new(vec![0; bytes]), 0..0);
     copy_prefix(&source, &target, bytes as u64).expect("copied");

@@ -37,11 +37,13 @@ impl Job {
         state.roll_due |= !is_survey && sources.len() == state.segments.len();
         let compacted_to = state.compacted_to.max(state.start);
         let keys_from = if is_survey { compacted_to } else { compacted_to.max(state.cleaning.resume_at) };
-        let (segment_bytes_max, rewinds) = (state.options.segment_bytes, state.cleaning.rewinds);
+        let segment_bytes_max = state.options.segment_bytes;
+        let rewinds = state.cleaning.rewinds;
         let floor = drop_limit(&state, core.cleaning.get());
         let aborted = state.producers.transactions.aborted(Offset::ZERO..mapped_to).into_iter().collect();
         drop((state, write_guard));
-        let (log, segments) = (core.id, sources.len());
+        let log = core.id;
+        let segments = sources.len();
         tracing::debug!(%log, from = %keys_from, to = %mapped_to, %floor, segments, is_survey, "compaction begins");
         let records_max = u64::try_from(mapped_to.get().saturating_sub(keys_from.get())).unwrap_or(0);
         let newest = OffsetMap::new(engine.options.compaction.memory_bytes, records_max);

@@ -61,7 +61,8 @@ impl Job {
             Ok(None)
         };
         let batch = read_next().map_err(|error| self.classify_read_error(source, error))?;
-        (reader.position, reader.offset) = (walk.position, walk.offset);
+        reader.position = walk.position;
+        reader.offset = walk.offset;
         self.reader = Some(reader);
         Ok(batch)
     }

@@ -13,7 +13,8 @@ impl Job {
         let batch = match self.next_batch(engine, &source, Offset(i64::MIN)) {
             Ok(Some(batch)) => batch,
             Ok(None) => {
-                (self.reader, self.rewriting.at) = (None, self.rewriting.at + 1);
+                self.reader = None;
+                self.rewriting.at = self.rewriting.at + 1;
                 return Ok(Progress::Working);
             }
             // No round would drop the tombstones after corrupt records.
