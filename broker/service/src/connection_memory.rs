@@ -31,7 +31,8 @@ impl Pool {
     /// Waits for `bytes`, or for the whole pool if that is smaller. Never returns `None`, because no pool is closed.
     pub fn reserve(&self, bytes: usize) -> BoxFuture<'static, Option<Reservation>> {
         let permits = u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX);
-        let (free, waiter) = (Arc::clone(&self.free), Arc::clone(&self.waiters));
+        let free = Arc::clone(&self.free);
+        let waiter = Arc::clone(&self.waiters);
         Box::pin(async move {
             let _waiter = waiter;
             free.acquire_many_owned(permits).await.ok()

@@ -280,7 +280,8 @@ impl Broker {
     /// # Errors
     /// See [`GroupCallError`].
     pub fn list_groups(&self, context: &Context) -> Result<BTreeMap<String, Description>, GroupCallError> {
-        let (permissions, mut groups) = (self.view(context)?.permissions, self.coordinator().list()?);
+        let permissions = self.view(context)?.permissions;
+        let mut groups = self.coordinator().list()?;
         if !permissions.allows(Access::cluster(Operation::Describe)) {
             groups.retain(|group, _| permissions.allows(Access::group(Operation::Describe, group)));
         }
@@ -338,7 +339,8 @@ impl Broker {
     pub fn check_item_count(&self, count: usize) -> Result<(), AdmissionError> {
         let max = self.limits().offset_queries_max;
         if count > max {
-            let (subject, limit) = ("topics or partitions in one request", "offset-queries-max");
+            let subject = "topics or partitions in one request";
+            let limit = "offset-queries-max";
             return Err(AdmissionError::LimitExceeded { subject, actual: count, max, limit });
         }
         Ok(())

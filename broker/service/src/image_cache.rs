@@ -29,7 +29,8 @@ mod tests {
 
     #[test]
     fn value_is_computed_again_only_for_another_image() {
-        let (cache, mut image) = (ImageCache::default(), three_brokers());
+        let cache = ImageCache::default();
+        let mut image = three_brokers();
         assert_eq!([cache.get(&image, |_| 1), cache.get(&image, |_| 2)], [1, 1]);
         image.index = MetadataIndex(image.index.get() + 1);
         assert_eq!(cache.get(&image, |_| 3), 3);

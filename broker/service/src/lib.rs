@@ -203,7 +203,8 @@ impl Broker {
     pub fn new(parts: BrokerParts) -> Self {
         let started = parts.clock.now();
         let wall_time = Duration::from_millis(u64::try_from(parts.clock.wall_ms()).unwrap_or(0));
-        let (producer_ids, config_changes) = (ProducerIds::default(), RwLock::new(()));
+        let producer_ids = ProducerIds::default();
+        let config_changes = RwLock::new(());
         Self {
             inner: SharedInner(Arc::new(Inner {
                 start_time: wall_time.saturating_sub(started.0),

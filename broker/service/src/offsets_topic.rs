@@ -46,7 +46,9 @@ impl Broker {
         if self.image().topic_by_name(name).is_some() {
             return Ok(());
         }
-        let (name, partitions, assignment) = (name.to_owned(), Some(partitions), Vec::new());
+        let name = name.to_owned();
+        let partitions = Some(partitions);
+        let assignment = Vec::new();
         let new = NewTopic {
             name,
             partitions,

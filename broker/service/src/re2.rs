@@ -76,7 +76,8 @@ impl<'a> Parser<'a> {
 
     /// Reads a class after its `[`. A leading `]` is a literal, and so is a `-` that is not between two characters.
     fn bracketed_class(&mut self) -> Result<String, String> {
-        let (negation, mut items) = (self.any_of(&["^"]).unwrap_or_default(), String::new());
+        let negation = self.any_of(&["^"]).unwrap_or_default();
+        let mut items = String::new();
         while items.is_empty() || !self.skip("]") {
             if let Some(end) = self.rest.strip_prefix("[:").and_then(|rest| rest.find(":]")) {
                 items += self.advance(end + "[::]".len());

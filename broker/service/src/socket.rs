@@ -180,7 +180,8 @@ impl<S: Transport> LazySocket<S> {
 
     /// A client's connection, which fails unless the client logs in within `timeout`.
     pub fn of_client(stream: S, client: Arc<Client>, security: Security, timeout: Duration) -> Self {
-        let (opener, watched) = (Arc::clone(&client), Arc::clone(&client));
+        let opener = Arc::clone(&client);
+        let watched = Arc::clone(&client);
         Self {
             overdue: Some(Box::pin(async move { watched.login_overdue(timeout).await })),
             client: Some(client),
@@ -190,7 +191,9 @@ impl<S: Transport> LazySocket<S> {
 
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Socket<S>>>> {
         if self.overdue.as_mut().is_some_and(|overdue| overdue.as_mut().poll(context).is_ready()) {
-            (self.overdue, self.opening, self.open) = (None, None, None);
+            self.overdue = None;
+            self.opening = None;
+            self.open = None;
         }
         if let Some(opening) = &mut self.opening {
             let opened = ready!(opening.as_mut().poll(context));

@@ -35,7 +35,8 @@ impl TopicPatterns {
         }
         let cell = self.cell(pattern, (image.next_log, image.topics.len()));
         let find = || async {
-            let (pattern, image) = (pattern.to_owned(), Arc::clone(image));
+            let pattern = pattern.to_owned();
+            let image = Arc::clone(image);
             let found = tokio::task::spawn_blocking(move || find_matches(&pattern, &image)).await;
             found.unwrap_or_else(|error| Err(error.to_string()))
         };

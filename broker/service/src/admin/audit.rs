@@ -52,7 +52,8 @@ pub struct Audit {
 impl Audit {
     /// Begins to audit a request of the current caller.
     pub fn begin(operation: &'static str) -> Self {
-        let (caller, outcome) = (CALLER.try_with(Caller::clone).ok(), "unknown");
+        let caller = CALLER.try_with(Caller::clone).ok();
+        let outcome = "unknown";
         Self {
             operation,
             caller,

@@ -46,7 +46,8 @@ impl Broker {
         {
             progress.moves = Progress::default();
         }
-        let (viewed, unmeasured) = (Arc::clone(&image), progress.unmeasured_broker.map(Pause::Unmeasured));
+        let viewed = Arc::clone(&image);
+        let unmeasured = progress.unmeasured_broker.map(Pause::Unmeasured);
         let balancer = Arc::clone(self.balancer());
         let pause = tokio::task::spawn_blocking(move || balancer.pause(&viewed)).await.ok().flatten();
         let paused = level_problem(&image).or(pause.or(unmeasured).map(|pause| pause.to_string()));
@@ -63,7 +64,8 @@ impl Broker {
         if let Some(problem) = level_problem(&self.metadata().image()) {
             return Ok(Err(problem));
         }
-        let (reports, image) = (self.balancer().collect_loads().await, self.metadata().image());
+        let reports = self.balancer().collect_loads().await;
+        let image = self.metadata().image();
         let planned = tokio::task::spawn_blocking(move || {
             let plan = cairn_balancer::plan(&cluster_view(&image, Some(&reports)))
                 .map_err(|pause| pause.to_string())?;
@@ -136,7 +138,8 @@ impl Broker {
 }
 
 fn level_problem(image: &ClusterState) -> Option<String> {
-    let (needed, level) = (Feature::Balancer.level(), image.feature_level);
+    let needed = Feature::Balancer.level();
+    let level = image.feature_level;
     (level < needed)
         .then(|| format!("balancing needs feature level {needed}, but the cluster is at level {level}"))
 }

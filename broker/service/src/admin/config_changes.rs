@@ -59,7 +59,8 @@ impl ConfigChanges {
         current: &BTreeMap<String, String>,
         defaults: &TopicDefaults,
     ) -> Result<Resolved, ConfigChangeError> {
-        let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
+        let mut set = BTreeMap::new();
+        let mut reset = Vec::new();
         match self {
             Self::Replace(values) => {
                 check_unique(values.iter().map(|(name, _)| name))?;

@@ -131,7 +131,8 @@ fn check_dead_letter_topic(image: &ClusterState, name: &str) -> Result<(), Confi
 
 /// Returns the values to set and the names to reset. Ignores the reset of an unknown setting, as Kafka does.
 fn resolve(changes: ConfigChanges) -> Result<(Values, Vec<String>), ConfigChangeError> {
-    let (mut set, mut reset) = (Values::new(), Vec::new());
+    let mut set = Values::new();
+    let mut reset = Vec::new();
     match changes.without_unknown_resets(|name| group_config::setting(name).is_ok()) {
         ConfigChanges::Replace(values) => {
             check_unique(values.iter().map(|(name, _)| name))?;

@@ -38,7 +38,8 @@ impl Broker {
     }
 
     fn check_log_dirs_blocking(&self, wanted: &[(Arc<str>, i32, Arc<Path>)]) -> Vec<Result<(), LogDirError>> {
-        let (directories, image) = (self.directory_sizes_blocking(|_, _| false), self.image());
+        let directories = self.directory_sizes_blocking(|_, _| false);
+        let image = self.image();
         let check = |name: &str, index: i32, path: &Path| {
             let found = directories.iter().enumerate().find(|(_, directory)| directory.path == path);
             let (position, directory) = found.ok_or(LogDirError::UnknownDirectory)?;

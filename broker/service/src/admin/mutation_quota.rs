@@ -30,12 +30,14 @@ impl Broker {
         partitions: impl TryInto<u32>,
         timeout: Duration,
     ) -> Result<Duration, TopicError> {
-        let (security, amount) = (self.security(), f64::from(partitions.try_into().unwrap_or(u32::MAX)));
+        let security = self.security();
+        let amount = f64::from(partitions.try_into().unwrap_or(u32::MAX));
         if NEVER_REJECTS.try_with(|()| ()).is_ok() {
             security.charge(context, KEY, amount);
             return Ok(timeout);
         }
-        let (started, mut waited) = (self.clock().now(), Duration::ZERO);
+        let started = self.clock().now();
+        let mut waited = Duration::ZERO;
         while let Err(debt) = security.try_charge(context, KEY, amount) {
             if context.listener == ListenerKind::Kafka || waited + debt > timeout / 2 {
                 return Err(TopicError::Throttled { retry_after: debt });

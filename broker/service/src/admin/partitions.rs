@@ -115,7 +115,8 @@ impl Broker {
                 return Err(TopicError::Partitions { given: total, allowed });
             }
         };
-        let (set, reset) = (BTreeMap::new(), Vec::new());
+        let set = BTreeMap::new();
+        let reset = Vec::new();
         let consent = crate::Consent::Explicit;
         let change =
             TopicChange { name, partitions: Some(total), assignment, set, reset, consent, validate_only };
@@ -171,7 +172,8 @@ impl Broker {
     /// failure replaces their outcomes.
     async fn raise_tier_starts(&self, outcomes: &mut [Result<Offset, DeleteError>], end: Monotonic) {
         for outcomes in outcomes.chunks_mut(STARTS_PER_COMMAND) {
-            let (mut starts, mut waiting) = (Vec::new(), Vec::new());
+            let mut starts = Vec::new();
+            let mut waiting = Vec::new();
             for outcome in outcomes {
                 if let Err(DeleteError::Partition(DeleteRecordsError::Tiered { command, .. })) = &*outcome
                     && let Command::RaiseTierStarts { starts: requested, .. } = &**command
@@ -301,7 +303,8 @@ impl Broker {
         &self,
         filter: impl Fn(&str, PartitionIndex) -> bool,
     ) -> Vec<DirectorySize> {
-        let (replicas, image): (_, &ClusterState) = (self.replicas(), &self.image());
+        let replicas = self.replicas();
+        let image: &ClusterState = &self.image();
         let size = |DirectoryUsage { directory, failure, .. }| DirectorySize {
             // This only looks up the working directory's path.
             path: std::path::absolute(&directory.path).unwrap_or_else(|_| directory.path.clone()),

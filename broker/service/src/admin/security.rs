@@ -108,7 +108,8 @@ impl Broker {
     ) -> Result<(Vec<Vec<Acl>>, Notes), SecurityError> {
         self.admission().admit(context, Access::cluster(Operation::Alter))?;
         self.check_item_count(filters.len())?;
-        let (state, filters) = (self.security().state(), filters.to_vec());
+        let state = self.security().state();
+        let filters = filters.to_vec();
         // Each ACL counts for the first filter that selects it, which bounds the response.
         let select = move || {
             let mut selected = vec![Vec::new(); filters.len()];
@@ -136,7 +137,8 @@ impl Broker {
         mode: ChangeMode,
     ) -> Result<Notes, SecurityError> {
         let change = change.at_level(self.metadata().image().feature_level);
-        let (timeout, started) = (self.admit_security_change(context, &change)?, self.clock().now());
+        let timeout = self.admit_security_change(context, &change)?;
+        let started = self.clock().now();
         if mode == ChangeMode::ValidateOnly {
             let checked = self.metadata().image().check(&Command::AlterSecurity(change));
             checked.map_err(|rejection| TopicError::Propose(ProposeError::Rejected(rejection)))?;
@@ -197,7 +199,8 @@ impl Broker {
         change: &SecurityChange,
     ) -> Result<Duration, SecurityError> {
         let access = required_access(change);
-        let (timeout, state) = (self.admission().admit(context, access)?, self.security().state());
+        let timeout = self.admission().admit(context, access)?;
+        let state = self.security().state();
         check_acls(&state, change)?;
         match change {
             SecurityChange::SetAclMode(AclMode::Enforce) => {
@@ -229,7 +232,8 @@ impl Broker {
         if others.is_empty() {
             return None;
         }
-        let (plural, brokers) = (if others.len() == 1 { "" } else { "s" }, others.join(", "));
+        let plural = if others.len() == 1 { "" } else { "s" };
+        let brokers = others.join(", ");
         let note = format!(
             "broker{plural} {brokers} did not confirm the change: a stopped broker applies it when it starts, but a running one \
              may use the previous users, ACLs and quotas until it reaches the quorum"

@@ -56,7 +56,8 @@ pub(super) fn extract(
     image: &ClusterState,
     broker: Option<BrokerId>,
 ) -> Result<Option<Command>, ConfigChangeError> {
-    let (mut set, mut reset) = (Values::new(), Vec::new());
+    let mut set = Values::new();
+    let mut reset = Vec::new();
     match changes {
         ConfigChanges::Replace(values) => {
             check_unique(values.iter().map(|(name, _)| name))?;

@@ -238,7 +238,8 @@ impl Broker {
             self.ensure_offsets_topic(timeout).await?;
             return self.topic_named(name);
         }
-        let (name, configs) = (name.to_owned(), BTreeMap::new());
+        let name = name.to_owned();
+        let configs = BTreeMap::new();
         let new = NewTopic {
             name,
             partitions: None,
@@ -303,7 +304,8 @@ impl Broker {
     pub async fn describe_topic(&self, context: &Context, name: &str) -> Result<DescribedTopic, TopicError> {
         self.admission().admit(context, Access::topic(Operation::Describe, name))?;
         let topic = self.await_topic(name).await?;
-        let (replicas, target) = (self.replicas().clone(), Arc::clone(&topic));
+        let replicas = self.replicas().clone();
+        let target = Arc::clone(&topic);
         let described = tokio::task::spawn_blocking(move || {
             let describe = |(partition, _)| {
                 let id = TopicPartition { topic: target.id, partition };
@@ -339,7 +341,8 @@ impl Broker {
 
     /// Waits until this broker has published the image at `index` and its partitions are usable.
     async fn wait_applied(&self, index: MetadataIndex) -> Result<(), TopicError> {
-        let (mut images, mut reconciled) = (self.images(), self.replicas().applied());
+        let mut images = self.images();
+        let mut reconciled = self.replicas().applied();
         // The senders live as long as the broker; without them there is nothing left to wait for.
         let _ = images.wait_for(|image| image.index >= index).await;
         if *reconciled.borrow() < index {

@@ -73,8 +73,10 @@ impl LoadMeter {
     }
 
     fn measure(&self, meter: &mut TrafficMeter) -> LoadReport {
-        let (image, replicas) = (self.images.borrow().clone(), &self.replicas);
-        let (mut report, mut totals) = (LoadReport::default(), HashMap::new());
+        let image = self.images.borrow().clone();
+        let replicas = &self.replicas;
+        let mut report = LoadReport::default();
+        let mut totals = HashMap::new();
         for (partition, traffic) in replicas.partition_traffic() {
             let Some(log) = image.partition(partition).map(|record| record.log.get()) else { continue };
             totals.insert(log, Counters { produced: traffic.produced_bytes, fetched: traffic.fetched_bytes });
@@ -84,7 +86,8 @@ impl LoadMeter {
         meter.sample(totals, self.clock.now().0);
         for (log, Counters { produced, fetched }) in meter.rates() {
             let load = report.logs.entry(log).or_default();
-            (load.produced, load.fetched) = (produced, fetched);
+            load.produced = produced;
+            load.fetched = fetched;
         }
         report.logs.retain(|_, load| *load != Load::default());
         for usage in self.directories.usage(replicas).iter().filter(|usage| usage.failure.is_none()) {
@@ -98,8 +101,8 @@ impl LoadMeter {
 impl Balancer {
     /// Measures this broker. Waits indefinitely for a blocked disk.
     pub async fn load_report(&self) -> Option<LoadReport> {
-        let (meter, mut traffic) =
-            (Arc::clone(&self.meter), Arc::clone(&self.meter.traffic).lock_owned().await);
+        let meter = Arc::clone(&self.meter);
+        let mut traffic = Arc::clone(&self.meter.traffic).lock_owned().await;
         tokio::task::spawn_blocking(move || meter.measure(&mut traffic)).await.ok()
     }
 
@@ -121,7 +124,8 @@ impl Balancer {
 
     /// Returns the progress of the controller's balancer, or the default if the controller does not respond.
     pub(crate) async fn controller_progress(self: &Arc<Self>) -> BalancerProgress {
-        let (image, controller) = (self.metadata.image(), self.controller());
+        let image = self.metadata.image();
+        let controller = self.controller();
         if controller == Some(self.id) || !image.feature_level.allows(Feature::Balancer) {
             return self.progress().await;
         }

@@ -102,7 +102,8 @@ impl Balancer {
 
     /// Runs until `stop` is cancelled. Sleeps while this broker is not the controller.
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let (mut quorum, mut images) = (self.metadata.quorum(), self.metadata.watch());
+        let mut quorum = self.metadata.quorum();
+        let mut images = self.metadata.watch();
         let run = async {
             // An error means that the metadata is closed.
             while images.wait_for(|image| is_active(image)).await.is_ok() {
@@ -120,7 +121,8 @@ impl Balancer {
     }
 
     async fn balance_while_active(self: &Arc<Self>) {
-        let (mut scheduler, mut images) = (Scheduler::default(), self.metadata.watch());
+        let mut scheduler = Scheduler::default();
+        let mut images = self.metadata.watch();
         let mut measure_at = self.clock.now().0;
         while is_active(&self.metadata.image()) {
             let mut reports = None;
@@ -179,7 +181,8 @@ impl Balancer {
         if image.brokers.len() > 1 {
             return *self.progress.lock();
         }
-        let (balancer, reports) = (Arc::clone(self), self.collect_loads().await);
+        let balancer = Arc::clone(self);
+        let reports = self.collect_loads().await;
         let recommend = move || balancer.recommend(&image, &cluster_view(&image, Some(&reports)));
         let recommended_brokers = tokio::task::spawn_blocking(recommend).await.ok().flatten();
         BalancerProgress { recommended_brokers, ..BalancerProgress::default() }

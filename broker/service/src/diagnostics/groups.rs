@@ -168,7 +168,8 @@ impl GroupTracker {
                 group.rebalances.push_back(now);
             }
             group.rebalances.retain(|at| now.since(*at) <= REBALANCE_WINDOW);
-            (group.generation, group.members_max) = (generation, group.members_max.max(members));
+            group.generation = generation;
+            group.members_max = group.members_max.max(members);
             let advance = |(partition, offset, is_subscribed): (TopicPartition, i64, bool)| {
                 let before = group.offsets.get(&partition);
                 let since =

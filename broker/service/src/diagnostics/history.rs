@@ -127,7 +127,8 @@ mod tests {
                 counters,
             );
         }
-        let (recent, long) = (history.recent(), history.long());
+        let recent = history.recent();
+        let long = history.long();
         assert_eq!((recent.len(), long.len()), (REPORTED_SAMPLES_MAX, LONG_SAMPLES_MAX));
         assert_eq!(history.last_hour().len(), RECENT_SAMPLES_MAX);
         assert!(recent.iter().all(|sample| sample.counters.records == 10));

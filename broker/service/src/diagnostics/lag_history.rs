@@ -29,7 +29,8 @@ impl LagHistory {
     /// Adds a sample of these groups, and forgets all others.
     pub(super) fn record(&mut self, now: Monotonic, groups: Vec<GroupStats>) {
         push(&mut self.times, now);
-        let (mut earlier, mut room) = (std::mem::take(&mut self.groups), SERIES_MAX);
+        let mut earlier = std::mem::take(&mut self.groups);
+        let mut room = SERIES_MAX;
         for stats in groups.into_iter().filter(|stats| !stats.is_queue) {
             let mut lags: BTreeMap<TopicId, u64> =
                 stats.unknown.iter().map(|partition| (partition.topic, UNKNOWN)).collect();
@@ -80,9 +81,10 @@ mod tests {
             oldest_unread_ms: None,
             finished: 0,
         });
-        let (partitions, unknown) =
-            (Vec::from_iter(measured), Vec::from_iter(lag.is_none().then_some(PARTITION)));
-        let (group, progress) = ("g".into(), Vec::new());
+        let partitions = Vec::from_iter(measured);
+        let unknown = Vec::from_iter(lag.is_none().then_some(PARTITION));
+        let group = "g".into();
+        let progress = Vec::new();
         let stats =
             GroupStats { group, members: 0, rebalances: 0, partitions, unknown, is_queue: false, progress };
         history.record(Monotonic::default(), vec![stats]);

@@ -127,7 +127,8 @@ impl Monitor {
 
     /// Samples the broker until the future is dropped. Only the HTTP API shows the lag, so measuring it is optional.
     pub async fn run(self, measures_lag: bool) {
-        let (mut lag, mut skips) = (0, 0);
+        let mut lag = 0;
+        let mut skips = 0;
         loop {
             if skips > 0 {
                 skips -= 1;
@@ -136,7 +137,8 @@ impl Monitor {
                 let partitions = || groups.iter().flat_map(|group| &group.partitions);
                 lag = partitions().map(PartitionLag::records).fold(0, u64::saturating_add);
                 skips = partitions().count() / OFFSETS_PER_SAMPLE;
-                let (state, now) = (Arc::clone(&self.state), self.broker.clock().now());
+                let state = Arc::clone(&self.state);
+                let now = self.broker.clock().now();
                 let _ = spawn_blocking(move || state.lock().lags.record(now, groups)).await;
             }
             let monitor = self.clone();
@@ -174,10 +176,12 @@ impl Monitor {
 
     /// Builds a report. The caller has passed admission control in [`Self::image`].
     pub async fn report(&self, image: Arc<ClusterState>) -> SelfReport {
-        let (broker, monitor) = (&self.broker, self.clone());
+        let broker = &self.broker;
+        let monitor = self.clone();
         let disk = with_timeout(DISK_TIMEOUT, spawn_blocking(move || monitor.disk_state()));
         let (disk, groups) = tokio::join!(disk, broker.group_stats());
-        let (produced, topic_traffic) = (self.produced(), broker.replicas().topic_traffic());
+        let produced = self.produced();
+        let topic_traffic = broker.replicas().topic_traffic();
         let now = broker.clock().now();
         let state = self.state.lock();
         let (window_start, partition_traffic) = state.traffic.since_oldest(produced, now);
@@ -204,7 +208,9 @@ impl Monitor {
 
     /// Contacts the other brokers, and reports what clients experience.
     pub async fn health(&self, context: &Context) -> Result<HealthReport, AdmissionError> {
-        let (image, broker, security) = (self.image(context)?, self.broker.clone(), self.broker.security());
+        let image = self.image(context)?;
+        let broker = self.broker.clone();
+        let security = self.broker.security();
         let missing = with_timeout(DISK_TIMEOUT, spawn_blocking(move || broker.directories().missing()));
         let (missing, availability, schema_registry, queues) = tokio::join!(
             missing,
@@ -235,11 +241,14 @@ impl Monitor {
         if names.is_empty() {
             return Vec::new();
         }
-        let (stats, monitor) = (self.broker.measure_lag(names).await, self.clone());
+        let stats = self.broker.measure_lag(names).await;
+        let monitor = self.clone();
         let convert = move || -> Vec<QueueReport> {
-            let (image, clock, state) =
-                (monitor.broker.image(), monitor.broker.clock(), monitor.state.lock());
-            let (now, wall_ms) = (clock.now(), clock.wall_ms());
+            let image = monitor.broker.image();
+            let clock = monitor.broker.clock();
+            let state = monitor.state.lock();
+            let now = clock.now();
+            let wall_ms = clock.wall_ms();
             stats.into_iter().filter_map(|queue| state.queues.report(queue, &image, now, wall_ms)).collect()
         };
         spawn_blocking(convert).await.unwrap_or_default()
@@ -266,8 +275,9 @@ impl Monitor {
         let broker = &self.broker;
         broker.directories().fail_missing(broker.replicas());
         let totals = broker.totals();
-        let (free_bytes, groups, now) =
-            (broker.directories().fullest().1, self.observe_groups(), broker.clock().now());
+        let free_bytes = broker.directories().fullest().1;
+        let groups = self.observe_groups();
+        let now = broker.clock().now();
         self.record_corruption();
         let is_mark_due = self.state.lock().traffic.is_mark_due(now);
         let produced = is_mark_due.then(|| self.produced());
@@ -285,7 +295,8 @@ impl Monitor {
 
     /// The consumer groups that this broker coordinates, or `None` while it loads some of them.
     fn observe_groups(&self) -> Option<Vec<GroupObservation>> {
-        let (coordinator, image) = (self.broker.coordinator(), self.broker.image());
+        let coordinator = self.broker.coordinator();
+        let image = self.broker.image();
         let observe = |(name, description): (String, _)| {
             let offsets = coordinator.offsets(&name, None).ok()?;
             Some(GroupObservation::new(name, &description, &offsets, &image, self.broker.clock().wall_ms()))

@@ -120,7 +120,8 @@ impl QueueTracker {
         let queue = self.queues.get(&stats.group)?;
         let lags: HashMap<_, _> = stats.partitions.iter().map(|lag| (lag.partition, lag)).collect();
         let partition = |(id, progress): &(TopicPartition, Progress)| {
-            let (history, lag) = (queue.partition(*id), lags.get(id));
+            let history = queue.partition(*id);
+            let lag = lags.get(id);
             let open_records = lag.map_or(progress.unfinished, |lag| lag.records());
             let recently_dead = history.map_or(0, PartitionHistory::recently_dead);
             let topic = image.topic(id.topic).filter(|_| open_records > 0 || recently_dead > 0)?;

@@ -33,7 +33,8 @@ impl Monitor {
         names: &[String],
     ) -> Result<(Vec<TopicShare>, Duration), AdmissionError> {
         let view = self.broker.view(context)?;
-        let (totals, now) = (self.produced(), self.broker.clock().now());
+        let totals = self.produced();
+        let now = self.broker.clock().now();
         let (start, traffic) = self.state.lock().traffic.since_oldest(totals, now);
         let traffic = HashMap::from_iter(traffic);
         let topics: Vec<_> = match names {
@@ -62,8 +63,8 @@ impl Monitor {
             ..TopicShare::default()
         };
         for (partition, record) in topic.numbered().filter(|(_, record)| record.replicas.contains(broker)) {
-            let (id, is_leader) =
-                (TopicPartition { topic: topic.id, partition }, record.leader == Some(broker));
+            let id = TopicPartition { topic: topic.id, partition };
+            let is_leader = record.leader == Some(broker);
             share.replicas += 1;
             share.leaders += u32::from(is_leader);
             share.out_of_sync += u32::from(!record.isr.contains(broker));

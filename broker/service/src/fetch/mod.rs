@@ -105,7 +105,8 @@ impl FetchSession {
         let max = self.broker.limits().subscriptions_per_stream_max;
         self.unsubscribe(subscription.id);
         if self.subscriptions.len() >= max {
-            let (subject, limit) = ("subscriptions", "subscriptions-per-stream-max");
+            let subject = "subscriptions";
+            let limit = "subscriptions-per-stream-max";
             return Err(AdmissionError::LimitExceeded {
                 subject,
                 actual: self.subscriptions.len() + 1,
@@ -209,7 +210,8 @@ impl FetchSession {
                 self.deferred.push_back(token);
             }
             Ok(gap) if gap.batches.is_empty() => {
-                (request.offset, request.last_epoch) = (gap.next_offset, None);
+                request.offset = gap.next_offset;
+                request.last_epoch = None;
                 self.ready.push(token);
             }
             outcome => {
@@ -260,7 +262,8 @@ impl FetchSession {
     /// Advances the subscription past the batches read, then queues it or registers it as a waiter.
     fn complete_read(&mut self, token: u64, outcome: Result<Read, FetchError>) -> Option<Push> {
         let active = self.subscriptions.get_mut(&token)?;
-        let (subscription, partition) = (active.subscription.id, active.subscription.request.partition);
+        let subscription = active.subscription.id;
+        let partition = active.subscription.request.partition;
         let read = match outcome {
             Ok(read) => read,
             Err(error) => {
@@ -338,7 +341,8 @@ impl Broker {
         let needs_proof = outcome.as_ref().is_err_and(moves_consumer_back);
         let proof =
             needs_proof.then(|| self.replicas().prove_leadership(request.partition, request.leader_epoch));
-        let (broker, ReadRequest { partition, last_epoch, .. }) = (self.clone(), *request);
+        let broker = self.clone();
+        let ReadRequest { partition, last_epoch, .. } = *request;
         async move {
             if let Some(proof) = proof {
                 proof.await?;

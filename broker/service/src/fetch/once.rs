@@ -47,7 +47,8 @@ impl Broker {
         params: FetchOnce,
     ) -> Result<Vec<Result<Read, FetchError>>, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
-        let (mut fetch, access_changes) = (Fetch::new(self, params), self.security().changes());
+        let mut fetch = Fetch::new(self, params);
+        let access_changes = self.security().changes();
         fetch.read_all().await;
         let needs_records = context.listener != ListenerKind::Kafka;
         if needs_records && fetch.remote.loading > 0 {
@@ -187,7 +188,9 @@ impl<'a> Fetch<'a> {
             && let Ok(read) = &mut entry.outcome
             && read.batches.len() > left
         {
-            (read.batches, read.next_offset, read.aborted) = (Bytes::new(), entry.request.offset, Vec::new());
+            read.batches = Bytes::new();
+            read.next_offset = entry.request.offset;
+            read.aborted = Vec::new();
             self.is_full = true;
         }
         entry.bytes()
@@ -195,14 +198,16 @@ impl<'a> Fetch<'a> {
 
     /// Reads from the remote cache. Returns `true` if the entry has moved past offsets without records, and must be read again.
     fn read_remote(&mut self, index: usize, request: &ReadRequest, left: usize) -> bool {
-        let (remote, loads_max) = (&mut self.remote, self.broker.remote_loads_max());
+        let remote = &mut self.remote;
+        let loads_max = self.broker.remote_loads_max();
         let has_room = remote.served == 0 || (remote.served < loads_max && left >= REMOTE_ROOM_BYTES);
         let Some(entry) = self.entries.get_mut(index).filter(|_| has_room) else { return false };
         let waiter = (remote.loading < loads_max).then_some((&self.waker, index as u64));
         entry.outcome = self.broker.read_remote(request, waiter);
         match &entry.outcome {
             Ok(gap) if gap.batches.is_empty() => {
-                (entry.request.offset, entry.request.last_epoch) = (gap.next_offset, None);
+                entry.request.offset = gap.next_offset;
+                entry.request.last_epoch = None;
                 return true;
             }
             Ok(_) => remote.served += 1,

@@ -16,7 +16,8 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 impl Broker {
     /// Whether every broker that may lead a partition checks conditions.
     pub async fn allows_conditional_appends(&self) -> bool {
-        let (feature, mut images) = (Feature::ConditionalAppends, self.metadata().watch());
+        let feature = Feature::ConditionalAppends;
+        let mut images = self.metadata().watch();
         if self.level_limit().allows(feature) {
             let _ = with_timeout(LEVEL_TIMEOUT, images.wait_for(|image| image.feature_level.allows(feature)))
                 .await;

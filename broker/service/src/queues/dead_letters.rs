@@ -68,7 +68,8 @@ impl DeadLetterSender {
         let Attempt { queue, generation, letters, failures, .. } = attempt;
         if let Err(problem) = &sent {
             if failures + 1 == FAILURES_UNTIL_WARNING {
-                let (group, partition) = (&*queue.group, queue.partition);
+                let group = &*queue.group;
+                let partition = queue.partition;
                 tracing::warn!(
                     group,
                     "{partition}: cannot write a queue's dead letters, so their records stay unfinished: {problem}"
@@ -85,7 +86,9 @@ impl DeadLetterSender {
 
     /// Returns how many of the letters are durable.
     async fn send(&self, attempt: &Attempt) -> Result<usize, String> {
-        let (broker, queue, image) = (&self.broker, &attempt.queue, self.broker.image());
+        let broker = &self.broker;
+        let queue = &attempt.queue;
+        let image = self.broker.image();
         let settings = image.share_settings(&queue.group);
         let name = settings.dead_letter_topic.ok_or("the group has no dead-letter topic")?;
         let topic = image.topic_by_name(&name).ok_or_else(|| format!("topic {name:?} does not exist"))?;
@@ -106,7 +109,9 @@ impl DeadLetterSender {
         let origin_topic =
             image.topic(queue.partition.topic).ok_or("the queue's topic was deleted")?.name.clone();
         let source = if settings.copies_dead_letters { Some(self.read_source(attempt).await?) } else { None };
-        let (queue, letters, now_ms) = (Arc::clone(queue), attempt.letters.clone(), broker.clock().wall_ms());
+        let queue = Arc::clone(queue);
+        let letters = attempt.letters.clone();
+        let now_ms = broker.clock().wall_ms();
         let built = tokio::task::spawn_blocking(move || {
             let origin =
                 Origin { group: &queue.group, topic: &origin_topic, partition: queue.partition.partition };
@@ -124,8 +129,8 @@ impl DeadLetterSender {
 
     /// Reads at the first letter's offset. Records that are permanently gone give a read without batches.
     async fn read_source(&self, attempt: &Attempt) -> Result<Read, String> {
-        let (first, leader_epoch) =
-            (attempt.letters.first().map_or(Offset::ZERO, |letter| letter.offset), attempt.leader_epoch);
+        let first = attempt.letters.first().map_or(Offset::ZERO, |letter| letter.offset);
+        let leader_epoch = attempt.leader_epoch;
         let request = leader_read(
             attempt.queue.partition,
             leader_epoch,

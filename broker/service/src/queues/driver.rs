@@ -60,7 +60,8 @@ impl Broker {
                 let now = self.queue_time();
                 queue.complete(generation, |open| {
                     open.delivery.on_written(now);
-                    (open.failing_since, open.review_at) = (None, Monotonic(now.monotonic.0 + REVIEW_AFTER));
+                    open.failing_since = None;
+                    open.review_at = Monotonic(now.monotonic.0 + REVIEW_AFTER);
                 });
                 durable.send_replace(sequence);
                 return queue.prepared.notify_waiters();
@@ -95,7 +96,8 @@ impl Broker {
         {
             tokio::time::sleep(READ_FAILURE_WAIT).await;
         }
-        let (outcome, until) = (Box::new(outcome), Monotonic(self.clock().now().0 + READ_KEPT_FOR));
+        let outcome = Box::new(outcome);
+        let until = Monotonic(self.clock().now().0 + READ_KEPT_FOR);
         queue.complete(generation, |open| open.slow_read = SlowRead::Done { request, outcome, until });
         queue.prepared.notify_waiters();
         queue.records.0.notify_one();
@@ -104,7 +106,8 @@ impl Broker {
 
 impl Driver<'_> {
     fn step(&mut self, queue: &Arc<Queue>) {
-        let (broker, mut state) = (self.broker, queue.state.lock());
+        let broker = self.broker;
+        let mut state = queue.state.lock();
         if matches!(state.phase, Phase::Wanted) {
             state.phase = Phase::Opening;
             self.jobs.push(Box::pin(broker.open_queue(Arc::clone(queue))));
@@ -122,7 +125,8 @@ impl Driver<'_> {
     }
 
     fn expire(&self, queue: &Arc<Queue>, state: &mut State) {
-        let (now, has_sessions) = (self.broker.queue_time(), state.sessions > 0);
+        let now = self.broker.queue_time();
+        let has_sessions = state.sessions > 0;
         let Some(open) = state.open() else { return };
         if matches!(open.slow_read, SlowRead::Done { until, .. } if until <= now.monotonic) {
             open.slow_read = SlowRead::None;
@@ -154,7 +158,8 @@ impl Driver<'_> {
         let letters = open.delivery.dead_letters(if open.is_sending_letters { 0 } else { LETTERS_MAX });
         if !letters.is_empty() {
             open.is_sending_letters = true;
-            let (leader_epoch, failures) = (open.delivery.leader_epoch(), open.letter_failures);
+            let leader_epoch = open.delivery.leader_epoch();
+            let failures = open.letter_failures;
             let attempt = Attempt { queue: Arc::clone(queue), generation, leader_epoch, letters, failures };
             self.jobs.push(Box::pin(self.dead_letters.run(attempt)));
         }

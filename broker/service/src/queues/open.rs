@@ -45,7 +45,8 @@ impl Broker {
         let mut state = queue.state.lock();
         match opened {
             Ok(open) => {
-                (state.phase, state.failure) = (Phase::Open(Box::new(open)), None);
+                state.phase = Phase::Open(Box::new(open));
+                state.failure = None;
                 queue.schedule_by(&mut state, AT_ONCE);
                 queue.prepared.notify_waiters();
             }
@@ -54,7 +55,8 @@ impl Broker {
     }
 
     async fn try_open(&self, queue: &Queue) -> Result<Open, QueueError> {
-        let (partition, image) = (queue.partition, self.image());
+        let partition = queue.partition;
+        let image = self.image();
         let (epoch, _) = self.leadership(partition, None)?;
         let settings = queue.settings(&image)?;
         let reset = image.share_settings(&queue.group).offset_reset;
@@ -65,7 +67,8 @@ impl Broker {
         if valid_end < snapshot.end && self.start_proof(partition, epoch).await.is_err() {
             return Err(FetchError::NotLeader.into());
         }
-        let ((_, log_start), now) = (self.leadership(partition, Some(epoch))?, self.queue_time());
+        let (_, log_start) = self.leadership(partition, Some(epoch))?;
+        let now = self.queue_time();
         Ok(Open {
             delivery: Delivery::open(
                 &snapshot,

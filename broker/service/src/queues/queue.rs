@@ -167,7 +167,8 @@ impl Queue {
     /// Drops the machine with its locks. Each session reports `failure` once, and its next fetch opens the queue again.
     pub(super) fn close(self: &Arc<Self>, broker: &Broker, state: &mut State, failure: Option<QueueError>) {
         broker.replicas().cancel_wait(self.partition, &self.waker(), 0);
-        (state.phase, state.failure) = (Phase::Closed, failure);
+        state.phase = Phase::Closed;
+        state.failure = failure;
         state.generation += 1;
         self.records.0.notify_waiters();
         self.prepared.notify_waiters();

@@ -251,7 +251,8 @@ impl QueueSession {
             return Err(QueueError::NotLocked(acks.first().map_or(Offset::ZERO, |ack| ack.first)));
         };
         // A renewal is not written, so only a proof shows that the locks still count.
-        let (sequence, has_renewal) = (sequence?, acks.iter().any(|ack| ack.kind == AckKind::Renew));
+        let sequence = sequence?;
+        let has_renewal = acks.iter().any(|ack| ack.kind == AckKind::Renew);
         Ok(Durable {
             sequence,
             durable,
@@ -261,7 +262,8 @@ impl QueueSession {
 
     /// Visits each partition once, from the cursor on, until the limits are used up.
     fn acquire(&mut self, context: &Context, mut limits: FetchLimits) {
-        let (broker, mut is_first) = (&self.broker, true);
+        let broker = &self.broker;
+        let mut is_first = true;
         for _ in 0..self.subscriptions.len() {
             if self.subscriptions.range((self.cursor, Bound::Unbounded)).next().is_none() {
                 self.cursor = Bound::Unbounded;
@@ -316,8 +318,8 @@ impl QueueSession {
             pending.proof = None;
             if !is_proved {
                 let Fetched { partition, outcome } = &mut pending.fetched;
-                let (partition, outcome) =
-                    (*partition, std::mem::replace(outcome, Err(FetchError::NotLeader.into())));
+                let partition = *partition;
+                let outcome = std::mem::replace(outcome, Err(FetchError::NotLeader.into()));
                 self.undo(Fetched { partition, outcome });
             }
         }
@@ -325,7 +327,8 @@ impl QueueSession {
 
     /// Gives up the records of a cancelled fetch if they exceed the new limit, or if half their lock time has passed.
     fn return_stale(&mut self, limits: FetchLimits) {
-        let (now, mut records) = (self.broker.clock().now(), 0);
+        let now = self.broker.clock().now();
+        let mut records = 0;
         self.return_pending(|pending| {
             pending.fetched.outcome.as_ref().is_ok_and(|delivered| {
                 records += delivered

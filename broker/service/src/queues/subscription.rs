@@ -64,7 +64,8 @@ impl Subscription {
     pub(super) fn new(queue: Arc<Queue>) -> Self {
         let state = queue.state.lock();
         let will_open = matches!(state.phase, Phase::Closed | Phase::Wanted);
-        let (generation, check) = (state.generation, if will_open { Check::Passed } else { Check::Needed });
+        let generation = state.generation;
+        let check = if will_open { Check::Passed } else { Check::Needed };
         drop(state);
         Self { queue, log_end: UNKNOWN_END, generation, check, failure: None }
     }
@@ -81,7 +82,8 @@ impl Subscription {
         let is_parked = state.open().is_some_and(|open| queue.park(broker, &open.delivery));
         queue.refresh(broker, state);
         if self.generation != state.generation {
-            (self.generation, self.check) = (state.generation, Check::Passed);
+            self.generation = state.generation;
+            self.check = Check::Passed;
             self.failure.clone_from(&state.failure);
         }
         if self.failure.is_some() {
@@ -110,7 +112,8 @@ impl Subscription {
     pub(super) async fn wait(&mut self, broker: &Broker, ends_if_empty: bool) -> bool {
         let queue = Arc::clone(&self.queue);
         loop {
-            let (prepared, records) = (queue.prepared.notified(), queue.records.0.notified());
+            let prepared = queue.prepared.notified();
+            let records = queue.records.0.notified();
             match self.status(broker) {
                 Status::Ready => return true,
                 Status::Empty if ends_if_empty => return false,
@@ -158,7 +161,8 @@ impl Subscription {
     ) -> Result<Taken, QueueError> {
         let Some(open) = state.open() else { return Ok(Taken::Nothing) };
         let Some(from) = open.delivery.next_read() else { return Ok(Taken::Nothing) };
-        let (leader_epoch, settings) = (open.delivery.leader_epoch(), *open.delivery.settings());
+        let leader_epoch = open.delivery.leader_epoch();
+        let settings = *open.delivery.settings();
         let bytes_max = open.bytes_per_record.saturating_mul(limits.records_max).min(limits.bytes_max).max(1);
         let request = leader_read(self.queue.partition, leader_epoch, (from, settings.isolation), bytes_max);
         let mut meter = FetchMeter::default();
@@ -198,7 +202,8 @@ impl Subscription {
             limits.is_strict,
             broker.queue_time(),
         );
-        let (records, needs_proof) = (acquired.records(), acquired.needs_proof(self.log_end));
+        let records = acquired.records();
+        let needs_proof = acquired.needs_proof(self.log_end);
         if records == 0 {
             return Ok(Taken::Nothing);
         }

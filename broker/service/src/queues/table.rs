@@ -50,7 +50,8 @@ impl Queues {
 
     /// Removes the queue if it is closed and has no session.
     pub(super) fn remove_unused(&self, queue: &Arc<Queue>) {
-        let (mut queues, key) = (self.queues.lock(), (queue.partition, Arc::clone(&queue.group)));
+        let mut queues = self.queues.lock();
+        let key = (queue.partition, Arc::clone(&queue.group));
         let state = queue.state.lock();
         let is_unused = state.sessions == 0 && matches!(state.phase, Phase::Closed);
         if is_unused && queues.get(&key).is_some_and(|listed| Arc::ptr_eq(listed, queue)) {

@@ -32,7 +32,8 @@ impl<'a> Waiter<'a> {
     ) -> Result<Self, QueueError> {
         let access_changes = broker.security().changes();
         let timeout = broker.admission().admit(context, Access::group(Operation::Read, group))?;
-        let (began, prepare_wait) = (broker.clock().now(), PREPARE_WAIT.min(timeout - timeout / 10));
+        let began = broker.clock().now();
+        let prepare_wait = PREPARE_WAIT.min(timeout - timeout / 10);
         Ok(Self { broker, access_changes, began, wait, prepare_wait, is_interrupted: false })
     }
 

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn new_topic_discards_entries_and_late_responses() {
-        let (mut cache, new) = (filled(1), Some(TopicId(uuid::Uuid::from_u128(2))));
+        let mut cache = filled(1);
+        let new = Some(TopicId(uuid::Uuid::from_u128(2)));
         assert!(cache.get(new, &key(0), at(0)).is_none());
         cache.insert(TOPIC, key(0), Arc::default(), at(0));
         assert!(cache.get(new, &key(0), at(0)).is_none());

@@ -267,7 +267,8 @@ impl Broker {
         call: Call<'_>,
         request: v1::GetSchemaRequest,
     ) -> Result<Arc<wire::SchemaById>> {
-        let (cache, now) = (&self.inner.schemas.cache, self.clock().now());
+        let cache = &self.inner.schemas.cache;
+        let now = self.clock().now();
         let topic = self.metadata().image().names.get(SCHEMAS_TOPIC).copied();
         let cached = cache.lock().get(topic, &request, now);
         // An entry cannot justify a denial: the schema may since have been registered under one of the caller's subjects.
@@ -307,7 +308,8 @@ impl Broker {
         let mut options = subjects.map(|subject| Access::topic(Operation::Describe, topic_of(subject)));
         let access = options.clone().find(|access| permissions.has(*access)).or_else(|| options.next());
         permissions.check(access.unwrap_or(Access::cluster(Operation::Describe))).map_err(|_denial| {
-            let (prefix, name) = (cairn_proto::access::NOT_AUTHORIZED, principal.name());
+            let prefix = cairn_proto::access::NOT_AUTHORIZED;
+            let name = principal.name();
             rejected(code::DENIED, format!("{prefix}{name} needs the operation describe on the topic of a subject that uses schema {id}"))
         })
     }

@@ -67,7 +67,8 @@ impl<'a> Candidate<'a> {
     /// Whether a stored version is this schema in another spelling. After the deadline the result is always `false`, so the
     /// caller must check the deadline before relying on it.
     pub(super) fn matches(&self, stored: &Version) -> bool {
-        let (own, stored) = (&self.schema, &stored.schema);
+        let own = &self.schema;
+        let stored = &stored.schema;
         own.format == stored.format
             && BTreeSet::from_iter(&own.references) == BTreeSet::from_iter(&stored.references)
             && self.leader.check_deadline().is_ok()
@@ -88,7 +89,8 @@ impl<'a> Candidate<'a> {
         let mut conflicts = Vec::new();
         for stored in earlier {
             self.leader.check_deadline()?;
-            let (version, before) = (stored.version, conflicts.len());
+            let version = stored.version;
+            let before = conflicts.len();
             match parse_stored(self.snapshot, &stored.schema) {
                 Ok(old) => {
                     let reasons = self.parsed.check(&old, level).into_iter();
@@ -129,7 +131,8 @@ impl Checker for Candidate<'_> {
         let Some(Version { subject, .. }) = earlier.first().filter(|_| !conflicts.is_empty()) else {
             return Ok(());
         };
-        let (level, conflicts) = (level.name(), conflicts.join(". Also, "));
+        let level = level.name();
+        let conflicts = conflicts.join(". Also, ");
         Err(rejected(
             code::INCOMPATIBLE,
             format!("the schema is incompatible with subject {subject:?} at level {level}: {conflicts}"),

@@ -52,14 +52,16 @@ impl Leader {
         let v1::SchemaSettings { compatibility, normalize, mode } = set.unwrap_or_default();
         let level = compatibility.as_deref().map(str::parse).transpose()?;
         let config = (level.is_some() || normalize.is_some()).then_some(Config { level, normalize });
-        let (mode, scope) = (mode.as_deref().map(str::parse).transpose()?, subject.clone());
+        let mode = mode.as_deref().map(str::parse).transpose()?;
+        let scope = subject.clone();
         let written = self.write(move |_, snapshot| match (config, reset_config, mode, reset_mode) {
             (Some(_), false, None, false) | (None, true, None, false) => snapshot.set_config(scope.as_deref(), config),
             (None, false, Some(_), false) | (None, false, None, true) => snapshot.set_mode(scope.as_deref(), mode, force),
             (None, false, None, false) => Err(rejected(code::INVALID_COMPATIBILITY, "the request changes nothing: specify a compatibility level, normalize or a mode")),
             _ => Err(rejected(code::NOT_PERMITTED, "a request sets or resets either the mode or the configuration: send one request for each change")),
         });
-        let (written, subject) = (written.await?, subject.as_deref());
+        let written = written.await?;
+        let subject = subject.as_deref();
         Ok(v1::SchemaSettingsResponse {
             previous: settings(&written.before, subject).own,
             ..settings(&written.after, subject)

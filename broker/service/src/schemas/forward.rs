@@ -46,7 +46,8 @@ impl Broker {
     /// Serves a request that another broker has admitted. Never forwards it again.
     #[doc(hidden)]
     pub async fn serve_schema_call(&self, call: SchemaCall) -> SchemaResult {
-        let (method, timeout) = (call.method(), Duration::from_millis(call.timeout_ms.into()));
+        let method = call.method();
+        let timeout = Duration::from_millis(call.timeout_ms.into());
         let principal = call.client_address.parse().map_or(Principal::Anonymous, |address| {
             Principal::Session(Arc::new(Session::delegated(
                 &call.principal,
@@ -91,7 +92,9 @@ impl Forwarding<'_> {
         // A repeat could delete a second version, report the new settings as the previous ones, or hide a repair's loss.
         let is_repeatable =
             !matches!(self.method, SchemaMethod::Delete | SchemaMethod::AlterSettings | SchemaMethod::Repair);
-        let (broker, mut backoff, mut unknown_outcome) = (self.broker, BACKOFF_MIN, None);
+        let broker = self.broker;
+        let mut backoff = BACKOFF_MIN;
+        let mut unknown_outcome = None;
         loop {
             let leader = broker.registry_leader(&broker.metadata().image());
             let result = match leader {

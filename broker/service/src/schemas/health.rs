@@ -17,7 +17,8 @@ impl Broker {
         if !image.feature_level.allows(Feature::Schemas) || self.registry_leader(&image) != Some(self.id()) {
             return None;
         }
-        let (registry, external) = (&self.inner.parts.schema_registry, !topic.internal);
+        let registry = &self.inner.parts.schema_registry;
+        let external = !topic.internal;
         // A probe must not load another registry's topic into memory. One with several partitions fails without loading.
         if external && topic.partitions.len() == 1 && registry.problem().is_none() {
             return None;

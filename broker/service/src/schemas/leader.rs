@@ -151,7 +151,8 @@ impl Leader {
         parses: bool,
         work: impl FnOnce(&Self) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (leader, shared) = (self.clone(), &self.broker.inner.schemas);
+        let leader = self.clone();
+        let shared = &self.broker.inner.schemas;
         let permit = Arc::clone(if parses { &shared.parses } else { &shared.queries }).acquire_owned().await;
         let done = tokio::task::spawn_blocking(move || {
             // The thread keeps the permit, because it continues if the caller cancels.

@@ -62,7 +62,8 @@ impl Leader {
         snapshot: &Snapshot,
         request: v1::GetSchemaRequest,
     ) -> Result<wire::SchemaById> {
-        let (schema, users) = (snapshot.schema(request.id)?, snapshot.versions_of(request.id));
+        let schema = snapshot.schema(request.id)?;
+        let users = snapshot.versions_of(request.id);
         let subjects = users.iter().map(|version| &*version.subject);
         // A later error could quote the schema.
         self.broker.authorize_schema_id(&self.principal, request.id, subjects.clone())?;

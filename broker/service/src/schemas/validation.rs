@@ -25,7 +25,8 @@ impl Broker {
     }
 
     async fn look_up_schemas(&self) {
-        let (replicas, clock) = (self.replicas(), self.clock());
+        let replicas = self.replicas();
+        let clock = self.clock();
         let until_refresh = |last: Monotonic| REFRESH_INTERVAL.saturating_sub(clock.now().since(last));
         // `None` while no ids are cached, and after a failure.
         let mut refreshed_at: Option<Monotonic> = None;

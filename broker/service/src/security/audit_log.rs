@@ -123,7 +123,10 @@ impl Queue {
         let repeated = std::mem::take(&mut self.repeats).into_iter().filter(|(_, count)| *count > 0);
         repeated.for_each(|(entry, count)| self.push(entry, count));
         if self.dropped > 0 {
-            let (principal, address, listener, resource) = (None, None, None, "audit-log".into());
+            let principal = None;
+            let address = None;
+            let listener = None;
+            let resource = "audit-log".into();
             let entry = AuditEntry {
                 principal,
                 address,

@@ -142,8 +142,8 @@ impl Permissions<'_> {
     /// Decides, and records a denial. In the audit mode it records what it would deny, and allows it.
     pub fn check(&self, access: Access<'_>) -> Result<(), Box<Denial>> {
         let Some((operation, (resource_type, name), decision)) = self.missing(access) else { return Ok(()) };
-        let (principal, name) =
-            (self.principal.name().to_owned(), name.chars().take(NAME_CHARACTERS_MAX).collect());
+        let principal = self.principal.name().to_owned();
+        let name = name.chars().take(NAME_CHARACTERS_MAX).collect();
         let denial = Denial { principal, operation, resource_type, name, is_explicit: decision.is_some() };
         let is_enforced = self.state.acl_mode == AclMode::Enforce;
         self.record(&denial, is_enforced);

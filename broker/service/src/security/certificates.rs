@@ -145,7 +145,8 @@ impl Set {
     }
 
     fn reload(&self, clock: &SharedClock) {
-        let (loaded, path) = (self.source.load(clock), self.source.files.certificate.display().to_string());
+        let loaded = self.source.load(clock);
+        let path = self.source.files.certificate.display().to_string();
         let earlier_problem = std::mem::replace(&mut *self.problem.lock(), loaded.as_ref().err().cloned());
         match loaded {
             Ok(loaded) if loaded.fingerprint != self.current().fingerprint => {
@@ -212,7 +213,8 @@ impl Certificates {
         while self.sets().next().is_some()
             && stop.run_until_cancelled(tokio::time::sleep(RELOAD_INTERVAL)).await.is_some()
         {
-            let (this, clock) = (self.clone(), Arc::clone(&clock));
+            let this = self.clone();
+            let clock = Arc::clone(&clock);
             let reload = tokio::task::spawn_blocking(move || this.sets().for_each(|set| set.reload(&clock)));
             stop.run_until_cancelled(reload).await;
         }

@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn full_table_is_bounded_and_still_counts_repetitions() {
-        let (mut problems, text) = (ClientProblems::default(), |number: usize| format!("{number:<500}"));
+        let mut problems = ClientProblems::default();
+        let text = |number: usize| format!("{number:<500}");
         for second in 1..=3 {
             for number in 0..1000 {
                 problems.record(&text(number / 5), Rejected(text(number)), second);

@@ -76,7 +76,8 @@ impl Failures {
         }
         let (count, last) = self.0.entry(address).or_insert((0, now));
         let earlier = if now.since(*last) < FAILURE_MEMORY { *count } else { 0 };
-        (*count, *last) = (DELAY_DOUBLINGS_MAX.min(earlier + 1), now);
+        *count = DELAY_DOUBLINGS_MAX.min(earlier + 1);
+        *last = now;
         DELAY_MIN * (1 << earlier)
     }
 }
@@ -104,7 +105,9 @@ impl Security {
 
     /// Whether a superuser entry, a quota or an ACL names this user. A certificate keeps its legacy principal while one does.
     fn is_configured(&self, user: &str) -> bool {
-        let (state, principal, entity) = (self.state(), format!("User:{user}"), QuotaEntity::user(user));
+        let state = self.state();
+        let principal = format!("User:{user}");
+        let entity = QuotaEntity::user(user);
         self.is_super_user(&state, &principal)
             || state.quotas.0.keys().any(|stored| stored.user == entity.user)
             || state.acls.iter().any(|acl| acl.principal == principal)
@@ -285,7 +288,8 @@ impl Security {
             ..AuditEntry::of_client(client, principal.as_deref(), method, "failed")
         };
         if self.audit_log().record_summed(entry) {
-            let (listener, client_address) = (client.listener.to_string(), client.address.to_string());
+            let listener = client.listener.to_string();
+            let client_address = client.address.to_string();
             tracing::warn!(
                 event = "login_failed",
                 principal,

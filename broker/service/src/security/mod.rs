@@ -143,7 +143,8 @@ impl Security {
     }
 
     async fn announce_changes(&self) {
-        let (mut images, mut known) = (self.0.images.clone(), self.state());
+        let mut images = self.0.images.clone();
+        let mut known = self.state();
         while images.wait_for(|image| !Arc::ptr_eq(&image.security, &known)).await.is_ok() {
             known = self.state();
             self.0.changes.send_replace(());

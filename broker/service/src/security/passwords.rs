@@ -21,7 +21,8 @@ pub(super) struct Passwords {
 
 impl Passwords {
     pub(super) fn new() -> Self {
-        let (queue, thread) = (Semaphore::new(WAITING_MAX), Arc::new(Semaphore::new(1)));
+        let queue = Semaphore::new(WAITING_MAX);
+        let thread = Arc::new(Semaphore::new(1));
         Self { queue, thread, key: uuid::Uuid::new_v4().to_string(), remembered: Mutex::default() }
     }
 
@@ -32,7 +33,8 @@ impl Passwords {
         if self.remembered.lock().get(user).is_some_and(|known| scram::is_equal(known, &digest)) {
             return Some(true);
         }
-        let (credential, password) = (credential.clone(), password.to_owned());
+        let credential = credential.clone();
+        let password = password.to_owned();
         let is_valid = self.hash(move || scram::verify_password(&credential, &password)).await?;
         if is_valid {
             let mut remembered = self.remembered.lock();

@@ -70,7 +70,8 @@ fn user_name(principal: &str) -> &str {
 impl Security {
     /// Applies the quotas of a new connection's address. The error names the quota that rejects it.
     pub(crate) async fn admit_connection(&self, client: &Client) -> Result<(), QuotaKey> {
-        let (state, address) = (self.state(), client.address.ip().to_canonical());
+        let state = self.state();
+        let address = client.address.ip().to_canonical();
         let max = state.quotas.of_address(QuotaKey::ConnectionsMax, address);
         let permit = self.0.connections.add(Holder::Address(address), max).ok_or(QuotaKey::ConnectionsMax)?;
         client.state.lock().address_permit = Some(permit);
@@ -132,7 +133,8 @@ impl Security {
     /// Charges `amount` unless the client is in debt. The error is the time until it has paid that debt.
     pub(crate) fn try_charge(&self, context: &Context, key: QuotaKey, amount: f64) -> Result<(), Duration> {
         let Some((entity, rate)) = self.quota(context, key) else { return Ok(()) };
-        let (mut buckets, now) = (self.0.buckets.lock(), self.0.clock.now());
+        let mut buckets = self.0.buckets.lock();
+        let now = self.0.clock.now();
         let debt = buckets.charge((key, entity.clone()), rate.get(), 0.0, now);
         if !debt.is_zero() {
             drop(buckets);
@@ -175,7 +177,9 @@ impl Security {
     #[doc(hidden)]
     pub async fn run_metered<F: Future>(&self, context: &Context, request: F) -> (F::Output, Duration) {
         let is_metered = self.quota(context, QuotaKey::RequestPercentage).is_some();
-        let (clock, mut request, mut working) = (&self.0.clock, pin!(request), Duration::ZERO);
+        let clock = &self.0.clock;
+        let mut request = pin!(request);
+        let mut working = Duration::ZERO;
         let output = poll_fn(|task| {
             let started = is_metered.then(|| clock.now());
             let polled = request.as_mut().poll(task);
@@ -241,7 +245,8 @@ mod tests {
 
     #[test]
     fn client_that_obeys_its_pauses_gets_its_rate() {
-        let (mut buckets, mut now) = (Buckets::default(), Monotonic::default());
+        let mut buckets = Buckets::default();
+        let mut now = Monotonic::default();
         for _ in 0..1000 {
             now.0 += buckets.charge(id(1), 1000.0, 300.0, now);
         }

@@ -177,7 +177,9 @@ impl Session {
     #[doc(hidden)]
     pub fn delegated(principal: &str, mut groups: Vec<String>, listener: String, client: SocketAddr) -> Self {
         groups.sort_unstable();
-        let (kind, address, auth) = (ListenerKind::Http, String::new(), AuthMethods::default());
+        let kind = ListenerKind::Http;
+        let address = String::new();
+        let auth = AuthMethods::default();
         let policy = ListenerPolicy { kind, name: listener, address, tls: false, auth };
         let origin = Some((Arc::new(policy), client));
         Self { principal: principal.into(), groups, origin, ..Self::of_broker() }
@@ -219,7 +221,9 @@ impl Client {
     pub fn new(listener: Arc<ListenerPolicy>, mut address: SocketAddr) -> Arc<Self> {
         // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
         address.set_ip(address.ip().to_canonical());
-        let (certificate, state, evicted) = (OnceLock::new(), Mutex::default(), CancellationToken::new());
+        let certificate = OnceLock::new();
+        let state = Mutex::default();
+        let evicted = CancellationToken::new();
         Arc::new(Self { listener, address, certificate, legacy_subject: OnceLock::new(), state, evicted })
     }
 

@@ -78,7 +78,8 @@ impl SingleSignOn {
         now: Monotonic,
     ) -> Result<String, String> {
         let code = attempt.code(response, &self.expected.issuer)?;
-        let (provider, file) = (self.provider(now).await?, self.secret_file.clone());
+        let provider = self.provider(now).await?;
+        let file = self.secret_file.clone();
         let secret = spawn_blocking(move || file.as_deref().map(read_secret).transpose());
         let secret = secret.await.map_err(|error| error.to_string())??;
         let (authorization, form) = attempt.token_request(&provider, code, secret.as_deref());

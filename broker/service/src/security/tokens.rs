@@ -83,7 +83,8 @@ impl Tokens {
             return first;
         }
         let _fetching = self.fetching.acquire().await;
-        let (second, now) = (check(), clock.now());
+        let second = check();
+        let now = clock.now();
         if !lacks_key(&second)
             || self.refetched_at.lock().is_some_and(|last| now.since(last) < REFETCH_INTERVAL)
         {

@@ -100,8 +100,8 @@ impl Broker {
             })?;
             let _ = with_timeout(SERVE_TIMEOUT, self.coordinator().ready(group)).await;
         }
-        let (coordinator, call) =
-            (self.coordinator_of(group)?, StateCall { group: group.into(), partition, kind });
+        let coordinator = self.coordinator_of(group)?;
+        let call = StateCall { group: group.into(), partition, kind };
         if coordinator == self.id() {
             return self.serve_share_call(call).await;
         }
@@ -128,7 +128,8 @@ impl Broker {
     /// Sends this broker's calls and passes their results back, until `stop` is cancelled.
     pub async fn send_share_calls(self, peers: impl SharePeers, stop: CancellationToken) {
         let Some(mut queue) = self.inner.share_calls.receiver.lock().take() else { return };
-        let (mut waiting, mut in_flight) = (Vec::new(), JoinSet::new());
+        let mut waiting = Vec::new();
+        let mut in_flight = JoinSet::new();
         while stop.run_until_cancelled(queue.recv_many(&mut waiting, CALLS_MAX)).await.is_some() {
             while in_flight.try_join_next().is_some() {}
             let mut requests: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();

@@ -103,8 +103,9 @@ impl Broker {
 
     /// Visits every partition on a blocking thread. `unreachable` is `None` while the quorum works.
     async fn assess(&self, unreachable: Option<Vec<BrokerId>>) -> Result<Availability, AdmissionError> {
-        let (broker, is_stale, unreachable) =
-            (self.clone(), unreachable.is_some(), unreachable.unwrap_or_default());
+        let broker = self.clone();
+        let is_stale = unreachable.is_some();
+        let unreachable = unreachable.unwrap_or_default();
         let assess =
             move || Availability { is_stale, topics: broker.assess_topics(&unreachable), unreachable };
         tokio::task::spawn_blocking(assess).await.map_err(|_cancelled| AdmissionError::ShuttingDown)
@@ -112,9 +113,11 @@ impl Broker {
 
     fn assess_topics(&self, unreachable: &[BrokerId]) -> Vec<TopicAvailability> {
         let image = self.image();
-        let (without_disk, mut topics) = (self.brokers_without_disk(&image), Vec::new());
+        let without_disk = self.brokers_without_disk(&image);
+        let mut topics = Vec::new();
         for topic in image.topics.values() {
-            let (name, partitions) = (topic.name.clone(), topic.partitions.len());
+            let name = topic.name.clone();
+            let partitions = topic.partitions.len();
             let mut found = TopicAvailability { name, partitions, ..TopicAvailability::default() };
             for (partition, record) in topic.numbered() {
                 let id = TopicPartition { topic: topic.id, partition };
@@ -168,7 +171,9 @@ mod tests {
             let record = image.topic(PARTITION.topic).unwrap().partition(PARTITION.partition).unwrap();
             condition(record, unreachable, without_disk)
         };
-        let (mut image, leader, follower) = (three_brokers(), [BrokerId(1)], [BrokerId(3)]);
+        let mut image = three_brokers();
+        let leader = [BrokerId(1)];
+        let follower = [BrokerId(3)];
         assert_eq!(judge(&image, &[], &[]), Working);
         assert_eq!(judge(&image, &leader, &[]), Unreadable);
         assert_eq!(judge(&image, &follower, &[]), Unwritable);

@@ -122,7 +122,8 @@ impl Directories {
 impl DirectoryUsage {
     /// What is wrong with the directory, and what to do.
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
-        let (free_bytes, path) = (self.free_bytes, self.directory.path.display());
+        let free_bytes = self.free_bytes;
+        let path = self.directory.path.display();
         let low = (free_bytes < FREE_BYTES_LOW && (self.failure.is_none() || free_bytes > 0)).then(|| {
             format!("only {free_bytes} bytes are free in {path}: free space there, or lower retention.bytes of the largest topics (local.retention.bytes if they are tiered)")
         });

@@ -59,7 +59,8 @@ impl Broker {
         let (in_flight, mut all_ended) = mpsc::channel::<()>(1);
         let broker = self.clone();
         let start = tokio::task::spawn_blocking(move || {
-            let (image, mut groups) = (broker.image(), broker.coordinator().summaries());
+            let image = broker.image();
+            let mut groups = broker.coordinator().summaries();
             for group in &mut groups {
                 group.offsets.retain(|(partition, _)| image.partition(*partition).is_some());
             }
@@ -72,7 +73,8 @@ impl Broker {
         // Blocking tasks are cancelled only when the process exits.
         let groups = start.await.unwrap_or_default();
         with_timeout(WAIT_MAX, all_ended.recv()).await;
-        let (measurements, now) = (Arc::clone(&self.inner.lag.measurements), self.clock().now());
+        let measurements = Arc::clone(&self.inner.lag.measurements);
+        let now = self.clock().now();
         tokio::task::spawn_blocking(move || measurements.lock().stats(groups, now)).await.unwrap_or_default()
     }
 
@@ -88,7 +90,8 @@ impl Broker {
 
     /// Measures the lag of these groups. It uses no earlier measurement.
     pub(crate) async fn measure_groups(&self, groups: Vec<GroupSummary>) -> Vec<GroupStats> {
-        let (image, mut measurements) = (self.image(), Measurements::default());
+        let image = self.image();
+        let mut measurements = Measurements::default();
         let requests = measurements.begin_requests(&groups, &image);
         let query = |request: &LeaderRequest| {
             with_timeout(MEASURE_TIMEOUT, self.query_leader(&image, request.leader, &request.queries))
@@ -103,7 +106,8 @@ impl Broker {
 
     fn send_lag_request(&self, image: &ClusterState, request: LeaderRequest, in_flight: mpsc::Sender<()>) {
         let results = self.query_leader(image, request.leader, &request.queries);
-        let (measurements, clock) = (Arc::clone(&self.inner.lag.measurements), Arc::clone(self.clock()));
+        let measurements = Arc::clone(&self.inner.lag.measurements);
+        let clock = Arc::clone(self.clock());
         let mut requests = self.inner.lag.requests.lock();
         while requests.try_join_next().is_some() {}
         requests.spawn(async move {
@@ -117,7 +121,8 @@ impl Broker {
 
     /// Looks up what consumers have not read of the partitions that this broker leads, on disk and in the remote store.
     pub fn unread(&self, queries: Vec<UnreadQuery>) -> UnreadResults {
-        let (replicas, reader) = (self.replicas().clone(), self.tier().map(|tier| tier.reader().clone()));
+        let replicas = self.replicas().clone();
+        let reader = self.tier().map(|tier| tier.reader().clone());
         let lookup = tokio::task::spawn_blocking(move || (replicas.unread(&queries), queries));
         Box::pin(async move {
             let (mut results, queries) = lookup.await.ok()?;

@@ -80,7 +80,8 @@ impl Broker {
     /// The broker is shutting down.
     pub async fn status(&self, context: &Context) -> Result<ClusterStatus, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
-        let (broker, quorum_loss) = (self.clone(), self.metadata().quorum_loss().await);
+        let broker = self.clone();
+        let quorum_loss = self.metadata().quorum_loss().await;
         let status = tokio::task::spawn_blocking(move || broker.status_blocking()).await;
         let status = status.map_err(|_cancelled| AdmissionError::ShuttingDown)?;
         Ok(status.with_quorum_loss(quorum_loss))

@@ -6,7 +6,8 @@ use cairn_quorum::{Handle, QuorumHealth, QuorumView, VoterHealth};
 
 /// Returns the quorum view with each voter's currently registered address, not the one that it joined with.
 pub(crate) fn quorum_view(metadata: &Handle) -> QuorumView {
-    let (mut view, image) = (metadata.quorum().borrow().clone(), metadata.image());
+    let mut view = metadata.quorum().borrow().clone();
+    let image = metadata.image();
     for voter in &mut view.voters {
         let registered = image.broker(voter.broker).and_then(|record| record.endpoints.internal.clone());
         voter.address = registered.unwrap_or_else(|| std::mem::take(&mut voter.address));

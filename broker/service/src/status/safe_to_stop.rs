@@ -34,7 +34,8 @@ impl Broker {
         if let Some(phase) = self.readiness().not_ready_reason() {
             return vec![phase];
         }
-        let (own_id, metadata) = (self.id(), self.metadata());
+        let own_id = self.id();
+        let metadata = self.metadata();
         let cached = metadata.image();
         let peers = isr_peers(&cached, own_id);
         let (roll, silent) = tokio::join!(metadata.quorum_health(), metadata.unresponsive(&peers));
@@ -91,7 +92,9 @@ impl StopCheck<'_> {
         let stays =
             |voter: &BrokerId| *voter != own_id && image.broker(*voter).is_some_and(BrokerRecord::is_live);
         let remaining: Vec<BrokerId> = roll.voters_with(VoterHealth::Available).filter(stays).collect();
-        let (left, needed, voters) = (remaining.len(), roll.majority(), roll.voters.len());
+        let left = remaining.len();
+        let needed = roll.majority();
+        let voters = roll.voters.len();
         if left >= needed {
             return None;
         }
@@ -105,7 +108,8 @@ impl StopCheck<'_> {
     }
 
     fn partition_reasons(&self) -> Vec<String> {
-        let (mut degraded, mut without_spare) = (Vec::new(), Vec::new());
+        let mut degraded = Vec::new();
+        let mut without_spare = Vec::new();
         for (id, topic) in &self.image.topics {
             for (partition, record) in
                 topic.numbered().filter(|(_, record)| record.replicas.contains(self.own_id))
@@ -187,7 +191,8 @@ mod tests {
 
     #[test]
     fn isr_member_that_is_silent_full_or_fenced_does_not_count() {
-        let (mut state, roll) = (three_brokers(), roll(&[VoterHealth::Available]));
+        let mut state = three_brokers();
+        let roll = roll(&[VoterHealth::Available]);
         let expected = "too few in-sync replicas would remain for t/0: wait for the other replicas";
         assert_eq!(reasons(&state, &roll, &[2], true), expected);
         let full =

@@ -33,7 +33,8 @@ pub struct Totals {
 
 impl Totals {
     pub(crate) fn read(replicas: &Replicas, requests: &RequestMeters) -> Self {
-        let (syncs, produces) = (replicas.sync_stats(), requests.produce_durations());
+        let syncs = replicas.sync_stats();
+        let produces = requests.produce_durations();
         Self {
             syncs: syncs.durations.count,
             sync_time: syncs.durations.sum,
@@ -69,7 +70,8 @@ impl Broker {
     #[doc(hidden)]
     pub async fn scrape_as(&self, format: Format, with_partitions: bool) -> Result<String, fmt::Error> {
         let (groups, availability) = tokio::join!(self.group_stats(), self.observe_availability());
-        let (broker, availability) = (self.clone(), availability.or(Err(fmt::Error))?);
+        let broker = self.clone();
+        let availability = availability.or(Err(fmt::Error))?;
         let recommended_brokers = self.balancer().progress().await.recommended_brokers;
         let render = move || {
             let mut snapshot = Snapshot { omit_partitions: !with_partitions, ..broker.snapshot(groups) };
@@ -86,12 +88,15 @@ impl Broker {
 
     /// Reads all values. Blocks.
     fn snapshot(&self, groups: Vec<GroupStats>) -> Snapshot {
-        let (image, status, quorum) = (self.image(), self.replicas().status(), self.quorum_view());
+        let image = self.image();
+        let status = self.replicas().status();
+        let quorum = self.quorum_view();
         let (partitions, topics) = self.replica_values(&image);
         let scrape = Scrape { partitions, ..self.broker_values(&image, &status) };
         // Without contact, the last known leader may no longer be the controller.
         let controller = quorum.leader.filter(|_| scrape.has_quorum_contact);
-        let (directory, now_ms) = (self.directories().fullest().0, self.clock().wall_ms());
+        let directory = self.directories().fullest().0;
+        let now_ms = self.clock().wall_ms();
         let (queues, groups): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_queue);
         let queue_topics = queues.iter().flat_map(|queue| queue_by_topic(queue, &image, now_ms)).collect();
         let lags = groups.iter().flat_map(|group| lag_by_topic(group, &image, now_ms)).collect();
@@ -135,7 +140,8 @@ impl Broker {
 
     /// Returns the values of the replicas on this broker, and of their topics.
     fn replica_values(&self, image: &ClusterState) -> (Vec<PartitionScrape>, Vec<TopicValues>) {
-        let (mut partitions, mut topics) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut topics = Vec::new();
         for (id, traffic) in self.replicas().topic_traffic() {
             let Some(topic) = image.topic(id) else { continue };
             let mut size_bytes = 0;

@@ -26,7 +26,8 @@ pub struct PartitionSummary {
 
 impl PartitionSummary {
     pub(super) fn of(image: &ClusterState) -> Self {
-        let (mut summary, mut others) = (Self::default(), Vec::new());
+        let mut summary = Self::default();
+        let mut others = Vec::new();
         for (id, topic) in &image.topics {
             for (partition, record) in topic.numbered() {
                 let too_few = u32::try_from(record.isr.len()).is_ok_and(|members| members < record.min_isr);

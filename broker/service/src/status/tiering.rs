@@ -154,7 +154,8 @@ impl Broker {
             let detail = if is_needed { "remote-store is not set".into() } else { String::new() };
             return v1::StoreReport { condition: StoreCondition::NoStore.into(), detail, ..report };
         };
-        let (status, health) = (tier.status(), tier.health().snapshot());
+        let status = tier.status();
+        let health = tier.health().snapshot();
         let mut corrupt_objects = lost_objects(tier, image, self.id());
         let loss = corrupt_objects.first().map(|first| (Fault::Corrupt, first.clone()));
         corrupt_objects.extend(health.corrupt_objects);
@@ -261,7 +262,9 @@ impl Broker {
             values.pending_records += u64::try_from(log.high_watermark.get() - uploaded.get()).unwrap_or(0);
             values.stored_bytes += pointer.map_or(0, |pointer| pointer.bytes);
         }
-        let (health, cache, now) = (tier.health().snapshot(), tier.reader().stats(), self.clock().now());
+        let health = tier.health().snapshot();
+        let cache = tier.reader().stats();
+        let now = self.clock().now();
         let errors =
             ErrorKind::ALL.map(|kind| (kind.as_str(), health.totals.errors.get(&kind).copied().unwrap_or(0)));
         TierValues {

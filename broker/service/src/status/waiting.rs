@@ -52,7 +52,8 @@ impl WaitingBroker {
 
     /// Returns the cluster's last known status, or `None` if the process is exiting.
     pub async fn status(&self) -> Option<ClusterStatus> {
-        let (this, quorum_loss) = (self.clone(), self.metadata.quorum_loss().await);
+        let this = self.clone();
+        let quorum_loss = self.metadata.quorum_loss().await;
         let described = tokio::task::spawn_blocking(move || {
             let image = this.metadata.image();
             let input = StatusInput {

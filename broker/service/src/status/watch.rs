@@ -53,7 +53,8 @@ impl Broker {
         seen: MetadataIndex,
     ) -> Result<WatchSession, AdmissionError> {
         self.admission().admit(context, Access::Authenticated)?;
-        let (given, max) = (names.len(), self.limits().watch_topics_max);
+        let given = names.len();
+        let max = self.limits().watch_topics_max;
         if given > max {
             return Err(AdmissionError::LimitExceeded {
                 subject: "topic names",
@@ -63,7 +64,8 @@ impl Broker {
             });
         }
         let names = (!names.is_empty()).then(|| names.into_iter().collect());
-        let (security, principal) = (self.security().clone(), context.principal.clone());
+        let security = self.security().clone();
+        let principal = context.principal.clone();
         Ok(WatchSession { images: self.images(), names, seen: None, index_min: seen, security, principal })
     }
 }
@@ -101,7 +103,8 @@ impl WatchSession {
     ) -> MetadataUpdate {
         let (before, earlier_acls) = before.unzip();
         let permissions = |acls| self.security.permissions_in(Arc::clone(acls), &self.principal);
-        let (now, earlier) = (permissions(acls), earlier_acls.map(permissions));
+        let now = permissions(acls);
+        let earlier = earlier_acls.map(permissions);
         let was_visible = |name: &str| {
             earlier.as_ref().is_some_and(|earlier| earlier.allows(Access::topic(Operation::Describe, name)))
         };
@@ -160,7 +163,8 @@ fn changed_named_topics(
     image: &ClusterState,
     names: &BTreeSet<String>,
 ) -> (Vec<Arc<Topic>>, Vec<String>) {
-    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut missing = Vec::new();
     for name in names {
         let old = before.and_then(|before| before.topic_by_name(name));
         match (old, image.topic_by_name(name)) {
@@ -176,7 +180,8 @@ fn changed_named_topics(
 /// Images share their unchanged parts, so this visits only the differences.
 fn changed_topics(old: &ClusterState, image: &ClusterState) -> (Vec<Arc<Topic>>, Vec<String>) {
     use imbl::ordmap::DiffItem;
-    let (mut topics, mut missing) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut missing = Vec::new();
     for change in old.topics.diff(&image.topics) {
         match change {
             DiffItem::Add(_, topic) | DiffItem::Update { new: (_, topic), .. } => topics.push(topic.clone()),

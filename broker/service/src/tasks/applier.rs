@@ -52,7 +52,8 @@ impl Applier {
         updates.mark_changed();
         let mut replica_events = self.replicas.report_events();
         loop {
-            let (mut has_event, must_retry) = (false, self.proposal_failed || self.level.is_failing());
+            let mut has_event = false;
+            let must_retry = self.proposal_failed || self.level.is_failing();
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = updates.changed() => if changed.is_err() { return },
@@ -72,7 +73,8 @@ impl Applier {
     async fn apply(&mut self, mut image: Arc<ClusterState>) {
         loop {
             image = self.level.reconcile(&self.metadata, &self.replicas, image).await;
-            let (replicas, next) = (self.replicas.clone(), Arc::clone(&image));
+            let replicas = self.replicas.clone();
+            let next = Arc::clone(&image);
             let Ok(mut commands) = tokio::task::spawn_blocking(move || replicas.apply_image(&next)).await
             else {
                 // Happens only when the process exits.

@@ -67,7 +67,8 @@ impl Controller {
         let is_starved = is_catching_up && is_slow && self.window_bytes == WINDOW_BYTES_MIN;
         self.starved = if is_starved { self.starved + 1 } else { 0 };
         if self.starved == STARVED_INTERVALS {
-            (self.baselines, self.starved) = ([None; 2], 0);
+            self.baselines = [None; 2];
+            self.starved = 0;
         }
         let window_bytes = match (latencies == [None; 2], is_catching_up, is_slow) {
             // A single quiet interval may be a gap between two requests.
@@ -96,9 +97,11 @@ impl CatchUpControl {
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
     pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let adapt = async {
-            let (mut controller, mut interval) = (Controller::default(), IDLE_INTERVAL);
+            let mut controller = Controller::default();
+            let mut interval = IDLE_INTERVAL;
             while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
-                let (totals, sent) = (self.totals(), self.replicas.catch_up_bytes_sent());
+                let totals = self.totals();
+                let sent = self.replicas.catch_up_bytes_sent();
                 sleep(interval).await;
                 let is_catching_up = self.replicas.catch_up_bytes_sent() > sent;
                 let sample = Sample::between(&totals, &self.totals(), is_catching_up);

@@ -88,7 +88,9 @@ impl LevelRecorder {
         if level <= replicas.level() {
             return Ok(());
         }
-        let (file, replicas, image) = (self.file.clone(), replicas.clone(), Arc::clone(image));
+        let file = self.file.clone();
+        let replicas = replicas.clone();
+        let image = Arc::clone(image);
         let recorded = tokio::task::spawn_blocking(move || record_level(&file, &replicas, &image)).await;
         recorded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         tracing::info!(

@@ -35,7 +35,8 @@ impl LoadReporter {
     /// Runs until `stop` is cancelled. Sleeps while this is the only broker.
     pub(super) async fn run(self, mut images: AppliedImages, stop: CancellationToken) {
         let report = async {
-            let (mut window, mut load) = (VecDeque::new(), DiskLoad::default());
+            let mut window = VecDeque::new();
+            let mut load = DiskLoad::default();
             // The loop never waits for a measurement, which a slow disk may block.
             let mut measurement = JoinSet::new();
             for round in (0..USAGE_INTERVALS).cycle() {
@@ -78,9 +79,11 @@ mod tests {
 
     #[test]
     fn hung_sync_counts_and_an_idle_disk_has_no_time() {
-        let (syncs, ms) = (Histogram::default(), Duration::from_millis);
+        let syncs = Histogram::default();
+        let ms = Duration::from_millis;
         syncs.record(ms(900));
-        let (before, mut now) = (syncs.read(), SyncStats::default());
+        let before = syncs.read();
+        let mut now = SyncStats::default();
         now.durations = before;
         assert_eq!(sync_time(&before, &now), None);
         [2, 4].into_iter().for_each(|time| syncs.record(ms(time)));

@@ -32,7 +32,8 @@ impl Broker {
         runtime: runtime::Handle,
     ) -> Tier {
         let host = Arc::new(BrokerHost { metadata: self.metadata().clone(), runtime: runtime.clone() });
-        let (replicas, clock) = (self.replicas().clone(), self.clock().clone());
+        let replicas = self.replicas().clone();
+        let clock = self.clock().clone();
         let setup = TierSetup { broker: self.id(), store, url, host, replicas, clock, options };
         let executor = runtime.clone();
         let tier =

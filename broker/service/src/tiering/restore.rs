@@ -79,9 +79,11 @@ impl Broker {
         };
         let (tier, runtime) = self.tier().cloned().zip(self.tier_runtime()).ok_or_else(no_store)?;
         let work = self.resolve_backup_request(context, request)?;
-        let (audit, mut task) = (work.audit(), JoinSet::new());
+        let audit = work.audit();
+        let mut task = JoinSet::new();
         task.spawn_on(async move { work.run(&tier, &|now| _ = progress.send_replace(now)).await }, runtime);
-        let (metadata, mut applied) = (self.metadata().clone(), self.images());
+        let metadata = self.metadata().clone();
+        let mut applied = self.images();
         let call = async move {
             let result = task.join_next().await.and_then(Result::ok).ok_or(AdmissionError::ShuttingDown)?;
             match (audit, &result) {
@@ -106,7 +108,8 @@ impl Broker {
     /// Returns a topic's name if the caller may describe it, and otherwise its id. `name` is for a topic that need not exist.
     #[doc(hidden)]
     pub fn topic_label(&self, context: &Context, topic: TopicId, name: Option<&str>) -> String {
-        let (image, permissions) = (self.metadata().image(), self.security().permissions(&context.principal));
+        let image = self.metadata().image();
+        let permissions = self.security().permissions(&context.principal);
         let name = name.or_else(|| Some(image.topic(topic)?.name.as_str()));
         name.filter(|name| permissions.may_describe_topic(name))
             .map_or_else(|| topic.to_string(), str::to_owned)

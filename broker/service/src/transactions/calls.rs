@@ -51,14 +51,16 @@ impl Broker {
         peers: impl TransactionPeers,
         stop: CancellationToken,
     ) {
-        let (mut waiting, mut in_flight) = (Vec::new(), JoinSet::new());
+        let mut waiting = Vec::new();
+        let mut in_flight = JoinSet::new();
         while stop
             .run_until_cancelled(queue.recv_many(&mut waiting, CALLS_MAX))
             .await
             .is_some_and(|count| count > 0)
         {
             while in_flight.try_join_next().is_some() {}
-            let (image, coordinator) = (self.image(), self.transactions());
+            let image = self.image();
+            let coordinator = self.transactions();
             // Markers have their own request, so that a producer's grant never waits for another partition's replicas.
             let mut requests: BTreeMap<(BrokerId, bool), Vec<Outgoing>> = BTreeMap::new();
             for outgoing in waiting.drain(..) {

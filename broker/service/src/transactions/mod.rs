@@ -72,7 +72,8 @@ impl Broker {
         id: &str,
     ) -> Result<BrokerId, TransactionCallError> {
         self.prepare_transactions(context, id, Operation::Describe).await?;
-        let (partition, image) = (self.transactions().partition_of(id)?, self.image());
+        let partition = self.transactions().partition_of(id)?;
+        let image = self.image();
         let record =
             partition.and_then(|partition| image.topic_by_name(TRANSACTION_TOPIC)?.partition(partition));
         let leader = record.and_then(|record| record.leader);
@@ -158,7 +159,8 @@ impl Broker {
         &self,
         context: &Context,
     ) -> Result<Vec<TransactionDescription>, TransactionCallError> {
-        let (view, mut all) = (self.view(context)?, self.transactions().list()?);
+        let view = self.view(context)?;
+        let mut all = self.transactions().list()?;
         all.retain_mut(|description| {
             description.partitions.retain(|partition| view.visible_topic_by_id(partition.topic).is_some());
             view.permissions
@@ -202,7 +204,8 @@ impl Broker {
     async fn ensure_transaction_topic(&self, timeout: Duration) -> Result<(), TransactionCallError> {
         let image = self.image();
         if !image.feature_level.allows(Feature::Transactions) {
-            let (needed, level) = (Feature::Transactions.level(), image.feature_level);
+            let needed = Feature::Transactions.level();
+            let level = image.feature_level;
             return Err(TransactionCallError::Unsupported(format!(
                 "transactions need feature level {needed}, and the cluster is at level {level}: finish the upgrade"
             )));
@@ -220,7 +223,8 @@ impl Broker {
 
     /// Returns the values for metrics. Takes each shard's lock briefly.
     pub(super) fn transaction_values(&self) -> cairn_telemetry::metrics::TransactionValues {
-        let (partitions, now_ms) = (self.replicas().open_transactions(), self.clock().wall_ms());
+        let partitions = self.replicas().open_transactions();
+        let now_ms = self.clock().wall_ms();
         let oldest_ms =
             partitions.iter().flat_map(|partition| partition.open.first()).map(|open| open.started_ms).min();
         let lag =

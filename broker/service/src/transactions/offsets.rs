@@ -40,8 +40,8 @@ impl Broker {
             self.ensure_offsets_topic(timeout).await?;
             with_timeout(timeout, self.coordinator().ready(group)).await;
         }
-        let (topic, partition) =
-            (self.image().names.get(OFFSETS_TOPIC).copied(), self.coordinator().partition_of(group)?);
+        let topic = self.image().names.get(OFFSETS_TOPIC).copied();
+        let partition = self.coordinator().partition_of(group)?;
         let found = topic.zip(partition).map(|(topic, partition)| TopicPartition { topic, partition });
         Ok(found
             .ok_or_else(|| CoordinatorError::NotAvailable("the offsets topic does not exist yet".into()))?)
@@ -83,7 +83,8 @@ impl Broker {
             .deadline
             .map_or(STABLE_WAIT, |deadline| deadline.since(self.clock().now()).min(STABLE_WAIT));
         with_timeout(wait, self.coordinator().wait_until_stable(group, partitions)).await;
-        let (mut found, view) = (self.coordinator().stable_offsets(group, partitions)?, self.view(context)?);
+        let mut found = self.coordinator().stable_offsets(group, partitions)?;
+        let view = self.view(context)?;
         found.unstable.retain(|(topic, _)| view.visible_topic(topic).is_some());
         Ok(StableOffsets { offsets: self.visible_offsets(context, found.offsets)?, ..found })
     }

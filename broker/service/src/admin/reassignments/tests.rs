@@ -70,7 +70,8 @@ fn sole_replica_on_a_dead_broker_blocks_drain_but_can_be_reassigned() {
 
 #[test]
 fn corrupt_sole_replica_keeps_a_drain_from_starting() {
-    let (mut state, broker) = (three_brokers(), BrokerId(1));
+    let mut state = three_brokers();
+    let broker = BrokerId(1);
     reassign_to(&mut state, &[1], &[1]);
     assert!(check_drain(&state, broker).unwrap().is_none());
     let report = Command::ReportFitness {

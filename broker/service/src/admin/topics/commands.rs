@@ -57,7 +57,8 @@ impl Broker {
 
     /// Checks that a topic may grow from `current` to `total` partitions. A new topic has none.
     fn check_partitions(&self, image: &ClusterState, current: u32, total: u32) -> Result<(), TopicError> {
-        let (topic_max, max) = (self.limits().partitions_per_topic_max, self.limits().partitions_max);
+        let topic_max = self.limits().partitions_per_topic_max;
+        let max = self.limits().partitions_max;
         let in_cluster = u32::try_from(image.partition_count).unwrap_or(u32::MAX);
         let allowed = if total < current {
             format!(

@@ -187,7 +187,8 @@ impl Measurements {
         let combine = |summary: GroupSummary| {
             let GroupSummary { group, members, rebalances, offsets, queue, .. } = summary;
             let name: Arc<str> = String::as_str(&group).into();
-            let (mut partitions, mut unknown) = (Vec::with_capacity(offsets.len()), Vec::new());
+            let mut partitions = Vec::with_capacity(offsets.len());
+            let mut unknown = Vec::new();
             let mut progress = Vec::with_capacity(queue.as_ref().map_or(0, Vec::len));
             for (partition, _) in offsets {
                 let snapshot = queue.as_ref().and_then(|queue| {

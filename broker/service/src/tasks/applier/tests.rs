@@ -93,7 +93,8 @@ async fn fsync_confirmations_of_a_topic_are_batched() {
     let identity = DirectoryId(Uuid::from_u128(1));
     let data = DataDirectory::open_or_create(OsDisk::shared(), directory.path(), BROKER, identity)
         .expect("it opens");
-    let (metadata, replicas) = (metadata(directory.path()), replicas(directory.path()));
+    let metadata = metadata(directory.path());
+    let replicas = replicas(directory.path());
     let form = Command::FormCluster { cluster: ClusterId(Uuid::from_u128(1)) };
     for command in [form, Command::RegisterBroker(registration())] {
         metadata.propose(command).await.expect("accepted");
@@ -107,7 +108,8 @@ async fn fsync_confirmations_of_a_topic_are_batched() {
     let first = metadata.image();
     assert_eq!(unconfirmed(&first), 30);
 
-    let (mut images, mut written) = (metadata.watch(), 0);
+    let mut images = metadata.watch();
+    let mut written = 0;
     let level = LevelRecorder::new(BROKER, epoch, data.level_file());
     let defaults = DefaultsReporter::new(BROKER, epoch, std::collections::BTreeMap::new());
     let mut starting = pin!(Applier::start(metadata.clone(), replicas, level, defaults, first));
