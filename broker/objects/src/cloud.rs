@@ -182,7 +182,8 @@ impl Store for Cloud {
 
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Vec<Object>> {
         self.request("list", prefix, move |client, path| async move {
-            let (mut listing, mut objects) = (client.library.list(Some(&path)), Vec::new());
+            let mut listing = client.library.list(Some(&path));
+            let mut objects = Vec::new();
             while let Some(listed) = listing.try_next().await.map_err(of_listing)? {
                 objects.extend(self.object(&listed));
             }

@@ -49,7 +49,8 @@ impl Folder {
         work: impl FnOnce(&Path, &str) -> Result<T, Error> + Send + 'static,
     ) -> StoreFuture<'a, T> {
         let attempt = async move {
-            let (root, name) = (Arc::clone(&self.root), limits::checked(name)?);
+            let root = Arc::clone(&self.root);
+            let name = limits::checked(name)?;
             let slot = limit.admit().await?;
             let thread = tokio::task::spawn_blocking(move || {
                 let _slot = slot;
@@ -252,7 +253,8 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 fn list(root: &Path, prefix: &str) -> io::Result<Vec<Object>> {
-    let (mut objects, mut pending) = (Vec::new(), vec![prefix.to_owned()]);
+    let mut objects = Vec::new();
+    let mut pending = vec![prefix.to_owned()];
     while let Some(prefix) = pending.pop() {
         for (name, metadata) in entries(&root.join(&prefix))? {
             let name = if prefix.is_empty() { name } else { format!("{prefix}/{name}") };

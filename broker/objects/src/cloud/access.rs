@@ -163,8 +163,8 @@ mod tests {
 
     #[test]
     fn file_takes_only_the_region_from_the_environment() {
-        let (file, environment) =
-            (variables(&KEYS, "file"), variables(&["AWS_SESSION_TOKEN", "AWS_REGION"], "eu-1"));
+        let file = variables(&KEYS, "file");
+        let environment = variables(&["AWS_SESSION_TOKEN", "AWS_REGION"], "eu-1");
         let decide = |url| {
             Access::decide(&Bucket::parse(Provider::S3, url).unwrap(), Some(&file), &environment).unwrap()
         };

@@ -28,8 +28,8 @@ struct Fixture {
 
 impl Fixture {
     async fn new((scheme, credentials): (&str, &str), options: &str) -> Self {
-        let (listener, file) =
-            (TcpListener::bind("127.0.0.1:0").await.unwrap(), NamedTempFile::new().unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, credentials).unwrap();
         let url = format!("{scheme}://logs/main?endpoint=http://{}{options}", listener.local_addr().unwrap());
         let settings = Settings { credentials_file: Some(file.path().into()), ..Settings::default() };
@@ -38,8 +38,8 @@ impl Fixture {
     }
 
     async fn receive(&self) -> (String, BufReader<TcpStream>) {
-        let (mut request, mut socket) =
-            (String::new(), BufReader::new(self.listener.accept().await.unwrap().0));
+        let mut request = String::new();
+        let mut socket = BufReader::new(self.listener.accept().await.unwrap().0);
         while socket.read_line(&mut request).await.unwrap() > 2 {}
         let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         (&mut socket).take(length.unwrap_or(0)).read_to_string(&mut request).await.unwrap();
@@ -140,7 +140,8 @@ async fn rejections_are_classified_and_quote_no_credentials() {
             ("400", "KMS.DisabledException", ErrorKind::Denied),
         ] {
             let body = format!("<Error><Code>{code}</Code><Message>hunter2</Message></Error>");
-            let (store, respond) = (&fixture.store, || fixture.respond(status, &body));
+            let store = &fixture.store;
+            let respond = || fixture.respond(status, &body);
             let errors = [
                 tokio::join!(store.get("a"), respond()).0.err(),
                 tokio::join!(store.put("a", Vec::new()), respond()).0.err(),

@@ -34,7 +34,8 @@ pub(super) fn from_file(bytes: &[u8]) -> Result<Variables, String> {
     if text.trim_start().starts_with('{') {
         return Ok([("GOOGLE_SERVICE_ACCOUNT_KEY".to_owned(), text)].into());
     }
-    let (mut profiles, mut profile) = (BTreeMap::<&str, Variables>::new(), "default");
+    let mut profiles = BTreeMap::<&str, Variables>::new();
+    let mut profile = "default";
     for (number, line) in (1..).zip(text.split(['\n', '\r']).map(str::trim)) {
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
@@ -60,7 +61,8 @@ pub(super) fn from_file(bytes: &[u8]) -> Result<Variables, String> {
 
 fn assignment(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
-    let (name, value) = (name.trim(), value.trim());
+    let name = name.trim();
+    let value = value.trim();
     let (value, rest) = match value.split_at_checked(1) {
         Some((quote @ ("\"" | "'"), quoted)) => quoted.split_once(quote)?,
         _ => {
@@ -78,7 +80,8 @@ fn is_comment(text: &str) -> bool {
 
 /// The variables that one assignment sets. An empty value sets none.
 fn canonical(name: &str, value: &str) -> Vec<(String, String)> {
-    let (name, value) = (name.trim().to_ascii_uppercase(), value.trim());
+    let name = name.trim().to_ascii_uppercase();
+    let value = value.trim();
     // The second name begins a connection string that was pasted without a name of its own.
     if ["AZURE_STORAGE_CONNECTION_STRING", "DEFAULTENDPOINTSPROTOCOL"].contains(&name.as_str()) {
         let fields = value.split(';').filter_map(|field| field.split_once('='));

@@ -53,7 +53,8 @@ async fn missing_root_is_no_outage_and_is_not_created() {
 #[tokio::test]
 async fn name_cannot_lead_out_of_the_root() {
     let parent = tempfile::tempdir().unwrap();
-    let (store, outside) = (Folder::new(&parent.path().join("store")), parent.path().join("outside"));
+    let store = Folder::new(&parent.path().join("store"));
+    let outside = parent.path().join("outside");
     fs::create_dir(&store.root).unwrap();
     fs::write(&outside, "x").unwrap();
     for name in ["../outside", outside.to_str().unwrap()] {
@@ -74,7 +75,8 @@ async fn listing_hides_partial_files_and_removes_abandoned_ones() {
 #[tokio::test]
 async fn hung_call_times_out_and_keeps_its_slot() {
     let root = tempfile::tempdir().unwrap();
-    let (store, mut limit) = (Folder::new(root.path()), Limit::writes(1));
+    let store = Folder::new(root.path());
+    let mut limit = Limit::writes(1);
     limit.timeout = Duration::from_millis(10);
     let (_release, released) = std::sync::mpsc::channel::<()>();
     let hung = store.request(&limit, "write", "a", move |_, _| Ok(released.recv().is_ok()));
