@@ -83,7 +83,9 @@ async fn read(
     if declared.is_some_and(|declared| declared > bytes_max) {
         return Err(too_large());
     }
-    let (mut chunks, mut bytes, mut permit) = (body.into_data_stream(), Vec::new(), None);
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
+    let mut permit = None;
     while let Some(chunk) = timeout(STALL_TIMEOUT, chunks.next()).await.map_err(timed_out)? {
         let chunk = chunk.map_err(|error| Problem::invalid(format!("cannot read the body: {error}")))?;
         let length = bytes.len() + chunk.len();
@@ -106,7 +108,8 @@ fn timed_out(_elapsed: tokio::time::error::Elapsed) -> Problem {
 
 /// Pairs each byte of JSON text with whether it is part of a string, including the quotes.
 pub(crate) fn mark_strings(text: &[u8]) -> impl Iterator<Item = (u8, bool)> {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     text.iter().map(move |&byte| {
         let was_in_string = in_string;
         in_string ^= byte == b'"' && !is_escaped;
@@ -117,10 +120,14 @@ pub(crate) fn mark_strings(text: &[u8]) -> impl Iterator<Item = (u8, bool)> {
 
 /// Limits the nesting and the number of objects and arrays, before a parser allocates anything for them.
 pub(crate) fn check_shape(text: &[u8]) -> Result<()> {
-    let (mut depth, mut containers) = (0_usize, 0);
+    let mut depth = 0_usize;
+    let mut containers = 0;
     for (byte, _) in mark_strings(text).filter(|(_, in_string)| !in_string) {
         match byte {
-            b'{' | b'[' => (depth, containers) = (depth + 1, containers + 1),
+            b'{' | b'[' => {
+                depth = depth + 1;
+                containers = containers + 1;
+            }
             b'}' | b']' => depth = depth.saturating_sub(1),
             _ => continue,
         }

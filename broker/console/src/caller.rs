@@ -154,7 +154,8 @@ impl Caller {
         request: Q,
     ) -> Result<R> {
         self.retry(|| {
-            let (find, request) = (v1::FindCoordinatorRequest { group: group.into() }, request.clone());
+            let find = v1::FindCoordinatorRequest { group: group.into() };
+            let request = request.clone();
             async move { self.call_at(self.call(FIND_GROUP, find).await?.broker_id, method, request).await }
         })
         .await

@@ -53,7 +53,8 @@ pub(crate) fn set_ticket(
     request: &HeaderMap,
 ) -> Vec<(HeaderName, String)> {
     let parts = (0..PARTS_MAX).filter_map(|index| {
-        let (name, start) = (part_name(index), index * PART_BYTES);
+        let name = part_name(index);
+        let start = index * PART_BYTES;
         let part = ticket.get(start..ticket.len().min(start + PART_BYTES));
         let part = part.or_else(|| get(request, &name).and(Some("")))?;
         let seconds = if part.is_empty() { 0 } else { seconds };

@@ -66,7 +66,8 @@ impl Caller {
 
     /// Returns a recent diagnosis without waiting. The caller must have checked the permission to describe the cluster.
     pub(crate) fn recent_diagnosis(&self) -> Option<Arc<Diagnosis>> {
-        let (mut latest, now) = (self.shared.diagnoses.latest.lock(), self.backend.elapsed());
+        let mut latest = self.shared.diagnoses.latest.lock();
+        let now = self.backend.elapsed();
         latest.retain(|_, diagnosis| now < diagnosis.finished + RECENT);
         latest.get(&self.identity()).cloned()
     }
@@ -79,7 +80,8 @@ impl Caller {
         if let Some(fresh) = last.filter(|last| self.backend.elapsed() < last.finished + FRESH) {
             return Ok(fresh);
         }
-        let (mut earlier, mut repeats) = (Snapshot::default(), 0);
+        let mut earlier = Snapshot::default();
+        let mut repeats = 0;
         let mut snapshot = loop {
             let mut snapshot = self.collect().await?;
             snapshot.keep_better_probes(&earlier);
@@ -87,15 +89,18 @@ impl Caller {
             if repeats >= needed {
                 break snapshot;
             }
-            (earlier, repeats) = (snapshot, repeats + 1);
+            earlier = snapshot;
+            repeats = repeats + 1;
         };
         self.collect_pools(&mut snapshot, &mut denials).await;
         let (findings, snapshot) = off_thread(move || (diagnose(&snapshot), snapshot)).await?;
         let has_report = |id: &u32| snapshot.brokers.get(id).is_some_and(|broker| broker.report.is_some());
         let registered = snapshot.registered().iter().map(|broker| broker.broker_id);
         let unexamined = registered.filter(|id| !has_report(id)).collect();
-        let (time_ms, finished) = (self.backend.now_ms(), self.backend.elapsed());
-        let (effect, pools) = (snapshot.effect(), snapshot.unexamined_pools.into_iter());
+        let time_ms = self.backend.now_ms();
+        let finished = self.backend.elapsed();
+        let effect = snapshot.effect();
+        let pools = snapshot.unexamined_pools.into_iter();
         let unexamined_pools = pools.map(|(pool, reason)| UnexaminedPool { pool, reason }).collect();
         let diagnosis = Arc::new(Diagnosis {
             time_ms,
@@ -150,7 +155,8 @@ impl Caller {
 
     /// Adds the functions. A failure affects only its pool.
     async fn collect_pools(&self, snapshot: &mut Snapshot, denials: &mut Denials) {
-        let (now, now_ms) = (self.backend.elapsed(), snapshot.broker_time_ms());
+        let now = self.backend.elapsed();
+        let now_ms = snapshot.broker_time_ms();
         denials.retain(|_, (_, denied)| now < *denied + DENIAL_LIFETIME);
         let mut names = snapshot.pools_to_read();
         names.retain(|name| !denials.contains_key(name));
@@ -168,7 +174,8 @@ impl Caller {
     }
 
     async fn clock_offset(&self, broker: u32) -> Option<ClockOffset> {
-        let (started, sent_ms) = (self.backend.elapsed(), self.backend.now_ms());
+        let started = self.backend.elapsed();
+        let sent_ms = self.backend.now_ms();
         let clock =
             self.call_with(Some(broker), GATHER_TIMEOUT, READ_CLOCK, v1::ReadClockRequest {}).await.ok()?;
         let error_ms =

@@ -103,7 +103,8 @@ impl Console {
             path if is_registry || path.starts_with("/api/") => false,
             _ => return StatusCode::NOT_FOUND.into_response(),
         };
-        let (challenge, mut caller) = (self.challenge(request.headers()), None);
+        let challenge = self.challenge(request.headers());
+        let mut caller = None;
         let (response, partner) = match safety::check(&self.shared.site, request.headers()) {
             Err(problem) => (problem.into_response(), None),
             Ok(partner) if partner.is_some() && request.method() == Method::OPTIONS => {

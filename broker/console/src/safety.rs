@@ -86,7 +86,8 @@ mod tests {
     use super::*;
 
     fn decide(tls: bool, host: &str, origin: Option<&str>) -> &'static str {
-        let (hosts, origins) = (vec!["Own.example:9092".into()], vec!["https://app.example/".into()]);
+        let hosts = vec!["Own.example:9092".into()];
+        let origins = vec!["https://app.example/".into()];
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, host.parse().unwrap());
         headers.extend(origin.map(|origin| (header::ORIGIN, origin.parse().unwrap())));

@@ -130,7 +130,8 @@ impl Record {
 impl ReadQuery {
     /// Returns the consumer and the time to wait.
     async fn open(self, caller: Caller, topic: String, is_stream: bool) -> Result<(Consumer, Duration)> {
-        let (limit, wait_ms) = (self.limit.unwrap_or(LIMIT_DEFAULT), self.wait_ms.unwrap_or(0));
+        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
+        let wait_ms = self.wait_ms.unwrap_or(0);
         if !(1..=LIMIT_MAX).contains(&limit) || wait_ms > WAIT_MS_MAX {
             return Err(Problem::invalid(format!(
                 "limit must be from 1 to {LIMIT_MAX}, and wait_ms at most {WAIT_MS_MAX}"
@@ -156,7 +157,9 @@ impl Consumer {
         if let Some(problem) = decoder.as_ref().and_then(Decoder::outage) {
             return Err(problem);
         }
-        let (cursor, count, decodes) = (self.reader.cursor.to_text(), found.len(), decoder.is_some());
+        let cursor = self.reader.cursor.to_text();
+        let count = found.len();
+        let decodes = decoder.is_some();
         let encode = move || {
             // The records count against the response memory until they are dropped, so keep them while their copies exist.
             let records = found

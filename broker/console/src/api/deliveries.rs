@@ -107,7 +107,8 @@ fn parse_receipt(text: &str) -> Option<v1::Receipt> {
 
 impl From<v1::QueueRecord> for Delivery {
     fn from(delivered: v1::QueueRecord) -> Self {
-        let (receipt, record) = (delivered.receipt.unwrap_or_default(), delivered.record.unwrap_or_default());
+        let receipt = delivered.receipt.unwrap_or_default();
+        let record = delivered.record.unwrap_or_default();
         Self {
             receipt: receipt_text(&receipt),
             delivery_count: receipt.delivery_count,
@@ -156,7 +157,8 @@ pub(super) async fn receive(
 ) -> Result<Response> {
     request.check()?;
     let ReceiveRequest { topics, limit, wait_ms, worker } = request;
-    let (topics, wait_ms) = (Vec::from_iter(BTreeSet::from_iter(topics)), wait_ms.unwrap_or(0));
+    let topics = Vec::from_iter(BTreeSet::from_iter(topics));
+    let wait_ms = wait_ms.unwrap_or(0);
     for topic in &topics {
         caller.routing(topic).await?;
     }
@@ -202,7 +204,8 @@ impl Acknowledgements {
                 format!("accept, release, reject and renew must have 1 to {RECORDS_MAX} receipts in all");
             return Err(Problem::invalid(detail));
         }
-        let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut all = Vec::new();
+        let mut seen = BTreeSet::new();
         for (texts, kind, delay_ms) in lists {
             for text in texts {
                 let invalid =
@@ -226,7 +229,8 @@ fn check_results(receipts: Vec<String>, results: &[v1::AcknowledgementResult]) -
             "the broker did not return a result for each receipt",
         ));
     }
-    let (mut failed, mut worst) = (Vec::new(), None::<Problem>);
+    let mut failed = Vec::new();
+    let mut worst = None::<Problem>;
     for (receipt, result) in receipts.into_iter().zip(results) {
         let Err(problem) = Problem::check(result.error, &result.message) else { continue };
         failed.push(FailedReceipt { receipt, error: problem.error });

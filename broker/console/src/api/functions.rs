@@ -218,7 +218,8 @@ impl Caller {
 
     /// Also returns whether the caller may not read some pool.
     pub(crate) async fn functions(&self, query: &ListQuery) -> Result<(Functions, bool)> {
-        let (visible, now_ms) = (self.visible_topics().await?, self.backend.now_ms());
+        let visible = self.visible_topics().await?;
+        let now_ms = self.backend.now_ms();
         let pools: Vec<&str> = visible.iter().filter_map(|topic| pool_of_topic(topic)).collect();
         let mut reads = Vec::new();
         for &name in &pools {
@@ -228,7 +229,9 @@ impl Caller {
                 views.map(|view| FunctionSummary::new(&owned, &view)).collect::<Vec<_>>()
             }));
         }
-        let (mut all, mut unexamined_pools, mut is_denied) = (Vec::new(), Vec::new(), false);
+        let mut all = Vec::new();
+        let mut unexamined_pools = Vec::new();
+        let mut is_denied = false;
         for (result, pool) in join_all(reads).await.into_iter().zip(pools) {
             match result {
                 Ok(functions) => all.extend(functions),
@@ -266,7 +269,8 @@ pub(crate) async fn describe_function(
 ) -> Result<Json<Function>> {
     check_pool_name(&pool).map_err(Problem::invalid)?;
     let unknown = Problem::not_found(format!("pool {pool} has no function {name:?}"));
-    let (now_ms, pool_name) = (caller.backend.now_ms(), pool.clone());
+    let now_ms = caller.backend.now_ms();
+    let pool_name = pool.clone();
     let describe =
         move |pool: &Pool| pool.function(&name, now_ms).map(|view| Function::new(&pool_name, &view));
     let mut function = caller.read_pool(&pool, describe).await?.ok_or(unknown)?;

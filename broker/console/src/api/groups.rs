@@ -141,7 +141,8 @@ pub(crate) async fn list_groups(
     Query(list): Query<ListQuery>,
     Query(query): Query<GroupsQuery>,
 ) -> Result<Json<Page<GroupSummary>>> {
-    let (topic, order) = (query.topic.as_deref(), query.sort.as_deref());
+    let topic = query.topic.as_deref();
+    let order = query.sort.as_deref();
     let mut listed = caller.call_all(LIST_GROUPS, v1::ListGroupsRequest {}).await?;
     let coordinators: Vec<u32> = listed.responses.iter().map(|(id, _)| *id).collect();
     let mut groups = summaries(listed.responses);

@@ -157,7 +157,8 @@ mod tests {
             let combined = combine(&[steady(samples, 100), steady(samples, 4900)], 0);
             assert_eq!(combined.len(), points);
             for point in combined {
-                let (produce_latency_ms, sync_latency_ms) = (Some(2.0), None);
+                let produce_latency_ms = Some(2.0);
+                let sync_latency_ms = None;
                 assert_eq!(
                     point,
                     Point {

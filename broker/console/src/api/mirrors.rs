@@ -116,7 +116,8 @@ impl State {
     fn apply(mut self, record: v1::StoredRecord) -> Result<Self> {
         match serde_json::from_slice(&record.value.unwrap_or_default()) {
             Ok(Entry::Mirror { format: FORMAT, source_cluster, prefix, extension }) => {
-                (self.source_cluster, self.prefix) = (Some(source_cluster), prefix);
+                self.source_cluster = Some(source_cluster);
+                self.prefix = prefix;
                 self.failures = extension.and_then(|extension| extension.problems).unwrap_or(self.failures);
             }
             Ok(Entry::Topic { topic, state }) => {
@@ -179,9 +180,12 @@ impl State {
 
 impl Caller {
     async fn read_mirror_state(&self, name: &str) -> Result<State> {
-        let (mut state, mut offset, mut end) = (State::default(), None, None);
+        let mut state = State::default();
+        let mut offset = None;
+        let mut end = None;
         loop {
-            let (topic, start) = (format!("{STATE_TOPIC_PREFIX}{name}"), offset.map(Start::Offset));
+            let topic = format!("{STATE_TOPIC_PREFIX}{name}");
+            let start = offset.map(Start::Offset);
             let request =
                 v1::ReadRecordsRequest { topic, start, max_bytes: READ_BYTES_MAX, ..Default::default() };
             let v1::ReadRecordsResponse { records, next_offset, high_watermark, .. } =
@@ -205,7 +209,8 @@ impl Caller {
         match timeout(GATHER_TIMEOUT, self.read_mirror_state(&mirror.name)).await.unwrap_or_else(late) {
             Ok(state) => *mirror = state.report(mirror.name.clone(), self.backend.now_ms(), is_blocked),
             Err(problem) => {
-                (mirror.is_denied, mirror.problem) = (problem.rejects_caller(), Some(problem.detail))
+                mirror.is_denied = problem.rejects_caller();
+                mirror.problem = Some(problem.detail);
             }
         }
     }

@@ -127,7 +127,8 @@ impl From<v1::SendResult> for ProduceResult {
             ErrorCode::OutcomeUnknown => Outcome::Unknown,
             _ => Outcome::NotWritten,
         };
-        let (offset, timestamp_ms) = (present(result.offset), present(result.timestamp_ms));
+        let offset = present(result.offset);
+        let timestamp_ms = present(result.timestamp_ms);
         Self { outcome, partition: result.partition, offset, timestamp_ms, error }
     }
 }
@@ -172,7 +173,8 @@ pub(super) async fn produce(
     let warning =
         request.records.iter().find_map(|record| cairn_values::seconds_warning(record.timestamp_ms?));
     let encodings = request.take_encodings(&topic);
-    let (expected_offset, append_id) = (request.expected_offset, request.append_id.take());
+    let expected_offset = request.expected_offset;
+    let append_id = request.append_id.take();
     let convert = move || request.records.into_iter().map(NewRecord::convert).collect::<Result<_>>();
     let records = if memory.is_some() { off_thread(convert).await? } else { convert() }?;
     let records = codec::encode(&caller, records, encodings).await?;

@@ -75,7 +75,8 @@ pub(crate) async fn list_reassignments(
 ) -> Result<Json<Page<Reassignment>>> {
     let all = caller.call(LIST_REASSIGNMENTS, v1::ListReassignmentsRequest::default()).await?.reassignments;
     let page = query.page(all, |ongoing| ongoing.topic.clone())?;
-    let (brokers, mut wanted) = (caller.backend.topology()?.brokers, BTreeSet::new());
+    let brokers = caller.backend.topology()?.brokers;
+    let mut wanted = BTreeSet::new();
     for ongoing in &page.items {
         let hosts = ongoing.isr.iter().chain(&ongoing.adding).filter(|id| brokers.get(id) == Some(&true));
         wanted.extend(hosts.map(|id| (*id, ongoing.topic.clone())));

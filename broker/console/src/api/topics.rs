@@ -200,7 +200,8 @@ pub(crate) async fn list_topics(
     Query(list): Query<ListQuery>,
     Query(query): Query<TopicsQuery>,
 ) -> Result<Json<Page<TopicSummary>>> {
-    let (mut topics, order) = (caller.all_topics().await?, query.sort.as_deref());
+    let mut topics = caller.all_topics().await?;
+    let order = query.sort.as_deref();
     topics.retain(|topic| !topic.internal || query.internal != Some(false));
     let measures_all = sorts_by(order, &["size", "rate", "retention"]);
     let missing = if measures_all { caller.measure_topics(&mut topics).await? } else { Vec::new() };
@@ -248,7 +249,8 @@ pub(crate) async fn describe_topic(caller: Caller, Path(name): Path<String>) -> 
             if partition.leader == Some(broker) && reported.high_watermark >= 0 {
                 partition.log_start_offset = Some(reported.log_start_offset);
                 partition.high_watermark = Some(reported.high_watermark);
-                (partition.size_bytes, partition.problems) = (Some(reported.size_bytes), reported.problems);
+                partition.size_bytes = Some(reported.size_bytes);
+                partition.problems = reported.problems;
             }
         }
     }

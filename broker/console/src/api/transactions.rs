@@ -71,7 +71,8 @@ pub(super) async fn abort_transaction(
     caller: Caller,
     Path(transactional_id): Path<String>,
 ) -> Result<Json<Abort>> {
-    let (caller, request) = (&caller, &v1::TransactionalIdRequest { transactional_id });
+    let caller = &caller;
+    let request = &v1::TransactionalIdRequest { transactional_id };
     let attempt = || async move {
         let coordinator = caller.call(FIND_TRANSACTION, request.clone()).await?.broker_id;
         caller.call_at(coordinator, ABORT_TRANSACTION, request.clone()).await

@@ -71,7 +71,8 @@ fn encode_group(
     records: &mut [v1::NewRecord],
     mut total: usize,
 ) -> Result<usize> {
-    let (id, schema) = (source.id, source.parse()?);
+    let id = source.id;
+    let schema = source.parse()?;
     for Encoding { record: index, is_key, message } in group {
         let record =
             records.get_mut(index).ok_or_else(|| Problem::internal("the record to encode is missing"))?;

@@ -130,8 +130,8 @@ pub(super) async fn quotas(caller: Caller, listing: Listing) -> Result<View> {
 
 fn quota_row(quota: &Quota) -> Markup {
     let body = json!({"entity": quota.entity, "remove": quota.values.keys().collect::<Vec<_>>()});
-    let (name, remove) =
-        (quota.entity_text(), Action::new("PATCH", "quotas").body(body).done("The quotas were removed."));
+    let name = quota.entity_text();
+    let remove = Action::new("PATCH", "quotas").body(body).done("The quotas were removed.");
     html! {
         td.wide { (name) }
         td.whole {

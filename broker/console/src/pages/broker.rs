@@ -36,7 +36,8 @@ pub(super) async fn page(
         list_broker_topics(caller.clone(), Path(id), listing.query(), order)
     )?;
     brokers::mark_if_silent(&mut broker);
-    let (title, diagnosis) = (format!("Broker {id}"), query.diagnosis(&caller).await?);
+    let title = format!("Broker {id}");
+    let diagnosis = query.diagnosis(&caller).await?;
     let findings = diagnosis
         .iter()
         .flat_map(|diagnosis| &diagnosis.findings)

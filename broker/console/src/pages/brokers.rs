@@ -83,7 +83,8 @@ fn row(broker: &Broker) -> Markup {
 }
 
 pub(super) fn drain_button(broker: &Broker) -> Markup {
-    let (id, drain) = (broker.id.to_string(), format!("brokers/{}/drain", broker.id));
+    let id = broker.id.to_string();
+    let drain = format!("brokers/{}/drain", broker.id);
     html! {
         @if broker.state == "draining" {
             (Action::new("DELETE", drain).done("The drain has stopped.").button("Stop draining"))

@@ -16,11 +16,13 @@ fn axis_top(value: f64) -> f64 {
 
 /// Draws values in a square of 100 units. An absent value is a gap, and a value between two gaps is a dot.
 fn path(values: &[Option<f64>], top: f64) -> String {
-    let (mut path, mut is_drawing) = (String::new(), false);
+    let mut path = String::new();
+    let mut is_drawing = false;
     let last = float(values.len().saturating_sub(1).max(1) as u64);
     for (index, value) in (0..).zip(values) {
         if let Some(value) = value {
-            let (x, y) = (100.0 * float(index) / last, 100.0 - 100.0 * value / top);
+            let x = 100.0 * float(index) / last;
+            let y = 100.0 - 100.0 * value / top;
             // Writing to a String cannot fail.
             let _ =
                 if is_drawing { write!(path, "L{x:.1} {y:.1}") } else { write!(path, "M{x:.1} {y:.1}h0") };

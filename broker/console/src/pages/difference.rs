@@ -21,9 +21,11 @@ fn is_same(old: &str, new: &str) -> bool {
 
 /// Entry `[i][j]` is the length of the longest common subsequence of `old[..i]` and `new[..j]`.
 fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u16>> {
-    let (mut rows, mut previous) = (Vec::new(), vec![0; new.len() + 1]);
+    let mut rows = Vec::new();
+    let mut previous = vec![0; new.len() + 1];
     for old in old {
-        let (mut row, mut length) = (vec![0], 0);
+        let mut row = vec![0];
+        let mut length = 0;
         row.extend(new.iter().zip(previous.array_windows()).map(|(new, &[diagonal, above])| {
             length = if is_same(old, new) { diagonal + 1 } else { u16::max(length, above) };
             length
@@ -35,12 +37,14 @@ fn common_lengths(old: &[&str], new: &[&str]) -> Vec<Vec<u16>> {
 }
 
 fn compare<'a>(old: &'a str, new: &'a str) -> Vec<(Change, &'a str)> {
-    let (mut old, mut new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let mut old: Vec<_> = old.lines().collect();
+    let mut new: Vec<_> = new.lines().collect();
     let prefix = old.iter().zip(&new).take_while(|(old, new)| is_same(old, new)).count();
     old.drain(..prefix);
     let mut lines: Vec<_> = new.drain(..prefix).map(|line| (Change::Same, line)).collect();
     // The loop runs from the end, and builds the table only after it has passed the common suffix.
-    let (mut reversed, mut table) = (Vec::new(), None);
+    let mut reversed = Vec::new();
+    let mut table = None;
     while let (Some(last_old), Some(last_new)) = (old.last(), new.last()) {
         if is_same(last_old, last_new) {
             old.pop();
@@ -93,7 +97,8 @@ mod tests {
     use super::*;
 
     fn script(old: &str, new: &str) -> String {
-        let (old, new) = (old.replace(' ', "\n"), new.replace(' ', "\n"));
+        let old = old.replace(' ', "\n");
+        let new = new.replace(' ', "\n");
         let line = |(change, line): (Change, &str)| format!("{}{line}", ["", "-", "+"][change as usize]);
         compare(&old, &new).into_iter().map(line).collect::<Vec<_>>().join(" ")
     }

@@ -90,7 +90,8 @@ pub(super) async fn page(caller: Caller, listing: Listing, Query(query): Query<G
     let mut history = get_group_history(caller.clone(), Path(name.clone())).await.unwrap_or_default();
     let reset = reset_section(&caller, &query, &offsets).await;
     let rows = join(&group, &offsets);
-    let ((lag, lag_ms), topics) = (total_lag(&rows), lag_by_topic(&rows));
+    let (lag, lag_ms) = total_lag(&rows);
+    let topics = lag_by_topic(&rows);
     history.push(LagPoint { time_ms: caller.backend.now_ms(), lag });
     let totals = figures(&[
         ("Lag in records", known(lag, number), Tone::Neutral),

@@ -120,7 +120,8 @@ fn navigation(current: &str) -> Markup {
 }
 
 fn account(caller: &Caller) -> Markup {
-    let (principal, groups) = (caller.backend.principal(), caller.backend.token_groups());
+    let principal = caller.backend.principal();
+    let groups = caller.backend.token_groups();
     let named: Vec<_> =
         groups.iter().take(GROUPS_SHOWN).filter_map(|group| group.strip_prefix("Group:")).collect();
     html! {

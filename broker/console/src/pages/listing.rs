@@ -21,13 +21,20 @@ pub(super) enum Column {
 }
 
 fn column_heading(mut column: &Column, listing: Option<&Listing>) -> Markup {
-    let (mut is_extra, mut order) = (false, None);
+    let mut is_extra = false;
+    let mut order = None;
     let name = loop {
         match *column {
             Column::Text(name) | Column::Number(name) => break html! { (name) },
             Column::Actions => break html! { span.unseen { "Actions" } },
-            Column::Sorted(inner, first) => (column, order) = (inner, Some(first)),
-            Column::Extra(inner) => (column, is_extra) = (inner, true),
+            Column::Sorted(inner, first) => {
+                column = inner;
+                order = Some(first);
+            }
+            Column::Extra(inner) => {
+                column = inner;
+                is_extra = true;
+            }
         }
     };
     let (link, direction) = listing.zip(order).map(|(listing, order)| listing.sort_link(order)).unzip();
@@ -131,7 +138,8 @@ impl Listing {
 
     /// Returns the link of a column's heading, and the direction if the list is sorted by that column.
     fn sort_link(&self, first: &str) -> (String, Option<&'static str>) {
-        let (key, current) = (first.trim_start_matches('-'), self.sort.as_deref().unwrap_or("name"));
+        let key = first.trim_start_matches('-');
+        let current = self.sort.as_deref().unwrap_or("name");
         let others: String =
             self.others.split_inclusive('&').filter(|pair| !pair.starts_with("sort=")).collect();
         match current.strip_suffix(key) {

@@ -108,7 +108,8 @@ pub(super) async fn start(
     Query(query): Query<LoginQuery>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (site, next) = (&shared.site, destination(&query.next));
+    let site = &shared.site;
+    let next = destination(&query.next);
     let (url, secret) = match connection.start_single_sign_on(&redirect_uri(site, &headers)?).await {
         Ok(started) => started,
         Err(status) => return Ok(failure(site, next, &status.into())),
@@ -123,7 +124,8 @@ pub(super) async fn callback(
     Query(response): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (site, redirect_uri) = (&shared.site, redirect_uri(&shared.site, &headers)?);
+    let site = &shared.site;
+    let redirect_uri = redirect_uri(&shared.site, &headers)?;
     let Some((secret, next)) = cookies::get(&headers, ATTEMPT_COOKIE).and_then(|value| value.split_once('.'))
     else {
         let problem = Problem::invalid("this login has expired or began in another browser: try again");

@@ -142,8 +142,10 @@ fn key_figures(status: &StatusResponse, observed: &Availability, effect: &Effect
     let running = unfenced.filter(|broker| !observed.unreachable_brokers.contains(&broker.broker_id)).count();
     let alarm = |is_raised, tone| if is_raised { tone } else { Tone::Neutral };
     let from_metadata = |count: u64| if effect.stale { UNKNOWN.into() } else { number(count) };
-    let (all, degraded) = (status.brokers.len(), status.degraded_partitions);
-    let (unwritable, offline) = (effect.unwritable_partitions, effect.unreadable_partitions);
+    let all = status.brokers.len();
+    let degraded = status.degraded_partitions;
+    let unwritable = effect.unwritable_partitions;
+    let offline = effect.unreadable_partitions;
     figures(&[
         ("Brokers running", format!("{running} of {all}"), alarm(running < all, Tone::Critical)),
         ("Topics", number(status.topics), Tone::Neutral),

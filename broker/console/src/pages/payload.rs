@@ -68,7 +68,9 @@ pub(super) fn show(bytes: &[u8]) -> Shown {
 fn indent(json: &str) -> String {
     let tokens =
         mark_strings(json.as_bytes()).filter(|(byte, in_string)| *in_string || !byte.is_ascii_whitespace());
-    let (mut tokens, mut output, mut depth) = (tokens.peekable(), Vec::new(), 0_usize);
+    let mut tokens = tokens.peekable();
+    let mut output = Vec::new();
+    let mut depth = 0_usize;
     let new_line = |output: &mut Vec<u8>, depth| {
         output.push(b'\n');
         output.resize(output.len() + 2 * depth, b' ');
@@ -103,7 +105,8 @@ pub(super) fn highlight(json: &str) -> Markup {
         _ if byte.is_ascii_whitespace() || b"{}[],:".contains(&byte) => None,
         _ => Some("number"),
     };
-    let (kinds, mut rest): (Vec<_>, _) = (mark_strings(json.as_bytes()).map(kind).collect(), json);
+    let kinds: Vec<_> = mark_strings(json.as_bytes()).map(kind).collect();
+    let mut rest = json;
     let tokens = kinds.chunk_by(PartialEq::eq).map_while(|run| {
         let token;
         (token, rest) = rest.split_at_checked(run.len())?;

@@ -96,7 +96,8 @@ pub(super) async fn page(
     let selection = format!("?partitions={}&filter={}", escape(&query.partitions), escape(&query.filter));
     let is_newest = query.is_backward() && query.before.is_none();
     let tail = is_newest.then(|| format!("{selection}&cursor={}", reader.cursor.to_text()));
-    let (path, filter) = (escape(&topic), query.filter.to_lowercase());
+    let path = escape(&topic);
+    let filter = query.filter.to_lowercase();
     let select: Select<Markup> = Arc::new(move |partition, record, decoded| {
         matches(record, decoded, &filter).then(|| row(&path, partition, record, decoded))
     });
@@ -156,7 +157,9 @@ async fn scan_backward(
     let (expected, time) =
         if query.filter.is_empty() { (PAGE_RECORDS, PAGE_TIME) } else { (SEARCH_RECORDS, SCAN_TIME) };
     let mut reader = BackwardReader::new(reader, select, expected).await?;
-    let (mut rows, total, deadline) = (Vec::new(), reader.remaining(), caller.backend.elapsed() + time);
+    let mut rows = Vec::new();
+    let total = reader.remaining();
+    let deadline = caller.backend.elapsed() + time;
     loop {
         reader.read(decoder).await?;
         let room = PAGE_RECORDS - rows.len();
@@ -177,7 +180,9 @@ async fn scan_forward(
     query: &RecordsQuery,
 ) -> Result<Scan> {
     let mut reader = if query.tail { reader.waiting()? } else { reader };
-    let (mut rows, mut deadline, start) = (Vec::new(), None, reader.cursor.offset_sum());
+    let mut rows = Vec::new();
+    let mut deadline = None;
+    let start = reader.cursor.offset_sum();
     while rows.len() < PAGE_RECORDS && deadline.is_none_or(|end| caller.backend.elapsed() < end) {
         let limit =
             if query.filter.is_empty() && !query.tail { PAGE_RECORDS - rows.len() } else { SCAN_RECORDS };

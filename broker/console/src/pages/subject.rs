@@ -146,7 +146,8 @@ impl Subject {
     }
 
     fn render(&self) -> Markup {
-        let (name, schema) = (&self.shown.subject, indented(&self.shown));
+        let name = &self.shown.subject;
+        let schema = indented(&self.shown);
         let is_deleted = self.versions.iter().all(|found| found.deleted);
         let actions = html! { @if let Some(segment) = self.segment() {
             (deletion("subject", &format!("subjects/{segment}"), name, is_deleted, "/console/schemas"))

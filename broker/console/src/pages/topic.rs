@@ -113,7 +113,8 @@ pub(super) async fn partitions(caller: Caller, Path(name): Path<String>, listing
 }
 
 fn row(topic: &str, partition: &Partition, observed: &v1::Availability) -> Markup {
-    let (index, outage) = (partition.partition, outage_of(observed, topic));
+    let index = partition.partition;
+    let outage = outage_of(observed, topic);
     let is_offline =
         partition.leader.is_none() || outage.is_some_and(|outage| outage.unreadable.contains(&index));
     html! {

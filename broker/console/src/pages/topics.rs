@@ -85,7 +85,8 @@ pub(super) fn retention(retention: Option<Retention>) -> String {
 }
 
 fn row(topic: &TopicSummary, observed: &Availability) -> Markup {
-    let (usage, state) = (topic.usage.unwrap_or_default(), state(topic, observed));
+    let usage = topic.usage.unwrap_or_default();
+    let state = state(topic, observed);
     html! {
         td.wide {
             (topic_link(&topic.name)) @if topic.internal { " " (badge(Tone::Neutral, "internal")) }

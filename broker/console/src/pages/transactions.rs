@@ -45,7 +45,8 @@ pub(super) async fn page(caller: Caller, listing: Listing) -> Result<View> {
 }
 
 fn row(transaction: &Transaction) -> Markup {
-    let (id, is_open) = (&transaction.transactional_id, transaction.open_ms.is_some());
+    let id = &transaction.transactional_id;
+    let is_open = transaction.open_ms.is_some();
     let abort =
         Action::new("POST", format!("transactions/{}/abort", escape(id))).done("No transaction is open now.");
     html! {

@@ -71,7 +71,8 @@ impl<T> PartitionScan<T> {
     ) {
         let end = std::mem::replace(&mut self.unread_end, start);
         for (record, decoded) in records.iter().zip(decoded).rev().filter(|(record, _)| record.offset < end) {
-            let (offset, timestamp_ms) = (record.offset, record.timestamp_ms);
+            let offset = record.offset;
+            let timestamp_ms = record.timestamp_ms;
             self.reached_ms = timestamp_ms;
             self.queue.extend(select(self.partition, record, decoded).map(|item| Selected {
                 offset,
@@ -158,7 +159,8 @@ async fn read_window<T: Send + 'static>(
 ) -> Result<PartitionScan<T>> {
     loop {
         let offsets = scan.window_offsets.min(scan.unread_end - scan.log_start);
-        let (partition, start) = (scan.partition, scan.unread_end - offsets);
+        let partition = scan.partition;
+        let start = scan.unread_end - offsets;
         let request = v1::ReadRecordsRequest {
             topic: reader.topic.clone(),
             partition,

@@ -79,7 +79,8 @@ impl Cursor {
         let reads_max = READS_MAX.min(limit as usize);
         let mut shares: Vec<_> = unread.filter(|(_, backlog)| *backlog > 0).take(reads_max).collect();
         shares.sort_by_key(|(_, backlog)| *backlog);
-        let (mut left, count) = (limit, u32::try_from(shares.len()).unwrap_or(u32::MAX));
+        let mut left = limit;
+        let count = u32::try_from(shares.len()).unwrap_or(u32::MAX);
         for ((_, share), sharers) in shares.iter_mut().zip((1..=count).rev()) {
             *share = (*share).min(left / sharers);
             left -= *share;
@@ -110,7 +111,8 @@ mod tests {
 
     #[test]
     fn every_partition_gets_its_turn_under_a_small_limit() {
-        let (mut cursor, mut served) = (cursor(40), BTreeSet::new());
+        let mut cursor = cursor(40);
+        let mut served = BTreeSet::new();
         for _ in 0..20 {
             for (position, share) in cursor.plan(&[Some(i64::MAX); 40], 2) {
                 assert!(share == 1 && served.insert(position.partition));

@@ -116,8 +116,8 @@ impl Reader {
                 return Err(problem.clone());
             }
             let shares = self.cursor.plan(&ends.into_iter().map(Result::ok).collect::<Vec<_>>(), limit);
-            let (before, left) =
-                (self.cursor.clone(), deadline.saturating_sub(self.caller.backend.elapsed()));
+            let before = self.cursor.clone();
+            let left = deadline.saturating_sub(self.caller.backend.elapsed());
             let records = if shares.is_empty() && partitions.len() <= READS_MAX {
                 let share = (limit / u32::try_from(partitions.len()).unwrap_or(1)).max(1);
                 let shares = self.cursor.positions.iter().map(|position| (*position, share)).collect();
@@ -195,7 +195,8 @@ impl Reader {
     /// Reads the partitions concurrently. A page that is late or exceeds `limit` is dropped, and a later poll reads it again.
     async fn read(&mut self, shares: Vec<(Position, u32)>, limit: u32, wait: Duration) -> Result<Vec<Found>> {
         let max_bytes = u32::try_from(POLL_BYTES_MAX / shares.len().max(1)).unwrap_or(u32::MAX);
-        let (caller, mut reads) = (&self.caller, FuturesUnordered::new());
+        let caller = &self.caller;
+        let mut reads = FuturesUnordered::new();
         for (position, max_records) in shares {
             let request = v1::ReadRecordsRequest {
                 topic: self.topic.clone(),
@@ -217,7 +218,8 @@ impl Reader {
             }
         };
         let _ = timeout(if wait.is_zero() { BACKLOG_GRACE } else { WAITING_GRACE }, rest).await;
-        let (mut records, mut failure) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut failure = None;
         for (position @ Position { partition, .. }, page) in pages {
             match page {
                 Ok(page)

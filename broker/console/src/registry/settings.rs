@@ -86,7 +86,8 @@ pub(super) async fn set_config(
     if [body.alias, body.compatibility_group].iter().flatten().any(|text| !text.is_empty()) {
         return Err(unsupported("aliases and compatibility groups"));
     }
-    let (compatibility, normalize) = (body.compatibility.or(body.compatibility_level), body.normalize);
+    let compatibility = body.compatibility.or(body.compatibility_level);
+    let normalize = body.normalize;
     if compatibility.is_none() && normalize.is_none() {
         let message = "the body needs the field compatibility or normalize";
         return Err(Problem::of_registry(code::INVALID_COMPATIBILITY, message));

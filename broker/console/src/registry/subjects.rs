@@ -76,7 +76,8 @@ pub(super) async fn check(
     query: Parameters,
     Body(body, _memory): Body<NewSchema>,
 ) -> Result<Response> {
-    let (schema, normalize) = (Some(body.into_schema()?), query.flag("normalize")?);
+    let schema = Some(body.into_schema()?);
+    let normalize = query.flag("normalize")?;
     let request = v1::CheckSchemaRequest { subject, schema, normalize, version };
     let conflicts = caller.call_registry(CHECK_SCHEMA, request).await?.conflicts;
     Ok(json(match query.flag("verbose")? {
@@ -105,7 +106,8 @@ pub(super) async fn text(caller: Caller, target: Target, query: Parameters) -> R
 }
 
 pub(super) async fn referenced_by(caller: Caller, target: Target, query: Parameters) -> Result<Response> {
-    let (subject, version) = (target.subject, target.version.unwrap_or(LATEST));
+    let subject = target.subject;
+    let version = target.version.unwrap_or(LATEST);
     let filter = Filter::Referencing(v1::SchemaReference { subject, version, ..Default::default() });
     let versions = caller.schema_versions(filter, query.flag("deleted")?).await?;
     query.page(versions.iter().map(|found| found.id).collect::<BTreeSet<_>>()).map(json)
