@@ -141,7 +141,8 @@ impl Checkpoint {
 
     /// Forgets where records were copied to, because the target has lost them.
     pub(crate) fn forget_target(&mut self) {
-        (self.map, self.stored_map) = (OffsetMap::default(), StoredMap::Invalid);
+        self.map = OffsetMap::default();
+        self.stored_map = StoredMap::Invalid;
         // Any earlier record may now be one that a group has not read.
         self.target_end = 0;
     }

@@ -43,7 +43,8 @@ pub(crate) async fn run(
     context: &Context,
     topics: watch::Receiver<Vec<SourceTopic>>,
 ) -> Result<(), MirrorError> {
-    let (mut failures, mut topics) = (Failures::of("copying"), topics);
+    let mut failures = Failures::of("copying");
+    let mut topics = topics;
     let mut name = None;
     loop {
         let resolve = async || Names::resolve(context, name.as_ref()).await;
@@ -160,7 +161,8 @@ impl Copier<'_> {
 
     /// Copies from the committed state until the mirror is finished or interrupted.
     async fn copy(&mut self) -> Result<(), Interruption> {
-        let (context, began) = (self.context, Instant::now());
+        let context = self.context;
+        let began = Instant::now();
         let Some(start) = context.unless_stopped(Box::pin(self.start())).await else { return Ok(()) };
         let Start { topics, mut pipeline, goal } = start?;
         let steady_at = Instant::now() + STEADY_TIME;
@@ -311,7 +313,8 @@ impl Copier<'_> {
 
     /// Returns the lags and caught-up times that are worth storing.
     fn sampled_changes(&self, routes: &Routes) -> Changes {
-        let (state, mut changes) = (&self.store.state, Changes::default());
+        let state = &self.store.state;
+        let mut changes = Changes::default();
         for (key, sample) in self.context.status.samples() {
             let stored = state.checkpoints.get(&key).map(|at| (at.position, at.source_end, at.caught_up_ms));
             let (position, source_end, caught_up_ms) = stored.unwrap_or_default();
@@ -333,7 +336,8 @@ impl Copier<'_> {
         }
         for (topic, route) in routes {
             if self.announced.insert(Arc::clone(topic), route.partitions) != Some(route.partitions) {
-                let (topic, target_topic) = (topic.to_string(), route.target_topic.to_string());
+                let topic = topic.to_string();
+                let target_topic = route.target_topic.to_string();
                 self.context.report(Event::Copying { topic, target_topic, partitions: route.partitions });
             }
         }

@@ -28,7 +28,8 @@ impl Goal {
         listing: &Listing,
         routes: &Routes,
     ) -> Result<(Self, TopicFailures), Interruption> {
-        let (time, mut quorum_loss) = (unix_time(), None);
+        let time = unix_time();
+        let mut quorum_loss = None;
         if let Some(topic) = routes.keys().next() {
             quorum_loss = context.sync_routes(Source, topic).await?;
             // A cut-off broker may have listed too few topics or partitions.
@@ -44,7 +45,8 @@ impl Goal {
         let ends: BTreeMap<_, _> =
             ends.into_iter().filter(|(key, _)| !failures.contains_key(&key.0)).collect();
         for (key, offset) in stable.iter().filter(|(key, offset)| ends.get(key) > Some(offset)) {
-            let (topic, partition) = (key.0.to_string(), key.1);
+            let topic = key.0.to_string();
+            let partition = key.1;
             context.report(Event::WaitingForTransaction { topic, partition, offset: *offset });
         }
         let selected = listing.topics.iter().map(|topic| &topic.name).chain(listing.failures.keys());

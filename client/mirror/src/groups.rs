@@ -44,7 +44,8 @@ pub(crate) async fn sync(context: &Context) -> Result<bool, Interruption> {
     let synced = stream::iter(groups)
         .map(|group| async move { (sync_group(context, state, &group.name).await, group.name) });
     let mut synced = synced.buffer_unordered(CONCURRENT_REQUESTS);
-    let (mut failed, mut is_transient) = (BTreeSet::new(), false);
+    let mut failed = BTreeSet::new();
+    let mut is_transient = false;
     while let Some((result, group)) = synced.next().await {
         if let Err(error) = result {
             is_transient |= matches!(error, Interruption::Retry(_));
@@ -104,7 +105,8 @@ async fn sync_topic(
     proposals: Vec<(u32, Proposal)>,
     current: &[GroupOffset],
 ) -> Result<(), Interruption> {
-    let ((group, topic), copy) = (&key, context.options.target_name(&key.1));
+    let (group, topic) = &key;
+    let copy = context.options.target_name(&key.1);
     // After a restore, the offset maps are invalid until the copier has checked the topic.
     let known = state.topics.get(topic).filter(|known| !known.is_dropped && known.clusters == state.clusters);
     let Some(known) = known else { return Ok(()) };
@@ -120,9 +122,11 @@ async fn sync_topic(
     let current = current.iter().filter(|at| at.topic == copy);
     let current: BTreeMap<_, _> = current.map(|at| (at.partition, (at.offset, at.committed_ms))).collect();
     let previous = context.translations.lock().get(&key);
-    let (mut written, mut commits) = (previous.clone(), Vec::new());
+    let mut written = previous.clone();
+    let mut commits = Vec::new();
     for (partition, proposal) in proposals {
-        let (current, target) = (current.get(&partition).copied(), proposal.translation.target);
+        let current = current.get(&partition).copied();
+        let target = proposal.translation.target;
         let replaces = proposal.should_replace(current, previous.get(&partition).copied());
         if replaces {
             commits.push((copy.clone(), partition, target));

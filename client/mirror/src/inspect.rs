@@ -116,8 +116,8 @@ impl MirrorReport {
             report.losses.sort_by_key(|stored| stored.timestamp_ms);
             let dropped =
                 report.errors.is_empty() && state.topics.get(&topic).is_none_or(|known| known.is_dropped);
-            let (target_topic, lag) =
-                (format!("{}{topic}", identity.prefix), report.lag.filter(|_| !dropped));
+            let target_topic = format!("{}{topic}", identity.prefix);
+            let lag = report.lag.filter(|_| !dropped);
             TopicReport { topic, target_topic, dropped, lag, ..report }
         });
         let report = Self {
@@ -143,7 +143,9 @@ impl MirrorReport {
             });
             report.lag = lag.as_ref().ok().copied();
             if let Err(error) = lag {
-                let (name, reason, since_ms) = (report.topic.clone(), error.to_string(), millis(unix_time()));
+                let name = report.topic.clone();
+                let reason = error.to_string();
+                let since_ms = millis(unix_time());
                 // If the mirror has stored the same failure, that entry has the time at which it began.
                 if !report.errors.iter().any(|known| known.reason == reason) {
                     report.errors.push(Problem { activity: Activity::CheckTopic, name, reason, since_ms });
@@ -163,7 +165,8 @@ async fn fetch(
         Some(source) => Some((source, source.admin().cluster_status().await.on(Source)?.cluster_id)),
         None => None,
     };
-    let (mut reports, mut mismatch) = (Vec::new(), None);
+    let mut reports = Vec::new();
+    let mut mismatch = None;
     for topic in target.admin().list_topics().await.on(Target)? {
         let found = topic.name.strip_prefix(STATE_TOPIC_PREFIX);
         let Some(found) = found.filter(|found| name.is_none_or(|name| name == *found)) else { continue };

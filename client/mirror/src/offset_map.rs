@@ -151,13 +151,17 @@ mod tests {
         fn translation_never_skips_and_repeats_a_bounded_share_of_the_lag(
             steps in prop::collection::vec((0..4_i64, 0..3_i64, 1..20_i64), 1..2000),
         ) {
-            let (mut map, mut copies) = (OffsetMap::default(), Vec::new());
-            let (mut source, mut target) = (0, 0);
+            let mut map = OffsetMap::default();
+            let mut copies = Vec::new();
+            let mut source = 0;
+            let mut target = 0;
             for (source_gap, target_gap, count) in steps {
-                (source, target) = (source + source_gap, target + target_gap);
+                source = source + source_gap;
+                target = target + target_gap;
                 map.push(Span { source, target, count });
                 copies.extend((0..count).map(|index| (source + index, target + index)));
-                (source, target) = (source + count, target + count);
+                source = source + count;
+                target = target + count;
             }
             let stored = OffsetMap::from_spans(map.to_store());
             for (map, precision) in [(&map, PRECISION), (&stored, STORED_PRECISION)] {

@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn pattern_omits_excluded_internal_and_state_topics() {
         let selects = |name: &str, internal| {
-            let (name, topic_id) = (name.to_owned(), String::new());
+            let name = name.to_owned();
+            let topic_id = String::new();
             options().selects(&TopicSummary {
                 name,
                 topic_id,

@@ -81,7 +81,8 @@ mod tests {
     fn rate_holds_after_an_idle_hour_except_for_one_burst() {
         let start = Instant::now() + Duration::from_secs(3600);
         let mut limiter = RateLimiter::new(NonZeroU32::new(1000), start - Duration::from_secs(3600));
-        let (mut now, mut sent) = (start, 0);
+        let mut now = start;
+        let mut sent = 0;
         while now < start + Duration::from_secs(10) {
             sent += limiter.chunk_bytes();
             limiter.charge(limiter.chunk_bytes(), now);

@@ -119,7 +119,9 @@ pub(crate) async fn rewind_if_truncated(
     // The log of a deposed leader looks truncated too, so only a lookup after this check counts.
     context.require_current_routes(Source, &key.0).await?;
     let Some(from) = divergence(context, key, checkpoint).await? else { return Ok(None) };
-    let (topic, partition, to) = (key.0.to_string(), key.1, Some(checkpoint.position));
+    let topic = key.0.to_string();
+    let partition = key.1;
+    let to = Some(checkpoint.position);
     let loss = context.accept(Loss { topic, partition, cause: LossCause::SourceTruncated, from, to })?;
     checkpoint.rewind_to(from);
     Ok(Some(loss))

@@ -48,7 +48,8 @@ impl Listing {
         let described = stream::iter(selected).map(|topic| async move {
             (admin.describe_topic(&topic.name).await, Arc::<str>::from(topic.name))
         });
-        let (mut described, mut listing) = (described.buffered(CONCURRENT_REQUESTS), Self::default());
+        let mut described = described.buffered(CONCURRENT_REQUESTS);
+        let mut listing = Self::default();
         while let Some((result, name)) = described.next().await {
             match result {
                 Ok(found) => {
@@ -96,7 +97,8 @@ impl Listing {
             (name, result)
         });
         let mut lookups = lookups.buffer_unordered(CONCURRENT_REQUESTS);
-        let (mut ends, mut failures) = (Ends::new(), TopicFailures::new());
+        let mut ends = Ends::new();
+        let mut failures = TopicFailures::new();
         while let Some((name, result)) = lookups.next().await {
             match result {
                 Ok(found) => ends.extend(found),
@@ -114,7 +116,8 @@ pub(crate) async fn topic_ends(
     partitions: u32,
     isolation: Isolation,
 ) -> Result<Ends, Interruption> {
-    let (admin, partitions) = (source.admin(), Vec::from_iter(0..partitions));
+    let admin = source.admin();
+    let partitions = Vec::from_iter(0..partitions);
     let found = match isolation == Isolation::ReadCommitted {
         true => admin.last_stable_offsets(topic, &partitions).await,
         false => admin.list_offsets(topic, &partitions, OffsetAt::Latest).await,

@@ -34,7 +34,9 @@ pub(crate) struct State {
 impl State {
     /// Builds the state from the last entry of each key.
     pub(crate) fn from_entries(entries: impl IntoIterator<Item = Entry>) -> Self {
-        let (mut state, mut positions, mut maps) = (Self::default(), Vec::new(), BTreeMap::new());
+        let mut state = Self::default();
+        let mut positions = Vec::new();
+        let mut maps = BTreeMap::new();
         for entry in entries {
             match entry {
                 Entry::Mirror { identity, extension } => {
@@ -148,7 +150,8 @@ impl Changes {
         let losses = self.losses.iter().map(|loss| Entry::loss(timestamp_ms, loss.clone()));
         let mut entries: Vec<Entry> = topics.chain(losses).collect();
         for ((topic, partition), checkpoint) in &mut self.checkpoints {
-            let (topic, partition) = (topic.to_string(), *partition);
+            let topic = topic.to_string();
+            let partition = *partition;
             let map = std::mem::take(&mut checkpoint.map);
             if checkpoint.stored_map == StoredMap::Invalid {
                 entries.push(Entry::Offsets { topic: topic.clone(), partition, spans: map.to_store() });
@@ -191,7 +194,8 @@ mod tests {
 
     #[test]
     fn reloaded_map_has_the_first_and_last_span_and_nothing_from_before_a_rewind() {
-        let (mut stored, mut state) = (Stored::default(), State::default());
+        let mut stored = Stored::default();
+        let mut state = State::default();
         for number in 0..3 {
             stored.commit(&mut state, |at| at.add_copy(number * 10..number * 10 + 10, number * 11));
         }

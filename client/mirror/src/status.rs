@@ -123,7 +123,8 @@ impl Status {
 
     /// Records a failure. Returns the problem if it or its reason is new.
     pub(crate) fn add_problem(&self, mut problem: Problem) -> Option<Problem> {
-        let (mut progress, key) = (self.0.lock(), (problem.activity, problem.name.clone()));
+        let mut progress = self.0.lock();
+        let key = (problem.activity, problem.name.clone());
         progress.snapshot.totals.retries += 1;
         problem.since_ms = progress.problems.get(&key).map_or(problem.since_ms, |known| known.since_ms);
         let previous = progress.problems.insert(key, problem.clone());
@@ -148,7 +149,8 @@ impl Status {
 
     pub(crate) fn on_commit(&self, state: State, time: Duration) {
         let mut progress = self.0.lock();
-        (progress.state, progress.snapshot.committed_at) = (Some(state), Some(time));
+        progress.state = Some(state);
+        progress.snapshot.committed_at = Some(time);
         progress.check_pending();
     }
 
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn caught_up_time_advances_only_when_a_sample_is_reached() {
-        let (status, key): (_, PartitionKey) = (Status::default(), ("t".into(), 0));
+        let status = Status::default();
+        let key: PartitionKey = ("t".into(), 0);
         let commit = |position| {
             let mut checkpoint = Checkpoint::default();
             checkpoint.position = position;

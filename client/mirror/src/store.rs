@@ -48,7 +48,8 @@ impl Names {
     /// Looks up both clusters' ids, and checks the options against the clusters. A mirror that has already run passes its name, so
     /// that it does not start a new copy from an unrelated cluster.
     pub(crate) async fn resolve(context: &Context, name: Option<&String>) -> Result<Self, Interruption> {
-        let (source, options) = (context.source.admin(), &context.options);
+        let source = context.source.admin();
+        let options = &context.options;
         let source_cluster = source.cluster_status().await.on(Source)?.cluster_id;
         let target_cluster = context.target.admin().cluster_status().await.on(Target)?.cluster_id;
         if source_cluster.is_empty() || target_cluster.is_empty() {
@@ -105,7 +106,8 @@ impl Names {
 
     /// Creates the state topic if necessary, and takes over the transactional id.
     pub(crate) async fn fence(&self, context: &Context) -> Result<TransactionalProducer, Interruption> {
-        let (admin, topic) = (context.target.admin(), &*self.state_topic);
+        let admin = context.target.admin();
+        let topic = &*self.state_topic;
         match admin.describe_topic(topic).await {
             Err(AdminError::UnknownTopic { .. }) => {
                 let new = NewTopic::named(topic).partitions(1);
@@ -200,7 +202,8 @@ pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Resu
     let mut consumer = consumer.buffer_bytes(1 << 20).build().await.on(Target)?;
     require_proved_end(&consumer)?;
     let end = end.or(consumer.end_offset(topic, 0));
-    let (mut entries, mut committed_ms) = (BTreeMap::new(), None);
+    let mut entries = BTreeMap::new();
+    let mut committed_ms = None;
     let mut last_offset = None;
     while consumer.position(topic, 0) < end {
         let Ok(Some(run)) = timeout(READ_TIMEOUT, consumer.next_batch()).await else {
@@ -222,7 +225,8 @@ pub(crate) async fn read(target: &Client, topic: &str, end: Option<i64>) -> Resu
 }
 
 fn problems_to_store(context: &Context) -> Vec<Problem> {
-    let (mut problems, mut bytes) = (context.status.problems(), 0);
+    let mut problems = context.status.problems();
+    let mut bytes = 0;
     problems.retain(|problem| {
         bytes += problem.name.len() + problem.reason.len();
         bytes <= PROBLEMS_BYTES_MAX

@@ -37,7 +37,8 @@ pub(crate) async fn reconcile(
 ) -> Result<(Routes, Changes, TopicFailures), Interruption> {
     let listed = context.target.admin().list_topics().await.on(Target)?;
     let existing: &BTreeSet<String> = &listed.into_iter().map(|topic| topic.name).collect();
-    let (mut copied, mut skipped) = (Vec::new(), BTreeSet::new());
+    let mut copied = Vec::new();
+    let mut skipped = BTreeSet::new();
     for topic in topics {
         let Some(original) = context.options.returned_copy_of(&topic.name, |name| existing.contains(name))
         else {
@@ -61,7 +62,9 @@ pub(crate) async fn reconcile(
         (topic, prepared.await)
     });
     let mut prepared = prepared.buffered(CONCURRENT_REQUESTS);
-    let (mut routes, mut changes, mut failures) = (Routes::new(), Changes::default(), TopicFailures::new());
+    let mut routes = Routes::new();
+    let mut changes = Changes::default();
+    let mut failures = TopicFailures::new();
     while let Some((topic, route)) = prepared.next().await {
         match route {
             Ok((route, corrections)) => {
@@ -92,7 +95,8 @@ async fn check_positions(
     route: &Route,
     changes: &mut Changes,
 ) -> Result<(), Interruption> {
-    let (admin, copy) = (context.target.admin(), &*route.target_topic);
+    let admin = context.target.admin();
+    let copy = &*route.target_topic;
     for partition in 0..route.partitions {
         let key = (Arc::clone(topic), partition);
         if state.checkpoints.get(&key).map_or(0, |known| known.checked_loss_events) == state.loss_events {
@@ -104,7 +108,8 @@ async fn check_positions(
         let is_outdated = has_records(context, (copy, partition), checkpoint.target_end..end).await?;
         checkpoint.checked_loss_events = state.loss_events;
         if is_outdated {
-            let (cause, from) = (LossCause::StateLost, checkpoint.position);
+            let cause = LossCause::StateLost;
+            let from = checkpoint.position;
             changes.losses.push(Loss { topic: topic.to_string(), partition, cause, from, to: None });
         }
     }
@@ -128,7 +133,8 @@ async fn prepare(
     known: Option<&TopicState>,
     exists: bool,
 ) -> Result<Route, Interruption> {
-    let (admin, options) = (context.target.admin(), &context.options);
+    let admin = context.target.admin();
+    let options = &context.options;
     let name = options.target_name(&topic.name);
     if !exists {
         let new = NewTopic::named(&name).partitions(topic.partitions);
@@ -207,7 +213,8 @@ pub(crate) fn check_writable(target: &TopicDescription, partitions: u32) -> Resu
             Some(_) if partition.isr.len() < minimum.min(replicas) => "has too few in-sync replicas",
             Some(_) => continue,
         };
-        let (topic, partition) = (&target.summary.name, partition.partition);
+        let topic = &target.summary.name;
+        let partition = partition.partition;
         return Err(Interruption::Retry(format!("target: {topic}/{partition} {problem}")));
     }
     Ok(())

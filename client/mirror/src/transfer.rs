@@ -105,8 +105,10 @@ impl<'a, 'b> Transfer<'a, 'b> {
         limiter: &mut RateLimiter,
         bytes_max: usize,
     ) -> Result<(), Interruption> {
-        let (started, interval) = (Instant::now(), self.context.options.commit_interval);
-        let (idle_deadline, deadline) = (started + interval, started + interval.max(FILL_TIME));
+        let started = Instant::now();
+        let interval = self.context.options.commit_interval;
+        let idle_deadline = started + interval;
+        let deadline = started + interval.max(FILL_TIME);
         loop {
             let item = match pipeline.next.take() {
                 Some(item) => item,
@@ -146,14 +148,17 @@ impl<'a, 'b> Transfer<'a, 'b> {
         let key = (Arc::clone(run.topic()), run.partition_number());
         let route = pipeline.routes.get(&key.0).ok_or(Interruption::Reconfigure)?;
         let in_topic = |error: Interruption| error.in_topic(&key.0);
-        let (mut position, mut bytes) = (self.begin_chunk(&key, &run, route)?, 0);
+        let mut position = self.begin_chunk(&key, &run, route)?;
+        let mut bytes = 0;
         let is_finished = loop {
             if bytes >= chunk_bytes {
                 break false;
             }
             let Some(record) = run.next() else { break true };
             let record = record.map_err(|error| reader::interruption(&error))?;
-            let (offset, headers, has_key) = (record.offset, record.headers.len() + 1, record.key.is_some());
+            let offset = record.offset;
+            let headers = record.headers.len() + 1;
+            let has_key = record.key.is_some();
             position = offset + 1;
             let Some((copy, is_key_replaced)) = route.copy(record) else {
                 self.changes.returned_records += 1;
@@ -202,8 +207,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
         // An earlier chunk of the run has checked a gap before the position.
         let gap = run.compacted_from().filter(|from| *from >= position);
         if checkpoint.check_tombstones(gap.is_some(), route.tombstone_retention_ms, millis(unix_time())) {
-            let (topic, cause, from) =
-                (key.0.to_string(), LossCause::TombstonesExpired, gap.unwrap_or(position));
+            let topic = key.0.to_string();
+            let cause = LossCause::TombstonesExpired;
+            let from = gap.unwrap_or(position);
             let loss = Loss { topic, partition: key.1, cause, from, to: None };
             self.changes.losses.push(self.context.accept(loss)?);
         }
@@ -217,7 +223,10 @@ impl<'a, 'b> Transfer<'a, 'b> {
         route: &Route,
         offset: i64,
     ) -> Result<(), Interruption> {
-        let (context, topic, partition, cause) = (self.context, &*key.0, key.1, LossCause::MissingKey);
+        let context = self.context;
+        let topic = &*key.0;
+        let partition = key.1;
+        let cause = LossCause::MissingKey;
         let is_same =
             |loss: &&mut Loss| (&*loss.topic, loss.partition, loss.cause) == (topic, partition, cause);
         if let Some(loss) = self.changes.losses.iter_mut().find(is_same) {
@@ -302,11 +311,13 @@ impl<'a, 'b> Transfer<'a, 'b> {
         route: &Route,
         first: i64,
     ) -> Result<(), Interruption> {
-        let (context, topic) = (self.context, &*route.target_topic);
+        let context = self.context;
+        let topic = &*route.target_topic;
         target::check_id(context, &key.0, route).await?;
         let checkpoint = self.changes.checkpoint(self.state, key);
         if first < checkpoint.target_end {
-            let (from, to) = (checkpoint.map.source_before(first), Some(self.state.position(key)));
+            let from = checkpoint.map.source_before(first);
+            let to = Some(self.state.position(key));
             checkpoint.forget_target();
             let loss = Loss {
                 topic: key.0.to_string(),
