@@ -45,7 +45,8 @@ impl Change {
     }
 
     fn of_topic(kind: &'static str, topic: &Topic, message: &'static str) -> Self {
-        let (name, partitions) = (topic.name.clone(), topic.partitions.len());
+        let name = topic.name.clone();
+        let partitions = topic.partitions.len();
         Self { topic: Some(name), partitions: Some(partitions), ..Self::new(kind, message) }
     }
 
@@ -167,7 +168,8 @@ fn started(before: &ClusterState, registration: &Registration) -> Option<Change>
 }
 
 fn broker_changed(broker: BrokerId, before: &ClusterState, after: &ClusterState) -> Option<Change> {
-    let (old, new) = (before.broker(broker)?, after.broker(broker)?);
+    let old = before.broker(broker)?;
+    let new = after.broker(broker)?;
     let change = |kind, message| Change::of_broker(kind, broker, message);
     if old.disk != new.disk {
         return Some(Change {
@@ -214,7 +216,8 @@ fn topic_altered(id: TopicId, before: &ClusterState, after: &ClusterState) -> Op
         values.insert("partitions".into(), topic.partitions.len().to_string());
         values
     };
-    let (old, new) = (before.topic(id)?, after.topic(id)?);
+    let old = before.topic(id)?;
+    let new = after.topic(id)?;
     with_differences(Change::of_topic("topic_altered", new, "topic altered"), &values(old), &values(new))
 }
 

@@ -60,7 +60,8 @@ impl Controller {
             next_stream_id: AtomicU64::new(0),
         });
         metadata.register_stream_server(PeerStreamKind::Heartbeats, Arc::new(Arc::clone(&receiver)));
-        let (last_review, dead) = (Monotonic::default(), BrokerSet::default());
+        let last_review = Monotonic::default();
+        let dead = BrokerSet::default();
         Self { metadata, transport, options, clock, receiver, last_review, dead, gate: FenceGate::default() }
     }
 
@@ -188,7 +189,8 @@ impl Controller {
             _ => None,
         })?;
         let call_backs = self.metadata.request_call_backs().await;
-        let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
+        let now = self.clock.now();
+        let voters = self.metadata.voter_ids();
         let own_id = self.metadata.quorum().borrow().leader;
         let guard = self.receiver.liveness.lock();
         // A heartbeat may have arrived during the call-backs.
@@ -200,7 +202,8 @@ impl Controller {
 
     /// Returns the commands that are due, and how long to wait if there are none.
     fn plan(&mut self, image: &ClusterState) -> (Vec<Command>, Duration) {
-        let (now, voters) = (self.clock.now(), self.metadata.voter_ids());
+        let now = self.clock.now();
+        let voters = self.metadata.voter_ids();
         let mut guard = self.receiver.liveness.lock();
         let Some(liveness) = guard.as_mut() else { return (Vec::new(), RETRY_DELAY) };
         liveness.poll(image, now);
@@ -225,7 +228,8 @@ impl Controller {
 }
 
 fn log_speed_change(SpeedChange { broker, is_demoted, sync_us }: SpeedChange) {
-    let (broker, sync_ms) = (broker.get(), sync_us.map(|us| us / 1000));
+    let broker = broker.get();
+    let sync_ms = sync_us.map(|us| us / 1000);
     if is_demoted {
         tracing::warn!(
             event = "broker_slow",

@@ -265,7 +265,8 @@ impl Handle {
     /// Serves a stream opened by another broker's [`PeerTransport::open_peer_stream`]. The first message selects its
     /// kind.
     pub fn serve_peer_stream(&self, incoming: BoxStream<Bytes>) -> BoxStream<Result<Bytes, String>> {
-        let (shared, servers) = (Arc::clone(&self.inner.shared), Arc::clone(&self.inner.servers));
+        let shared = Arc::clone(&self.inner.shared);
+        let servers = Arc::clone(&self.inner.servers);
         let start = move |first: Bytes, incoming| match PeerStreamKind::split(first) {
             Some((PeerStreamKind::Follow, body)) => raft::serve_observer(&shared, body),
             Some((kind, body)) => {

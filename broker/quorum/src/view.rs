@@ -62,8 +62,9 @@ impl QuorumLoss {
 
     /// Describes the problem.
     pub fn reason(&self) -> String {
-        let (reporter, voters, seconds) =
-            (self.reporter, format_ids(&self.voters), self.since_last_contact.as_secs());
+        let reporter = self.reporter;
+        let voters = format_ids(&self.voters);
+        let seconds = self.since_last_contact.as_secs();
         if let Some(reason) = &self.formation_blocker {
             return format!(
                 "a new cluster forms only when all of its voters (brokers {voters}) are present: {reason}"
@@ -145,7 +146,8 @@ mod tests {
         let causes = "broker 4 came back with an empty data directory and cannot vote, and broker 2 has had no answer from 3";
         assert!(!loss.has_majority() && loss.reason().contains(causes), "{}", loss.reason());
         assert!(loss.advice().starts_with("Start broker 3, or "), "waiting is safe: {}", loss.advice());
-        (loss.unresponsive, loss.empty) = (Vec::new(), brokers(&[3, 4]));
+        loss.unresponsive = Vec::new();
+        loss.empty = brokers(&[3, 4]);
         assert!(loss.advice().contains("cairn cluster recover") && !loss.advice().contains("network"));
     }
 }

@@ -122,7 +122,8 @@ impl Transition<'_> {
     }
 
     fn isr(&mut self, cause: Cause) {
-        let (old, new) = (self.old, self.new);
+        let old = self.old;
+        let new = self.new;
         let isr = |record: &PartitionRecord| list(&record.isr);
         let by_leader = |name, broker, is_fault| match cause.name == ISR_REQUEST {
             true => Cause { name, broker: Some(broker), is_fault },
@@ -148,7 +149,8 @@ impl Transition<'_> {
     }
 
     fn replicas(&mut self, cause: Cause) {
-        let (old, new) = (self.old, self.new);
+        let old = self.old;
+        let new = self.new;
         if !new.target.is_empty() && new.target != old.target {
             let target = |record: &PartitionRecord| {
                 list(if record.target.is_empty() { &record.replicas } else { &record.target })
@@ -161,7 +163,8 @@ impl Transition<'_> {
     }
 
     fn integrity(&mut self) {
-        let (old, new) = (self.old, self.new);
+        let old = self.old;
+        let new = self.new;
         let corrupt = |record: &PartitionRecord| list(&record.unfit);
         if let Some(broker) = first_missing(&new.unfit, &old.unfit) {
             let change = Change::of_broker("corruption_found", broker, "replicas have damaged records");
@@ -186,7 +189,8 @@ impl Transition<'_> {
     /// Counts this partition in the event that matches `change`. `value` formats what changed.
     fn record(&mut self, change: Change, value: impl Fn(&PartitionRecord) -> String) {
         let key = |change: &Change| (change.kind, change.cause, change.broker);
-        let (topic, partition) = (self.topic, self.partition);
+        let topic = self.topic;
+        let partition = self.partition;
         let example = || format!("{topic}/{partition}: {} -> {}", value(self.old), value(self.new));
         let Some(combined) = self.changes.iter_mut().rev().find(|known| key(known) == key(&change)) else {
             return self.changes.push(Change {
@@ -202,7 +206,9 @@ impl Transition<'_> {
         };
         combined.partitions = combined.partitions.map(|count| count + 1);
         combined.topic.take_if(|name| name != topic);
-        (combined.partition, combined.before, combined.after) = (None, None, None);
+        combined.partition = None;
+        combined.before = None;
+        combined.after = None;
         if combined.examples.len() < EXAMPLES_MAX {
             combined.examples.push(example());
         }

@@ -81,7 +81,8 @@ fn dead_broker_with_100_000_partitions_gives_three_events() {
 fn further_failures_report_min_isr_and_then_offline_partitions() {
     let mut cluster = replicated();
     cluster.fence(3);
-    let (second, third) = (fence(&cluster, 2), fence(&cluster, 1));
+    let second = fence(&cluster, 2);
+    let third = fence(&cluster, 1);
     assert!(find(&events(&mut cluster, [second]), "under_min_isr").is_warning);
     assert!(find(&events(&mut cluster, [third]), "partitions_offline").is_warning);
     let unfence = Command::UnfenceBroker { broker: BrokerId(1), epoch: cluster.epoch(1) };

@@ -113,8 +113,9 @@ impl Cluster {
         let mut joining = JoinSet::new();
         for broker in brokers.iter().copied() {
             let (metadata, transport) = self.open(broker).await;
-            let (clock, epoch, options) =
-                (Arc::clone(&self.clock), self.epochs.get(&broker).copied(), self.options);
+            let clock = Arc::clone(&self.clock);
+            let epoch = self.epochs.get(&broker).copied();
+            let options = self.options;
             let controller = Controller::new(metadata.clone(), Some(transport.clone()), options, clock);
             joining.spawn(async move {
                 (broker, join_cluster(broker, epoch, metadata, transport, controller).await)
@@ -184,7 +185,8 @@ async fn join_cluster(
     transport: Arc<MemoryTransport>,
     controller: Controller,
 ) -> Process {
-    let (options, stop) = (controller.options, CancellationToken::new());
+    let options = controller.options;
+    let stop = CancellationToken::new();
     let mut tasks = JoinSet::new();
     tasks.spawn(controller.run(stop.clone()));
     let known = metadata.image();
@@ -390,7 +392,8 @@ async fn unreachable_controller_fences_no_broker_while_a_voter_is_down() {
     cluster.start(&[1, 2, 3]).await;
     cluster.wait_until("all brokers are unfenced", |state| live_count(state) == 3).await;
     let controller = cluster.controller().await;
-    let (dead, healthy) = (controller % 3 + 1, (controller + 1) % 3 + 1);
+    let dead = controller % 3 + 1;
+    let healthy = (controller + 1) % 3 + 1;
     cluster.network.block_inbound(&address(controller));
     cluster.kill(dead).await;
     let mut images = cluster.running[&controller].metadata.watch();

@@ -35,7 +35,8 @@ impl Handle {
     /// # Errors
     /// The quorum cannot be reached.
     pub async fn prove_current(&self) -> Result<(), ProposeError> {
-        let (Proofs { slot, rounds }, clock) = (&self.inner.proofs, &self.inner.shared.clock);
+        let Proofs { slot, rounds } = &self.inner.proofs;
+        let clock = &self.inner.shared.clock;
         let arrived_after = rounds.lock().last_started;
         // The quorum's leader needs no write.
         if self.confirm_leadership().await.is_ok() {
@@ -47,7 +48,8 @@ impl Handle {
             return Ok(());
         }
         tokio::time::sleep(before.next_at.since(clock.now())).await;
-        let (round, next_at) = (before.last_started + 1, Monotonic(clock.now().0 + ROUND_INTERVAL));
+        let round = before.last_started + 1;
+        let next_at = Monotonic(clock.now().0 + ROUND_INTERVAL);
         *rounds.lock() = Rounds { last_started: round, next_at, ..before };
         self.propose(Command::AllocateProducerIds { count: 0 }).await?;
         rounds.lock().last_proved = round;

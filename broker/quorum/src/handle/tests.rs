@@ -79,7 +79,8 @@ fn read(file: &Path) -> Vec<u8> {
 }
 
 fn write(file: &Path, content: &[u8]) {
-    let (directory, name) = (file.parent().expect("a directory"), file.file_name().expect("a name"));
+    let directory = file.parent().expect("a directory");
+    let name = file.file_name().expect("a name");
     let name = name.to_str().expect("UTF-8");
     cairn_disk::replace_file(&*OsDisk::shared(), directory, name, content).expect("written");
 }
@@ -200,7 +201,9 @@ fn commands_larger_than_first_journal_file_do_not_deadlock() {
     let suspects: Vec<_> = (0..90_000).map(cairn_base::ids::LogId).collect();
     let (done, results) = std::sync::mpsc::channel();
     for incarnation in 0..8 {
-        let (handle, done, suspects) = (handle.clone(), done.clone(), suspects.clone());
+        let handle = handle.clone();
+        let done = done.clone();
+        let suspects = suspects.clone();
         thread::spawn(move || {
             let Command::RegisterBroker(registration) = register(100 + incarnation) else {
                 panic!("a registration")
@@ -223,7 +226,8 @@ fn checking_the_quorum_contact_does_not_block_the_leader() {
     let directory = tempfile::tempdir().expect("a directory");
     let handle = open(directory.path());
     bootstrap(&handle);
-    let (proposer, (committed, commits)) = (handle.clone(), std::sync::mpsc::channel());
+    let proposer = handle.clone();
+    let (committed, commits) = std::sync::mpsc::channel();
     let proposing = thread::spawn(move || {
         for _ in 0..300 {
             let result = proposer.propose_blocking(Command::AllocateProducerIds { count: 1 });

@@ -67,7 +67,8 @@ impl HeartbeatStream {
         let Some(liveness) = liveness.as_mut() else {
             return Err("this broker is not yet the controller".into());
         };
-        let (broker, epoch) = (heartbeat.broker, heartbeat.epoch);
+        let broker = heartbeat.broker;
+        let epoch = heartbeat.epoch;
         let disk_before = liveness.last_heartbeat(broker, epoch).map(|last| last.disk);
         let is_new = liveness.status(broker, epoch, now) != SessionStatus::Alive
             || disk_before != Some(heartbeat.disk);

@@ -105,7 +105,8 @@ impl Heartbeats {
 
     /// The registered brokers that have not reported to the controller that they have applied `index`.
     pub fn brokers_before(&self, index: MetadataIndex, image: &ClusterState) -> Vec<BrokerId> {
-        let (everywhere, by_broker) = (*self.applied_everywhere.borrow(), self.applied_by_broker.borrow());
+        let everywhere = *self.applied_everywhere.borrow();
+        let by_broker = self.applied_by_broker.borrow();
         let lagging = image.brokers.iter().filter(|(broker, record)| match by_broker.is_empty() {
             // A controller of an earlier release reports only the minimum of the live brokers.
             true => record.fenced || everywhere < index,
@@ -158,7 +159,8 @@ impl Task {
         let transport = self.setup.transport.as_ref().ok_or("no transport to other brokers is configured")?;
         let peer =
             PeerAddress { address, broker: leader.broker, cluster: self.setup.metadata.image().cluster };
-        let (responses, mut has_response) = (transport.open_peer_stream(&peer, sent), false);
+        let responses = transport.open_peer_stream(&peer, sent);
+        let mut has_response = false;
         let ended = self.run_stream(view.term, outgoing, responses, &mut has_response).await;
         if !has_response {
             self.setup.metadata.mark_address_failed(leader, &peer.address);
@@ -227,7 +229,8 @@ impl Task {
         let HeartbeatsSetup { broker, epoch, .. } = self.setup;
         let applied = self.setup.applied.borrow_and_update().index;
         let level_max = self.setup.metadata.image().level_to_report(self.setup.metadata.level_limit());
-        let (disk, load) = (*self.disk.borrow_and_update(), *self.load.borrow());
+        let disk = *self.disk.borrow_and_update();
+        let load = *self.load.borrow();
         let links = self.setup.links.borrow_and_update().clone();
         HeartbeatRequest { heartbeat: Heartbeat { broker, epoch, applied, disk, level_max, load }, links }
     }

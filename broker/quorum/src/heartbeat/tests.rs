@@ -71,7 +71,8 @@ async fn disconnect_fences_and_reconnect_unfences() {
         .propose(Command::FormCluster { cluster: ClusterId(Uuid::from_u128(9)) })
         .await
         .expect("the first");
-    let (first_epoch, second_epoch) = (register(&metadata, 1).await, register(&metadata, 2).await);
+    let first_epoch = register(&metadata, 1).await;
+    let second_epoch = register(&metadata, 2).await;
     let setup = HeartbeatsSetup {
         metadata: metadata.clone(),
         transport: None,

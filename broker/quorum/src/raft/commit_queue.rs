@@ -63,8 +63,8 @@ impl Submissions {
             Some(deferred) => deferred,
             None => self.receiver.recv().await?,
         };
-        let (mut group, mut bytes) =
-            (CommandBatch { term: first.term, commands: first.proposed }, first.bytes);
+        let mut group = CommandBatch { term: first.term, commands: first.proposed };
+        let mut bytes = first.bytes;
         while let Ok(next) = self.receiver.try_recv() {
             if next.term != group.term || bytes + next.bytes > BATCH_BYTES {
                 self.deferred = Some(next);

@@ -14,7 +14,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Time since the last contact with the quorum, or `None` while in contact. Sends no requests.
 pub(crate) fn time_without_contact(shared: &Shared) -> Option<Duration> {
-    let (node, timeout) = (shared.node(), shared.options.election_timeout);
+    let node = shared.node();
+    let timeout = shared.options.election_timeout;
     let elapsed = shared.now().since(node.last_contact(shared.now()).max(*shared.last_observed.lock()));
     let has_contact =
         node.is_single_voter || node.receives_commits(shared.now(), timeout) || elapsed < timeout * 2;
@@ -23,13 +24,15 @@ pub(crate) fn time_without_contact(shared: &Shared) -> Option<Duration> {
 
 /// Diagnoses a lost quorum. Returns `None` while in contact, and during a short election with a majority reachable.
 pub(crate) async fn diagnose_loss(shared: &Arc<Shared>) -> Option<QuorumLoss> {
-    let (elapsed, timeout) = (time_without_contact(shared)?, shared.options.election_timeout);
+    let elapsed = time_without_contact(shared)?;
+    let timeout = shared.options.election_timeout;
     let mut voters = shared.view.borrow().voters.clone();
     if voters.is_empty() {
         // This broker has received no view since startup, so it falls back to its configuration.
         voters.clone_from(&shared.configured_voters);
     }
-    let (reporter, own) = (shared.me.broker, shared.identity(&shared.node()));
+    let reporter = shared.me.broker;
+    let own = shared.identity(&shared.node());
     let others: Vec<&Voter> = voters.iter().filter(|voter| voter.broker != reporter).collect();
     let replies = join_all(others.iter().map(|voter| shared.identify(voter, timeout * 3 / 4))).await;
     let responses: Vec<(Voter, Identity)> =

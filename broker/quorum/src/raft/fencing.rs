@@ -17,7 +17,8 @@ use cairn_metadata::MetadataFailure;
 
 /// Fences this voter and returns an error if another broker's snapshot shows that the cluster was recovered without it.
 pub(super) fn check_snapshot(shared: &Shared, peer_state: &AppliedState) -> Result<(), String> {
-    let (node, later) = (shared.node(), generation_of(peer_state.last));
+    let node = shared.node();
+    let later = generation_of(peer_state.last);
     if !node.knows_cluster() || later <= generation_of(node.log.last()) {
         return Ok(());
     }

@@ -85,7 +85,8 @@ pub(super) fn blocker(shared: &Shared, responses: &[(Voter, Identity)]) -> Optio
 
 /// Runs until this broker is a voter or learns that it is an observer.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut rounds, mut duplicate_since) = (0, None);
+    let mut rounds = 0;
+    let mut duplicate_since = None;
     loop {
         let node = shared.node();
         if node.is_voter() {

@@ -58,7 +58,8 @@ async fn sleep(timeout: Option<Duration>) {
 
 /// Sends one message, retrying until the leader responds or its term ends.
 async fn forward(shared: &Shared, leader: &Voter, forwarded: ForwardedProposals) {
-    let (term, proposed) = (forwarded.term, forwarded.proposed.clone());
+    let term = forwarded.term;
+    let proposed = forwarded.proposed.clone();
     let request = Request::Propose(forwarded);
     let mut maybe_accepted = false;
     loop {

@@ -54,10 +54,12 @@ impl QuorumHealth {
 
 /// Contacts all voters concurrently. Does not wait for fenced voters once the others have shown that there is a quorum.
 pub(crate) async fn check_health(shared: &Shared) -> QuorumHealth {
-    let (node, image) = (shared.node(), shared.publisher.images.borrow().clone());
+    let node = shared.node();
+    let image = shared.publisher.images.borrow().clone();
     let members = node.members();
     let configs = members.membership().get_joint_config();
-    let (is_voter, voters) = (node.is_voter(), shared.view.borrow().voters.clone());
+    let is_voter = node.is_voter();
+    let voters = shared.view.borrow().voters.clone();
     // Only a voter's own log says which nodes vote. Other brokers know the voters by broker id.
     let has_vote = |broker: BrokerId, id: NodeId| match is_voter {
         true => configs.last().is_some_and(|config| config.contains(&id)),

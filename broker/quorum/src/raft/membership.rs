@@ -48,7 +48,8 @@ async fn add_now(shared: &Arc<Shared>, voter: Voter) -> Result<(), MembershipErr
             MembershipError::Rejected(format!("broker {} does not answer: {reason}", voter.broker))
         })?;
     if identity.broker != voter.broker {
-        let (expected, found) = (voter.broker, identity.broker);
+        let expected = voter.broker;
+        let found = identity.broker;
         let detail = format!("the broker at {} is broker {found}, not broker {expected}", voter.address);
         return Err(MembershipError::Rejected(detail));
     }
@@ -64,7 +65,8 @@ pub(super) async fn replace(
     is_rejoining: bool,
 ) -> Result<(), MembershipError> {
     let _guard = shared.membership_lock.lock().await;
-    let (node, broker) = (shared.node(), voter.broker);
+    let node = shared.node();
+    let broker = voter.broker;
     if next_voters(&node.members()).any(|voting| voting == id) {
         return complete_joint_change(&node).await.map_err(|error| change_error(&node, error));
     }
@@ -99,7 +101,8 @@ async fn release_reservation(node: &Node, broker: BrokerId) -> Result<(), Member
 /// id, and the second must not displace the first. An unresponsive process counts as running until the controller
 /// fences it.
 pub(super) async fn find_duplicate_process(shared: &Shared, id: NodeId, voter: &Voter) -> Option<String> {
-    let (node, broker) = (shared.node(), voter.broker);
+    let node = shared.node();
+    let broker = voter.broker;
     let running_error = |address: &str| {
         format!(
             "broker {broker} is running already, at {address}: if another process has this --broker-id, choose another one"

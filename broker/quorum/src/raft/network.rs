@@ -80,7 +80,9 @@ impl Network {
         cluster: OwnCluster,
         election_timeout: Duration,
     ) -> Self {
-        let (first_address, step_down, saw_newer_log) = (Arc::default(), Arc::default(), Arc::default());
+        let first_address = Arc::default();
+        let step_down = Arc::default();
+        let saw_newer_log = Arc::default();
         Self { transport, addresses, cluster, first_address, step_down, election_timeout, saw_newer_log }
     }
 
@@ -148,7 +150,8 @@ impl Network {
             detail: detail.into(),
         };
         let Some(transport) = &self.transport else { return Err(unreachable("there is no transport")) };
-        let (message, mut response) = (request.encode(), Err(unreachable("it has no address")));
+        let message = request.encode();
+        let mut response = Err(unreachable("it has no address"));
         let timeout = timeout + TRANSFER_TIME_PER_BYTE * u32::try_from(message.len()).unwrap_or(u32::MAX);
         for address in self.addresses_of(voter) {
             response = transport.call(&self.peer_at(voter, &address), message.clone(), timeout).await;
@@ -282,7 +285,8 @@ impl RaftNetwork<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, CallError> {
-        let (vote, has_entries) = (rpc.vote, !rpc.entries.is_empty());
+        let vote = rpc.vote;
+        let has_entries = !rpc.entries.is_empty();
         let request = Request::Append(self.node, rpc);
         let reply = tokio::select! {
             reply = self.call(&request, self.network.election_timeout) => reply.map_err(call_error)?,

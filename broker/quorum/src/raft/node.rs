@@ -91,8 +91,10 @@ impl Node {
         let raft = Raft::new(id, config, network, log.clone(), machine.clone())
             .await
             .map_err(|error| MetadataError::Quorum(error.to_string()))?;
-        let (last_heard, last_leader_contact, reported_members, incoming) =
-            (Mutex::new(now), Mutex::default(), Mutex::default(), Mutex::default());
+        let last_heard = Mutex::new(now);
+        let last_leader_contact = Mutex::default();
+        let reported_members = Mutex::default();
+        let incoming = Mutex::default();
         Ok(Self {
             id,
             raft,

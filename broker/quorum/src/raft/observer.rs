@@ -235,7 +235,8 @@ mod tests {
 
     #[test]
     fn snapshot_of_a_higher_level_asks_for_a_newer_version() {
-        let (mut parts, file) = (SnapshotParts::default(), snapshot::frame_file(SNAPSHOT_FORMAT + 1, b"{}"));
+        let mut parts = SnapshotParts::default();
+        let file = snapshot::frame_file(SNAPSHOT_FORMAT + 1, b"{}");
         let reason = parts.add(0, file.len() as u64, &file).expect_err("newer");
         assert!(parts.is_outdated && reason.ends_with("start a newer version"), "{reason}");
     }

@@ -47,7 +47,8 @@ async fn stream_metadata(shared: &Shared, request: &FollowRequest, frames: &Fram
         return Err("this broker belongs to another cluster".into());
     }
     let timeout = shared.options.election_timeout;
-    let (mut applied, mut views) = (node.machine.applied(), shared.view.subscribe());
+    let mut applied = node.machine.applied();
+    let mut views = shared.view.subscribe();
     let mut next = match &request.last {
         Some(last) if has_committed(&node, last) => Some(last.index + 1),
         _ => None,

@@ -107,7 +107,8 @@ impl Proposals {
     /// Returns the unsent proposals for the leader of `term` and marks them as sent. `is_leader` means that this broker
     /// leads. Takes at most `bytes_max` bytes, but at least one proposal.
     pub(crate) fn take_unsent(&mut self, term: u64, is_leader: bool, bytes_max: usize) -> Vec<Proposed> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while let Some(number) = self.unsent.first().copied() {
             let Some(entry) = self.waiting.get_mut(&number) else {
                 self.unsent.remove(&number);
@@ -121,7 +122,9 @@ impl Proposals {
             if bytes > bytes_max && !taken.is_empty() {
                 break;
             }
-            (entry.sent, entry.after, entry.maybe_in_snapshot) = (Some(term), None, false);
+            entry.sent = Some(term);
+            entry.after = None;
+            entry.maybe_in_snapshot = false;
             let id = ProposalId { incarnation: self.incarnation, number };
             taken.push(Proposed { id, command: entry.command.clone() });
             self.unsent.remove(&number);
@@ -297,7 +300,8 @@ mod tests {
     #[test]
     fn proposal_bound_to_a_term_fails_when_the_term_ends() {
         let mut proposals = proposals();
-        let (mut sent, mut unsent) = (add(&mut proposals, Some(4)), add(&mut proposals, Some(5)));
+        let mut sent = add(&mut proposals, Some(4));
+        let mut unsent = add(&mut proposals, Some(5));
         assert_eq!(proposals.take_unsent(4, true, 1000).len(), 1);
         assert!(matches!(unsent.try_recv(), Ok(Err(ProposeError::Deposed))));
         proposals.advance_term(5);
@@ -322,7 +326,8 @@ mod tests {
     #[test]
     fn snapshot_makes_only_proposals_it_may_cover_unknown() {
         let mut proposals = proposals();
-        let (mut covered, mut uncovered) = (add(&mut proposals, None), add(&mut proposals, None));
+        let mut covered = add(&mut proposals, None);
+        let mut uncovered = add(&mut proposals, None);
         let sent = proposals.take_unsent(4, false, 1000);
         proposals.mark_accepted(&sent[..1], 10);
         let mut unsent = add(&mut proposals, None);

@@ -27,8 +27,8 @@ pub(crate) fn step_down(shared: &Arc<Shared>, term: u64) {
              check --advertise-internal and any firewalls",
             shared.me.address
         );
-        let (network, duration) =
-            (shared.network.clone(), shared.options.election_timeout * STEP_DOWN_TIMEOUTS);
+        let network = shared.network.clone();
+        let duration = shared.options.election_timeout * STEP_DOWN_TIMEOUTS;
         shared.spawn(async move {
             tokio::time::sleep(duration).await;
             network.end_step_down(term);
@@ -52,7 +52,9 @@ pub(crate) async fn request_call_backs(shared: &Shared) -> CallBacks {
     for voter in others.filter_map(|id| members.membership().get_node(&id)) {
         calls.push(shared.call(voter, &request, shared.options.election_timeout * 2));
     }
-    let (voters, mut succeeded, mut failed) = (members.voter_ids().count(), 0, 0);
+    let voters = members.voter_ids().count();
+    let mut succeeded = 0;
+    let mut failed = 0;
     while CallBacks::of(succeeded, failed, voters) == CallBacks::Inconclusive
         && let Some(reply) = calls.next().await
     {

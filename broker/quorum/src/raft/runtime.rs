@@ -85,7 +85,8 @@ async fn open(
     let publisher = Arc::new(StatePublisher::new(incarnation, limits));
     let flushes = Arc::new(Flushes::new(failures));
     let opened = open::open(&setup, &flushes, &publisher)?;
-    let (is_single_voter, now) = (opened.is_single_voter, setup.clock.now());
+    let is_single_voter = opened.is_single_voter;
+    let now = setup.clock.now();
     let fencing = Fencing::new(&setup, opened.cluster);
     let parts = NodeParts { id: opened.id, log: opened.log, machine: opened.machine, is_single_voter };
     let me = Voter { broker: setup.broker, address: setup.address };

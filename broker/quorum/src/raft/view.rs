@@ -116,7 +116,8 @@ pub(super) fn fail(shared: &Shared, failure: MetadataFailure) {
     // If the journal failed first, its more specific failure is kept.
     shared.flushes.fail(failure);
     if let Some(failure) = shared.flushes.failure() {
-        let (unsent, sent) = (ProposeError::Failed(failure.clone()), ProposeError::OutcomeUnknown(failure));
+        let unsent = ProposeError::Failed(failure.clone());
+        let sent = ProposeError::OutcomeUnknown(failure);
         shared.publisher.proposals.lock().fail_all(&unsent, &sent);
     }
 }
@@ -144,7 +145,8 @@ impl SnapshotTrigger {
             || (since > 0
                 && damaged.is_some_and(|damaged| damaged < applied && !node.machine.is_snapshotted(damaged)));
         if due {
-            (self.requested_at, self.bytes) = (applied, bytes);
+            self.requested_at = applied;
+            self.bytes = bytes;
         }
         due
     }

@@ -23,7 +23,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         return;
     }
     // A node id never moves to another generation, so one check of each is enough.
-    let (mut cleared, mut reported) = (BTreeSet::new(), Vec::new());
+    let mut cleared = BTreeSet::new();
+    let mut reported = Vec::new();
     loop {
         if shared.node().knows_cluster() {
             let others = shared.other_voters();

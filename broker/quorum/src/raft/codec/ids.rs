@@ -17,7 +17,9 @@ pub(in crate::raft) fn read_vote(reader: &mut Reader) -> Result<Option<Vote>, Ma
     if !reader.flag()? {
         return Ok(None);
     }
-    let (term, has_voted, node) = (read_term(reader)?, reader.flag()?, reader.u64()?);
+    let term = read_term(reader)?;
+    let has_voted = reader.flag()?;
+    let node = reader.u64()?;
     let mut vote = Vote::new(term, node);
     vote.leader_id.voted_for = has_voted.then_some(node);
     vote.committed = reader.flag()?;

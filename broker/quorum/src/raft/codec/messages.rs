@@ -130,13 +130,17 @@ impl Request {
         let mut reader = Reader(message);
         let request = match reader.u8()? {
             1 => {
-                let (to, vote) = (reader.u64()?, read_required_vote(&mut reader)?);
+                let to = reader.u64()?;
+                let vote = read_required_vote(&mut reader)?;
                 Self::Vote(to, VoteRequest { vote, last_log_id: read_log_id(&mut reader)? })
             }
             2 => Self::Append(reader.u64()?, read_append(&mut reader)?),
             3 => {
-                let (to, vote) = (reader.u64()?, read_required_vote(&mut reader)?);
-                let (transfer, offset, total) = (reader.u64()?, reader.u64()?, reader.u64()?);
+                let to = reader.u64()?;
+                let vote = read_required_vote(&mut reader)?;
+                let transfer = reader.u64()?;
+                let offset = reader.u64()?;
+                let total = reader.u64()?;
                 Self::Snapshot(to, SnapshotPart { vote, transfer, offset, total, bytes: reader.bytes()? })
             }
             4 => Self::Identify,
@@ -163,7 +167,8 @@ fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malfo
     if !vote.committed {
         return Err(Malformed("an append request with an uncommitted vote"));
     }
-    let (prev_log_id, leader_commit) = (read_log_id(reader)?, read_log_id(reader)?);
+    let prev_log_id = read_log_id(reader)?;
+    let leader_commit = read_log_id(reader)?;
     let mut entries = Vec::new();
     let mut next = super::types::next_index(prev_log_id.as_ref());
     while !reader.is_empty() {
@@ -178,7 +183,9 @@ fn read_append(reader: &mut Reader) -> Result<AppendEntriesRequest<Types>, Malfo
 }
 
 fn read_forwarded(reader: &mut Reader) -> Result<ForwardedProposals, Malformed> {
-    let (term, incarnation, message) = (read_term(reader)?, reader.u64()?, reader.u64()?);
+    let term = read_term(reader)?;
+    let incarnation = reader.u64()?;
+    let message = reader.u64()?;
     let mut proposed = Vec::new();
     while !reader.is_empty() {
         let id = ProposalId { incarnation, number: reader.u64()? };
@@ -277,8 +284,11 @@ impl Identity {
 
     pub(in crate::raft) fn decode(reply: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader(reply);
-        let (broker, node) = (BrokerId(reader.u32()?), reader.u64()?);
-        let (knows_cluster, is_leader, opposes_election) = (reader.flag()?, reader.flag()?, reader.flag()?);
+        let broker = BrokerId(reader.u32()?);
+        let node = reader.u64()?;
+        let knows_cluster = reader.flag()?;
+        let is_leader = reader.flag()?;
+        let opposes_election = reader.flag()?;
         let mut configured_voters = Vec::new();
         while !reader.is_empty() {
             configured_voters.push(BrokerId(reader.u32()?));

@@ -40,7 +40,8 @@ impl FollowRequest {
 
     pub(in crate::raft) fn decode(body: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader(body);
-        let (last, cluster) = (read_log_id(&mut reader)?, reader.bytes()?);
+        let last = read_log_id(&mut reader)?;
+        let cluster = reader.bytes()?;
         let known = ClusterId::from_slice(&cluster);
         if known.is_none() && !cluster.is_empty() {
             return Err(Malformed("invalid cluster id"));
@@ -73,7 +74,9 @@ impl Frame {
         let mut reader = Reader(message);
         Ok(match reader.u8()? {
             0 => {
-                let (term, known, leader) = (read_term(&mut reader)?, reader.flag()?, reader.u32()?);
+                let term = read_term(&mut reader)?;
+                let known = reader.flag()?;
+                let leader = reader.u32()?;
                 let mut voters = Vec::new();
                 while !reader.is_empty() {
                     voters.push(read_voter(&mut reader)?);

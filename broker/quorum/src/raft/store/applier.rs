@@ -76,7 +76,8 @@ impl AppliedState {
     /// Removes the commands that would be rejected from `group` and returns their rejections. Valid only if this state
     /// is current: on the leader, between two entries.
     pub(crate) fn take_rejected(&self, group: &mut CommandBatch) -> Vec<Outcome> {
-        let (mut trial, mut rejections) = (self.state.clone(), Vec::new());
+        let mut trial = self.state.clone();
+        let mut rejections = Vec::new();
         group.commands.retain(|proposed| {
             let index = trial.index.next();
             let Ok((command, rules)) = Command::decode_logged(&proposed.command) else { return true };
@@ -205,7 +206,8 @@ mod tests {
 
     #[test]
     fn group_applies_only_in_its_term_and_rejections_use_no_index() {
-        let (mut machine, mut outcomes) = (AppliedState::default(), Vec::new());
+        let mut machine = AppliedState::default();
+        let mut outcomes = Vec::new();
         machine.apply(&entry(1, 5, 4), &mut outcomes).expect("readable");
         assert_eq!((machine.state.clone(), outcomes.len()), (ClusterState::new(), 0), "it came too late");
         machine.apply(&entry(2, 5, 5), &mut outcomes).expect("readable");

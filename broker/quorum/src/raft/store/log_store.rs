@@ -94,7 +94,8 @@ impl LogStore {
     pub(crate) fn open(parts: LogParts) -> Result<Self, StorageError> {
         let maintenance =
             MaintenanceThread::start(parts.store.clone(), Arc::clone(&parts.clock)).map_err(read_error)?;
-        let (record, purged) = (parts.record, parts.record.purged);
+        let record = parts.record;
+        let purged = parts.record.purged;
         let state =
             Mutex::new(LogStoreState { record, last: purged, purged, snapshot_last: parts.snapshot_last });
         let this = Self { inner: Arc::new(Inner { parts, maintenance, state, record_lock: Mutex::new(()) }) };
@@ -132,8 +133,10 @@ impl LogStore {
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let log = &self.inner.parts.log;
         let first = next_index(self.purged().as_ref()).max(from);
-        let (mut next, end) = (offset(first)?.max(log.start()), offset(to.min(1 << 62))?.min(log.end()));
-        let (mut entries, mut read_bytes) = (Vec::new(), 0);
+        let mut next = offset(first)?.max(log.start());
+        let end = offset(to.min(1 << 62))?.min(log.end());
+        let mut entries = Vec::new();
+        let mut read_bytes = 0;
         while next < end && read_bytes < bytes_max {
             let run = log
                 .read(next, end, bytes_max - read_bytes, cairn_storage::Residency::MayBlock)
@@ -141,7 +144,8 @@ impl LogStore {
             if run.next_offset <= next {
                 break;
             }
-            (next, read_bytes) = (run.next_offset, read_bytes + run.bytes.len());
+            next = run.next_offset;
+            read_bytes = read_bytes + run.bytes.len();
             let mut bytes = run.bytes;
             while let Some(batch) = Batch::split_first(&mut bytes).map_err(read_error)? {
                 entries.push(decode_batch(&batch)?);
@@ -152,7 +156,8 @@ impl LogStore {
 
     /// The id of the last entry before `index`, whether in the log or purged.
     fn last_before(&self, index: u64) -> Result<Option<LogId>, StorageError> {
-        let (log, purged) = (&self.inner.parts.log, self.purged());
+        let log = &self.inner.parts.log;
+        let purged = self.purged();
         let end = offset(index.min(1 << 62))?.min(log.end());
         let last = Offset(end.get() - 1);
         if last < log.start() || last.get() < 0 || purged.is_some_and(|purged| offset_of(&purged) >= last) {
@@ -175,7 +180,8 @@ impl LogStore {
         };
         let encode_error = |_| AppendError::Closed("an entry does not fit a batch");
         let batch = encode_batch(entry, parts.clock.wall_ms()).map_err(encode_error)?;
-        let (log, base) = (&parts.log, offset_of(&entry.log_id));
+        let log = &parts.log;
+        let base = offset_of(&entry.log_id);
         let appended = if base == log.end() {
             log.append(&batch, LeaderEpoch(term))?
         } else {

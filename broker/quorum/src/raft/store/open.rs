@@ -89,7 +89,8 @@ pub(crate) fn open(
         log.set_record(VoterRecord { node: id, vote, ..record }, !has_record)?;
     }
     let applied = if is_single_voter { replayed } else { snapshotted.clone().unwrap_or_default() };
-    let (disk, path) = (Arc::clone(&setup.disk), setup.path.clone());
+    let disk = Arc::clone(&setup.disk);
+    let path = setup.path.clone();
     let machine = StateMachine::new(applied, snapshotted, Arc::clone(publisher), log.clone(), disk, path);
     Ok(Opened { id, log, machine, is_single_voter, cluster })
 }
@@ -150,7 +151,8 @@ pub(in crate::raft) fn load(
     setup: &MetadataSetup,
     flushes: &Arc<Flushes>,
 ) -> Result<StoredState, MetadataError> {
-    let (disk, path) = (&setup.disk, &setup.path);
+    let disk = &setup.disk;
+    let path = &setup.path;
     disk.create_dir(path)?;
     reset_file::finish(setup, flushes)?;
     let copies = snapshot::read(&**disk, path)?;
@@ -176,7 +178,8 @@ pub(in crate::raft) fn load(
         |purged: &LogId| purged.index > 0 && purged.index >= next_index(snapshot_last.as_ref());
     if let Some(purged) = voter_record.purged.filter(is_past_snapshot) {
         let problems: Vec<_> = copies.problems.iter().map(ToString::to_string).collect();
-        let (start, problems) = (log.start(), problems.join("; "));
+        let start = log.start();
+        let problems = problems.join("; ");
         if record.is_none() || offset_of(&purged) < log.end() {
             let detail = format!("commands from {start} on do not follow a snapshot. {problems}");
             return Err(damaged(path, detail));

@@ -29,7 +29,8 @@ pub(super) fn commit(setup: &MetadataSetup, file: &[u8]) -> Result<(), MetadataE
 
 /// Completes a committed reset, if there is one. Every step can be repeated.
 pub(super) fn finish(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<(), MetadataError> {
-    let (disk, path) = (&*setup.disk, &setup.path);
+    let disk = &*setup.disk;
+    let path = &setup.path;
     if !disk.exists(&path.join(FILE))? {
         return Ok(());
     }
@@ -37,7 +38,8 @@ pub(super) fn finish(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<()
     disk.sync_dir(path)?;
     let (state, position, node) = decode(setup, &read_file(disk, &path.join(FILE), FILE_BYTES_MAX)?)?;
     snapshot::write(disk, path, &state, Some(&position))?;
-    let (last, (store, _)) = (position.last(), engine::open_store(setup, flushes)?);
+    let last = position.last();
+    let (store, _) = engine::open_store(setup, flushes)?;
     let old_logs = store.log_ids();
     let new_log = old_logs.last().map_or(StoreLogId(1), |newest| newest.next());
     store.create_log(new_log, offset_of(&last).next(), engine::log_options())?;

@@ -52,8 +52,9 @@ impl StateMachine {
     ) -> Self {
         publisher.publish(&machine.state);
         let applied = watch::Sender::new(next_index(machine.last.as_ref()));
-        let (machine, snapshotted, write_lock) =
-            (Mutex::new(machine), Mutex::new(snapshotted), Mutex::new(()));
+        let machine = Mutex::new(machine);
+        let snapshotted = Mutex::new(snapshotted);
+        let write_lock = Mutex::new(());
         Self {
             inner: Arc::new(Inner { machine, snapshotted, write_lock, applied, publisher, log, disk, path }),
         }
@@ -103,7 +104,8 @@ impl StateMachine {
             self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(apply_error)?;
         }
         self.inner.publisher.publish(&machine.state);
-        let (last, next) = (machine.last, next_index(machine.last.as_ref()));
+        let last = machine.last;
+        let next = next_index(machine.last.as_ref());
         drop(machine);
         self.inner.applied.send_replace(next);
         self.inner.publisher.complete_proposals(outcomes, last.map_or(0, |last| last.leader_id.term));
@@ -112,7 +114,8 @@ impl StateMachine {
 
     /// Writes a snapshot durably. Returns `false` if the disk is full.
     async fn write(&self, machine: AppliedState) -> Result<bool, StorageError> {
-        let (this, last) = (self.clone(), machine.last);
+        let this = self.clone();
+        let last = machine.last;
         let written = tokio::task::spawn_blocking(move || {
             let Inner { log, disk, path, write_lock, snapshotted, .. } = &*this.inner;
             let _guard = write_lock.lock();

@@ -69,7 +69,9 @@ impl PeerTransport for MemoryTransport {
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
-        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), peer.address.clone());
+        let network = Arc::clone(&self.network);
+        let from = self.from.clone();
+        let to = peer.address.clone();
         Box::pin(async move {
             if network.is_blocked(&from, &to) {
                 tokio::time::sleep(timeout).await;
@@ -93,7 +95,9 @@ impl PeerTransport for MemoryTransport {
         peer: &PeerAddress,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        let (network, from, to) = (Arc::clone(&self.network), self.from.clone(), peer.address.clone());
+        let network = Arc::clone(&self.network);
+        let from = self.from.clone();
+        let to = peer.address.clone();
         let handle = network.listening.lock().get(&to).cloned();
         let Some(handle) = handle.filter(|_| !network.is_blocked(&from, &to)) else {
             return Box::pin(tokio_stream::once(Err(no_response(&to))));

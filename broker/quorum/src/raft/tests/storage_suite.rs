@@ -68,7 +68,8 @@ async fn append_after_a_snapshot_waits_until_the_snapshot_is_on_disk() {
     let last = log_id(1, 9);
     log.purge(last).await.expect("asked for");
     assert_eq!(log.record().purged, None, "the snapshot is not on disk");
-    let (mut writer, next) = (log.clone(), Entry { log_id: log_id(1, 10), payload: EntryPayload::Blank });
+    let mut writer = log.clone();
+    let next = Entry { log_id: log_id(1, 10), payload: EntryPayload::Blank };
     let mut appended = Box::pin(writer.blocking_append([next]));
     assert!(
         timeout(Duration::from_millis(300), &mut appended).await.is_err(),

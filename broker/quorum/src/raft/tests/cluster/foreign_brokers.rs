@@ -80,7 +80,8 @@ pub(super) fn registration(broker: u32) -> Registration {
 
 /// Joins with a directory that belongs to a cluster already.
 async fn rejoin(metadata: &Handle, broker: u32, known: u128) -> Result<Joined, JoinError> {
-    let (known, new) = (ClusterId(Uuid::from_u128(known)), ClusterId(Uuid::from_u128(9)));
+    let known = ClusterId(Uuid::from_u128(known));
+    let new = ClusterId(Uuid::from_u128(9));
     with_timeout(join(metadata, registration(broker), Some(known), new, Duration::from_secs(15))).await
 }
 

@@ -19,7 +19,8 @@ fn without_snapshots(rejections: watch::Sender<u32>) -> SharedDisk {
             return Ok(());
         }
         rejections.send_modify(|rejected| *rejected += 1);
-        let (path, detail) = (path.to_path_buf(), "on purpose".into());
+        let path = path.to_path_buf();
+        let detail = "on purpose".into();
         Err(DiskError { kind: DiskErrorKind::NoSpace, operation: "create", path, detail })
     })
 }

@@ -37,7 +37,8 @@ async fn old_quorum_is_not_followed_and_is_fenced_once_it_reaches_a_recovered_vo
     // A broker that has seen the recovery does not register with the old quorum.
     let known = Some(ClusterId(Uuid::from_u128(1)));
     let newer = Registration { disk_epoch: Some(BrokerEpoch(state.index.get() + 1)), ..registration(4) };
-    let (new, timeout) = (ClusterId(Uuid::nil()), Duration::from_millis(100));
+    let new = ClusterId(Uuid::nil());
+    let timeout = Duration::from_millis(100);
     let rejected = join(&cluster.running[&1], newer, known, new, timeout).await;
     assert!(matches!(rejected, Err(JoinError::OlderQuorum { .. })), "{rejected:?}");
     assert!(cluster.running.values().all(|handle| handle.fatal().borrow().is_none()));

@@ -130,7 +130,8 @@ async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
     let founder = first.shared().node().id;
     cluster.kill(1).await;
     // The second broker has the initial entries, except the one that adds it.
-    let (first, second) = (cluster.directories.remove(&1).expect("there"), founder / 2 + 1);
+    let first = cluster.directories.remove(&1).expect("there");
+    let second = founder / 2 + 1;
     let record = VoterRecord { node: second, ..VoterRecord::default() };
     record.write(&*cluster.disk, &first.path().join("metadata")).expect("written");
     cluster.directories.insert(2, first);
@@ -140,14 +141,16 @@ async fn voter_killed_while_joining_a_single_voter_does_not_lead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_voter_survives_add_voter_cancelled_at_any_point() {
-    let (mut polls, mut is_done) = (0, false);
+    let mut polls = 0;
+    let mut is_done = false;
     while !is_done {
         polls += 1;
         let mut cluster = Cluster::of([1]);
         let first = cluster.start(1).await;
         form(&first).await;
         cluster.start(2).await;
-        let (mut adding, mut polled) = (Box::pin(first.add_voter(voter(2))), 0);
+        let mut adding = Box::pin(first.add_voter(voter(2)));
+        let mut polled = 0;
         is_done = with_timeout(poll_fn(|context| {
             polled += 1;
             match adding.as_mut().poll(context) {
