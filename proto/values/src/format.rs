@@ -29,7 +29,9 @@ pub fn bytes(count: u64) -> String {
 /// Milliseconds as `3d 4h`, `4h 5m`, `5m 6s` or `6s`.
 pub fn duration(duration_ms: u64) -> String {
     let seconds = duration_ms / 1000;
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
         (0, 0, _) => format!("{minutes}m {}s", seconds % 60),
