@@ -173,7 +173,9 @@ impl Check {
         problem: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let (path, problem, remedy) = (path.into(), problem.into(), remedy.into());
+        let path = path.into();
+        let problem = problem.into();
+        let remedy = remedy.into();
         let reason = Incompatibility { direction: self.direction, path, problem, remedy };
         if self.reasons.len() < MAX_REASONS && !self.reasons.contains(&reason) {
             self.reasons.push(reason);

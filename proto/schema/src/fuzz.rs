@@ -17,7 +17,8 @@ const DECODED_BYTES: usize = 1 << 16;
 pub fn schema(data: &[u8]) -> bool {
     let mut parts = data.splitn(3, |&byte| byte == SEPARATOR);
     let [text, other, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
-    let (text, other) = (String::from_utf8_lossy(text), String::from_utf8_lossy(other));
+    let text = String::from_utf8_lossy(text);
+    let other = String::from_utf8_lossy(other);
     crate::pretty(&text);
     let mut valid = false;
     for format in Format::ALL {
@@ -26,7 +27,8 @@ pub fn schema(data: &[u8]) -> bool {
             continue;
         };
         if let Ok(old) = Schema::parse(format, &other, &[]) {
-            let (backward, forward) = (new.check(&old, Level::Backward), old.check(&new, Level::Forward));
+            let backward = new.check(&old, Level::Backward);
+            let forward = old.check(&new, Level::Forward);
             assert_eq!(backward.is_empty(), forward.is_empty(), "{backward:?} {forward:?}");
         }
         convert(&new, body);

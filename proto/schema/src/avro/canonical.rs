@@ -70,7 +70,8 @@ impl Rewriter {
     }
 
     fn definition(&self, mut attributes: Attributes, keys: &[&str], enclosing: &str) -> Value {
-        let (name, declared) = (attributes.text("name").unwrap_or_default(), attributes.text("namespace"));
+        let name = attributes.text("name").unwrap_or_default();
+        let declared = attributes.text("namespace");
         let (namespace, name) = split_name(&name, declared.as_deref().unwrap_or(enclosing));
         attributes.set("name", Some(name));
         attributes.set("namespace", (namespace != enclosing).then_some(namespace));

@@ -95,7 +95,8 @@ impl<'a> Resolver<'a> {
     /// Returns the definitions of two records, two enums or two fixed types.
     fn same_kind(&self, reader: &Type, writer: &Type) -> Option<(&'a Definition, &'a Definition)> {
         let (&Type::Named(reader), &Type::Named(writer)) = (reader, writer) else { return None };
-        let (reader, writer) = (self.reader.definition(reader), self.writer.definition(writer));
+        let reader = self.reader.definition(reader);
+        let writer = self.writer.definition(writer);
         (discriminant(&reader.body) == discriminant(&writer.body)).then_some((reader, writer))
     }
 

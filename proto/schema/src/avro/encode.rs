@@ -146,7 +146,8 @@ impl Encoder<'_> {
         let tries_bare = wrapped.is_none() || is_optional(branches);
         let bare = indexed().filter(|(_, ty)| tries_bare && has_json_type(model, ty, node));
         let start = self.out.len();
-        let (mut attempts, mut last_error) = (0, None);
+        let mut attempts = 0;
+        let mut last_error = None;
         for ((index, ty), value) in bare.map(|branch| (branch, node)).chain(wrapped) {
             let depth = depth + usize::from(*ty != Type::Null && !is_optional(branches));
             if depth > MAX_DEPTH {
@@ -156,7 +157,8 @@ impl Encoder<'_> {
             let Err(error) = self.value(ty, value, depth) else { return Ok(()) };
             self.spend(STEPS_PER_MISMATCH + (error.path.len() + error.message.len()) / BYTES_PER_STEP)?;
             self.out.truncate(start);
-            (attempts, last_error) = (attempts + 1, Some(error));
+            attempts = attempts + 1;
+            last_error = Some(error);
         }
         Err(match last_error {
             Some(error) if attempts == 1 || wrapped.is_some() => error,

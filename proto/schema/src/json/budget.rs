@@ -80,7 +80,9 @@ impl<'a> Budget<'a> {
 /// Makes every group non-capturing, because a search allocates memory for each pair of a state and a capture.
 /// Returns `None` for lookaround and flags.
 fn without_captures(pattern: &str) -> Option<String> {
-    let (mut plain, mut rest, mut in_class) = (String::new(), pattern.chars(), false);
+    let mut plain = String::new();
+    let mut rest = pattern.chars();
+    let mut in_class = false;
     while let Some(next) = rest.next() {
         plain.push(next);
         match next {

@@ -97,7 +97,9 @@ fn apply<'a>(schema: Subschema<'a>, rule: &'a Rule, node: &Node, budget: &mut Bu
 
 /// Requires between `min` and `max` valid outcomes.
 fn count(rule: &Rule, min: usize, max: usize, outcomes: &mut dyn Iterator<Item = Outcome>) -> Outcome {
-    let (mut certain, mut possible, mut nested) = (0, 0, Vec::new());
+    let mut certain = 0;
+    let mut possible = 0;
+    let mut nested = Vec::new();
     for outcome in outcomes {
         certain += usize::from(outcome == Ok(Valid));
         possible += usize::from(outcome.is_ok());

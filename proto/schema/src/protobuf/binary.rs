@@ -61,7 +61,8 @@ pub(super) fn value<'a>(wire_type: WireType, input: &mut &'a [u8]) -> Result<&'a
 }
 
 fn group<'a>(number: u32, input: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
-    let (start, mut depth) = (*input, 0_usize);
+    let start = *input;
+    let mut depth = 0_usize;
     loop {
         let length = start.len() - input.len();
         match decode_key(input).or(Err(Malformed))? {

@@ -111,7 +111,8 @@ impl Comparison<'_> {
         };
         if !readable {
             let (old, new) = self.check.pick((writer, reader), (reader, writer));
-            let (number, before) = (new.number(), describe(old));
+            let number = new.number();
+            let before = describe(old);
             self.check.report(
                 new.full_name(),
                 format!("field {number} changed from `{before}` to `{}`", describe(new)),

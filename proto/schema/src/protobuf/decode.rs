@@ -190,7 +190,8 @@ impl Decoder<'_> {
     }
 
     fn items(&mut self, field: &Field, occurrences: &[Raw<'_>]) -> Decoded {
-        let (wire_type, mut count) = (field.wire_type(), 0);
+        let wire_type = field.wire_type();
+        let mut count = 0;
         let packable = !matches!(wire_type, WireType::LengthDelimited | WireType::StartGroup);
         let mut item = |raw: Raw<'_>| {
             self.out.raw(if count == 0 { "" } else { "," })?;
@@ -248,7 +249,8 @@ impl Decoder<'_> {
 
     fn any(&mut self, any: &MessageDescriptor, found: &Occurrences<'_>) -> Decoded {
         Field::declared(any).try_for_each(|field| check_wire_type(&field, found.of(field.number())))?;
-        let (url, bytes) = (scalar::utf8(last(found.of(1)))?, last(found.of(2)));
+        let url = scalar::utf8(last(found.of(1)))?;
+        let bytes = last(found.of(2));
         if url.is_empty() && bytes.is_empty() {
             return Ok(());
         }

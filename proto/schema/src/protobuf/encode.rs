@@ -90,7 +90,8 @@ impl Encoder {
         members: &mut dyn Iterator<Item = &Member>,
         out: &mut Vec<u8>,
     ) -> Encoded {
-        let (mut set, mut oneofs) = (BTreeMap::new(), HashMap::new());
+        let mut set = BTreeMap::new();
+        let mut oneofs = HashMap::new();
         for (key, Node { value, .. }) in members {
             let field = self.find(message, key)?;
             if matches!(value, Value::Null) && !accepts_null(&field) {
@@ -133,7 +134,8 @@ impl Encoder {
             _ if field.supports_presence() => self.tagged(field, value, out),
             _ => {
                 // Serializers omit zero values. A key must have their bytes, or it would go to another partition.
-                let (wire_type, mut bytes) = (field.wire_type(), Vec::new());
+                let wire_type = field.wire_type();
+                let mut bytes = Vec::new();
                 scalar::encode(&field.kind(), value, &mut bytes)?;
                 if bytes.iter().any(|&byte| byte != 0 || wire_type == WireType::LengthDelimited) {
                     Raw { number: field.number(), wire_type, bytes: &bytes }.write(out);
@@ -154,7 +156,8 @@ impl Encoder {
     }
 
     fn items(&mut self, field: &Field, items: &[Node], out: &mut Vec<u8>) -> Encoded {
-        let (kind, mut packed) = (field.kind(), Vec::new());
+        let kind = field.kind();
+        let mut packed = Vec::new();
         for (index, Node { value, .. }) in items.iter().enumerate() {
             let encoded = if field.is_packed() {
                 scalar::encode(&kind, value, &mut packed)

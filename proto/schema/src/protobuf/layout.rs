@@ -74,7 +74,8 @@ pub(super) fn arrange(
 type Statement = Vec<(Option<usize>, Field)>;
 
 fn by_statement(fields: Vec<(Option<usize>, Field)>) -> Vec<Statement> {
-    let (mut statements, mut oneofs) = (Vec::<Statement>::new(), HashMap::new());
+    let mut statements = Vec::<Statement>::new();
+    let mut oneofs = HashMap::new();
     for (index, field) in fields {
         let slot =
             field.oneof().map(|oneof| *oneofs.entry(oneof.name().to_owned()).or_insert(statements.len()));
@@ -116,7 +117,8 @@ pub(super) fn same_types(
 
 /// Returns the messages, followed by those nested in them, level by level.
 pub(super) fn with_nested(messages: impl Iterator<Item = MessageDescriptor>) -> Vec<MessageDescriptor> {
-    let (mut all, mut next) = (messages.collect::<Vec<_>>(), 0);
+    let mut all = messages.collect::<Vec<_>>();
+    let mut next = 0;
     while let Some(message) = all.get(next).cloned() {
         all.extend(message.child_messages());
         next += 1;

@@ -12,7 +12,8 @@ pub(super) fn assignments(
     options: &DynamicMessage,
     shadowed: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, SchemaError> {
-    let (mut all, mut written) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut written = 0;
     for (field, value) in members(options) {
         for element in elements(value) {
             let mut text = match field {

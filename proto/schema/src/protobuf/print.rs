@@ -31,7 +31,8 @@ pub(super) fn file(linked: &Linked, order: Order) -> Result<String, SchemaError>
 
 /// Returns the names declared inside any scope. Each could shadow the first part of an option's full name.
 fn inner_names(linked: &Linked) -> HashSet<String> {
-    let (pool, mut names) = (linked.file.parent_pool(), HashSet::new());
+    let pool = linked.file.parent_pool();
+    let mut names = HashSet::new();
     let mut add = |name: &str| names.extend(name.rsplit_once('.').map(|(_, last)| last.to_owned()));
     pool.all_messages().for_each(|item| add(item.full_name()));
     pool.all_enums().for_each(|item| add(item.full_name()));
@@ -197,7 +198,8 @@ impl Printer<'_> {
     }
 
     fn number_and_options(&self, field: &Field) -> Result<String, SchemaError> {
-        let (proto, mut options) = (field.field_descriptor_proto(), Vec::new());
+        let proto = field.field_descriptor_proto();
+        let mut options = Vec::new();
         match (&proto.default_value, field.kind()) {
             (None, _) => {}
             (Some(name), Kind::Enum(_)) => options.push(format!("default = {name}")),
@@ -212,14 +214,16 @@ impl Printer<'_> {
 
     /// Returns a type's short name where that resolves to it within the package, and otherwise its absolute name.
     fn field_type(&self, field: &Field) -> String {
-        let (kind, file) = (field.kind(), &self.linked.file);
+        let kind = field.kind();
+        let file = &self.linked.file;
         let full = type_name(&kind);
         let short = match &kind {
             Kind::Message(message) => message.name(),
             Kind::Enum(item) => item.name(),
             _ => return full,
         };
-        let (pool, path) = (file.parent_pool(), field.full_name());
+        let pool = file.parent_pool();
+        let path = field.full_name();
         let scopes = path.rmatch_indices('.').map(|(dot, _)| dot + 1).chain([0]);
         let found = scopes
             .take_while(|&end| end >= file.package_name().len())
@@ -257,8 +261,8 @@ impl Printer<'_> {
             service.methods().try_for_each(|method| {
                 let input = argument(method.is_client_streaming(), method.input());
                 let output = argument(method.is_server_streaming(), method.output());
-                let (head, options) =
-                    (format!("rpc {}{input} returns {output}", method.name()), method.options());
+                let head = format!("rpc {}{input} returns {output}", method.name());
+                let options = method.options();
                 if this.assignments(&options)?.is_empty() {
                     return this.line(&format!("{head};"));
                 }

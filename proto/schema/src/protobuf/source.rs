@@ -75,7 +75,8 @@ impl Source {
         const SOURCE_CODE_INFO: u32 = 9;
         const SYNTAX: u32 = 12;
         let bytes = BASE64.decode(text.replace(['\r', '\n'], "")).map_err(not_a_descriptor)?;
-        let (mut input, mut encoded) = (bytes.as_slice(), Vec::new());
+        let mut input = bytes.as_slice();
+        let mut encoded = Vec::new();
         while !input.is_empty() {
             match Raw::read(&mut input).map_err(not_a_descriptor)? {
                 Raw { number: SOURCE_CODE_INFO, .. } | Raw { number: SYNTAX, bytes: [], .. } => {}

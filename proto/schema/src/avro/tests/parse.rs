@@ -66,8 +66,8 @@ fn invalid_schema_is_rejected_with_its_line() {
 fn references_resolve_and_are_not_inlined() {
     let inner = json(&record("a.Inner", "{'name':'n','type':'int'}"));
     let outer = json(&record("a.Outer", "{'name':'i','type':'Inner'}"));
-    let (inner, outer) =
-        (Dependency { name: "a.Inner", text: &inner }, Dependency { name: "a.Outer", text: &outer });
+    let inner = Dependency { name: "a.Inner", text: &inner };
+    let outer = Dependency { name: "a.Outer", text: &outer };
     let dependencies = [inner, outer, inner, Dependency { name: "again", ..inner }];
     let parsed = Schema::parse(Format::Avro, "\"a.Outer\"", &dependencies).unwrap();
     assert_eq!(parsed.canonical(), "\"a.Outer\"");
@@ -87,7 +87,8 @@ fn oversized_input_is_rejected() {
     assert_mentions(error(&"x".repeat(MAX_SCHEMA_BYTES), 4), "bytes together");
     assert_mentions(error("\"int\"", MAX_REFERENCES + 1), "more than 100");
     assert_mentions(error(&json(&record(&"n".repeat(2000), "")), 0), "the name is longer");
-    let (namespace, aliases) = ("n".repeat(1000), ["'a'"; 5000].join(","));
+    let namespace = "n".repeat(1000);
+    let aliases = ["'a'"; 5000].join(",");
     let text = format!("{{'type':'fixed','name':'{namespace}.F','size':1,'aliases':[{aliases}]}}");
     assert_mentions(error(&json(&text), 0), "the full names exceed");
     let field = format!("{{'name':'a','type':'int','default':[{}0]}}", "0,".repeat(100_000));

@@ -137,7 +137,8 @@ impl<'a> Prover<'a> {
         case: &Case<'a>,
     ) -> Proof<'a> {
         // Choosing the writer's matching branches here avoids a search through all its conditions.
-        let (mut if_true, mut if_false) = (vec![condition], Vec::new());
+        let mut if_true = vec![condition];
+        let mut if_false = Vec::new();
         for &(owner, fact) in &case.facts {
             if let Rule::If { condition: known, then, otherwise } = fact
                 && self.equal(condition, owner.child(*known))

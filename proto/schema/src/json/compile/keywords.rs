@@ -117,7 +117,8 @@ impl Builder<'_, '_> {
     }
 
     fn combinators(&mut self) -> Result<(), Invalid> {
-        let (then, otherwise) = (self.one("then")?.unwrap_or(ANY), self.one("else")?.unwrap_or(ANY));
+        let then = self.one("then")?.unwrap_or(ANY);
+        let otherwise = self.one("else")?.unwrap_or(ANY);
         let rules = [
             self.list("allOf")?.map(Rule::AllOf),
             self.list("anyOf")?.map(Rule::AnyOf),
@@ -174,7 +175,8 @@ impl Builder<'_, '_> {
         let is_tuple =
             self.keywords.draft != Draft::V2020 && self.keywords.get("items").and_then(array).is_some();
         let (prefix, rest) = if is_tuple { ("items", "additionalItems") } else { ("prefixItems", "items") };
-        let (prefix, rest) = (self.list(prefix)?.unwrap_or_default(), self.one(rest)?);
+        let prefix = self.list(prefix)?.unwrap_or_default();
+        let rest = self.one(rest)?;
         let items = Items { prefix, rest: self.remainder(rest, "unevaluatedItems", Kind::Array)? };
         if items != Items::default() {
             self.rules.push(Rule::Items(items));

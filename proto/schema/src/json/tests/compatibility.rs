@@ -77,7 +77,8 @@ fn each_reason_names_its_field_and_remedy() {
 
 #[test]
 fn advice_for_an_open_content_model_works() {
-    let (old, new) = ("{'type':'object'}", "{'type':'object','properties':{'note':{'type':'string'}}}");
+    let old = "{'type':'object'}";
+    let new = "{'type':'object','properties':{'note':{'type':'string'}}}";
     let reason = &reasons(old, new, Level::Backward)[0];
     assert!(reason.starts_with("`note`") && reason.contains("declare it as {}, or use the level FORWARD"));
     assert!(reasons(old, new, Level::Forward).is_empty());
@@ -107,7 +108,8 @@ fn proof_that_assumed_a_failed_goal_is_not_reused() {
              'outer':{{'items':{{'$ref':'#/$defs/inner'}},'maximum':{max}}}}}"
         )
     };
-    let (a, b) = ("'a':{'$ref':'#/$defs/inner'}", "'b':{'$ref':'#/$defs/outer','type':'array'}");
+    let a = "'a':{'$ref':'#/$defs/inner'}";
+    let b = "'b':{'$ref':'#/$defs/outer','type':'array'}";
     let old = format!("{{{},'properties':{{{a},{b}}}}}", definitions(2));
     let new = format!("{{{},'anyOf':[{{'properties':{{{a}}}}},{{'properties':{{{b}}}}}]}}", definitions(1));
     let value = "{'a':[2],'b':[[2]]}";

@@ -12,7 +12,8 @@ fn chain(length: usize, link: &str, last: &str) -> String {
 #[test]
 fn long_chain_of_references_does_not_overflow_the_stack() {
     for link in ["@", "{'additionalProperties':@}", "{'items':@}", "{'oneOf':[@]}", "{'if':{},'then':@}"] {
-        let (old, new) = (chain(210, link, "{'maximum':1}"), chain(210, link, "{'maximum':2}"));
+        let old = chain(210, link, "{'maximum':1}");
+        let new = chain(210, link, "{'maximum':2}");
         assert!(reasons(&old, &old, Level::Backward).is_empty());
         assert!(reasons(&old, &new, Level::Backward)[0].contains("too complex"), "{link}");
     }

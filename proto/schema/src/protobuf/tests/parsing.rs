@@ -56,9 +56,11 @@ fn layout_comments_and_descriptor_have_one_canonical_text() {
 fn details_of_a_clients_descriptor_do_not_change_the_identity() {
     let text = "message M { optional M next_one = 1; }";
     let sent = edited(text, |file| {
-        (file.name, file.syntax) = (Some("a/b.proto".into()), Some(String::new()));
+        file.name = Some("a/b.proto".into());
+        file.syntax = Some(String::new());
         let field = &mut file.message_type[0].field[0];
-        (field.json_name, field.type_name) = (None, Some("M".into()));
+        field.json_name = None;
+        field.type_name = Some("M".into());
     });
     assert_eq!(parse(&sent).serialized(), parse(text).serialized());
 }

@@ -30,7 +30,9 @@ fn values_convert_in_both_directions() {
         ("Value", "[null]", b"\x0a\x06\x32\x04\x0a\x02\x08\0"),
         ("Any", r#"{"@type":"/T","@value":"AQ=="}"#, b"\x0a\x07\x0a\x02/T\x12\x01\x01"),
     ] {
-        let (schema, json, body) = (with_field(kind), format!(r#"{{"a":{value}}}"#), [&[0], bytes].concat());
+        let schema = with_field(kind);
+        let json = format!(r#"{{"a":{value}}}"#);
+        let body = [&[0], bytes].concat();
         assert_eq!(schema.encode(1, &json, None).unwrap()[5..], body, "{kind}");
         assert_eq!(schema.decode(&body, 99).unwrap(), json);
     }
