@@ -65,7 +65,8 @@ impl Headers {
 
 impl FromIterator<Header> for Headers {
     fn from_iter<I: IntoIterator<Item = Header>>(headers: I) -> Self {
-        let (mut count, mut bytes) = (0, Vec::new());
+        let mut count = 0;
+        let mut bytes = Vec::new();
         for header in headers {
             put_nullable(&mut bytes, Some(&header.key));
             put_nullable(&mut bytes, header.value.as_deref());

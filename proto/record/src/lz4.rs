@@ -160,7 +160,8 @@ impl Frame {
             if length > self.block_bytes_max {
                 return Err(CodecError::invalid("a block is larger than the frame allows"));
             }
-            let (block, start) = (slice(&mut rest, length)?, out.len());
+            let block = slice(&mut rest, length)?;
+            let start = out.len();
             if size & UNCOMPRESSED_BIT == 0 {
                 self.unpack_block(block, &mut out, bytes_max)?;
             } else {

@@ -89,7 +89,8 @@ impl RecordIter {
     fn read(&mut self) -> Result<Record, RecordProblem> {
         let mut reader = Reader::new(self.bytes.get(self.position..).unwrap_or_default(), self.position);
         let raw = RawRecord::read(&mut reader)?;
-        let (expected_min, expected_max) = (self.offset_delta_min, self.header.last_offset_delta);
+        let expected_min = self.offset_delta_min;
+        let expected_max = self.header.last_offset_delta;
         if raw.offset_delta < expected_min || raw.offset_delta > expected_max {
             let offset_delta = raw.offset_delta;
             return Err(RecordProblem::OffsetDelta { offset_delta, expected_min, expected_max });
@@ -128,7 +129,8 @@ impl Iterator for RecordIter {
         }
         let result = self.read();
         self.done = result.is_err();
-        let (index, position) = (self.index, self.position);
+        let index = self.index;
+        let position = self.position;
         Some(result.map_err(|problem| BatchError::Record { index, position, problem }))
     }
 

@@ -67,7 +67,9 @@ impl Batch {
         mut keep: impl FnMut(KeyedRecord<'_>) -> bool,
     ) -> Result<Retained, BatchError> {
         let plain = self.plain_records(limit)?;
-        let (mut kept, mut has_tombstone, mut seen) = (Vec::new(), false, 0_i32);
+        let mut kept = Vec::new();
+        let mut has_tombstone = false;
+        let mut seen = 0_i32;
         walk(self.header(), &plain, |record, bytes, timestamp_delta_ms| {
             seen += 1;
             if keep(record) {
@@ -134,8 +136,8 @@ impl Batch {
             }
         }
         if let Some(horizon_ms) = horizon_ms {
-            (header.base_timestamp_ms, header.attributes) =
-                (horizon_ms, header.attributes | DELETE_HORIZON_BIT);
+            header.base_timestamp_ms = horizon_ms;
+            header.attributes = header.attributes | DELETE_HORIZON_BIT;
         }
         match header.compression()? {
             Compression::None => Ok(assemble(header, records)),
@@ -182,7 +184,8 @@ fn walk<'a>(
     for index in 0..header.record_count {
         let position = reader.position();
         let raw = RawRecord::read(&mut reader).and_then(|raw| {
-            let (offset_delta, expected_max) = (raw.offset_delta, header.last_offset_delta);
+            let offset_delta = raw.offset_delta;
+            let expected_max = header.last_offset_delta;
             if offset_delta < expected_min || offset_delta > expected_max {
                 return Err(RecordProblem::OffsetDelta { offset_delta, expected_min, expected_max });
             }
@@ -195,7 +198,8 @@ fn walk<'a>(
         visit(record, position..reader.position(), raw.timestamp_delta_ms);
     }
     if reader.remaining() != 0 {
-        let (record_count, extra_bytes) = (header.record_count, reader.remaining());
+        let record_count = header.record_count;
+        let extra_bytes = reader.remaining();
         return Err(BatchError::BytesAfterRecords { record_count, extra_bytes });
     }
     Ok(())

@@ -40,7 +40,8 @@ impl StampedBatch {
     /// Returns the original batch with a different max timestamp in its header.
     pub(crate) fn with_max_timestamp(sent: &BatchHeader, body: Bytes, max_timestamp_ms: i64) -> Self {
         let mut header = BatchHeader { max_timestamp_ms, ..*sent };
-        let (old, new) = (sent.encode(), header.encode());
+        let old = sent.encode();
+        let new = header.encode();
         header.crc = checksum::replace_prefix(sent.crc, covered(&old), covered(&new), body.len());
         Self { header, header_bytes: header.encode(), body }
     }

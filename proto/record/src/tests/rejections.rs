@@ -123,8 +123,9 @@ fn producer_fields_must_be_consistent() {
     let batch = small(Compression::Lz4);
     let outcome = |producer_id, producer_epoch, base_sequence, transactional: bool| {
         validate(with_header(&batch, |header| {
-            (header.producer_id, header.producer_epoch, header.base_sequence) =
-                (producer_id, producer_epoch, base_sequence);
+            header.producer_id = producer_id;
+            header.producer_epoch = producer_epoch;
+            header.base_sequence = base_sequence;
             header.attributes |= i16::from(transactional) << 4;
         }))
     };
@@ -208,7 +209,8 @@ fn control_batches_parse() {
 
 #[test]
 fn split_first_takes_batches_in_order() {
-    let [first, second] = [small(Compression::None), small(Compression::Zstd)];
+    let first = small(Compression::None);
+    let second = small(Compression::Zstd);
     let mut run = Bytes::from([first.bytes().as_ref(), second.bytes(), &first.bytes()[..70]].concat());
     assert_eq!(Batch::split_first(&mut run), Ok(Some(first)));
     assert_eq!(Batch::split_first(&mut run), Ok(Some(second)));

@@ -36,7 +36,8 @@ proptest! {
             Retained::Rewritten(rewritten) => {
                 prop_assert!(expected.len() < before.len() || gets_horizon);
                 prop_assert!(rewritten.crc_ok());
-                let (old, new) = (batch.header(), *rewritten.header());
+                let old = batch.header();
+                let new = *rewritten.header();
                 prop_assert_eq!(new.has_delete_horizon(), gets_horizon);
                 prop_assert_eq!(new.base_timestamp_ms, horizon_ms.filter(|_| gets_horizon).unwrap_or(old.base_timestamp_ms));
                 prop_assert_eq!(
@@ -63,7 +64,8 @@ fn emptied_batch_keeps_offsets_producer_and_max_timestamp() {
         let batch = stored(&small(compression), None);
         let empty = batch.emptied();
         assert!(empty.crc_ok() && read(&empty).is_empty() && empty.total_bytes() == 61);
-        let (old, new) = (batch.header(), empty.header());
+        let old = batch.header();
+        let new = empty.header();
         assert_eq!((new.base_offset, new.next_offset()), (old.base_offset, old.next_offset()));
         assert_eq!((new.producer_id, new.base_sequence), (old.producer_id, old.base_sequence));
         assert_eq!((new.last_sequence(), new.max_timestamp_ms), (old.last_sequence(), old.max_timestamp_ms));

@@ -31,7 +31,8 @@ pub(super) fn build(options: BatchOptions, samples: &[Sample]) -> Batch {
     let mut builder = BatchBuilder::new(options);
     for sample in samples {
         let headers = sample.headers.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
-        let (key, value) = (sample.key.as_deref(), sample.value.as_deref());
+        let key = sample.key.as_deref();
+        let value = sample.value.as_deref();
         let announced = builder.bytes_with(sample.timestamp_ms, key, value, headers.clone()).unwrap();
         builder.append_with(sample.timestamp_ms, key, value, headers).unwrap();
         assert_eq!(builder.estimated_bytes(), announced);
