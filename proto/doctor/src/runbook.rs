@@ -25,7 +25,8 @@ pub fn explain(id: &str) -> Result<Vec<String>, String> {
 }
 
 fn paragraphs(markdown: &str) -> Vec<String> {
-    let (mut paragraphs, mut is_open) = (Vec::<String>::new(), false);
+    let mut paragraphs = Vec::<String>::new();
+    let mut is_open = false;
     for line in markdown.lines().map(str::trim).filter(|line| !line.starts_with("|---")) {
         let is_numbered = line.split_once(". ").is_some_and(|(number, _)| number.parse::<u8>().is_ok());
         let is_item = is_numbered || line.starts_with("* ") || line.starts_with('|');

@@ -120,7 +120,8 @@ pub(super) fn crash_loops(snapshot: &Snapshot) -> Vec<Finding> {
 
 pub(super) fn other_problems(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |report: &BrokerReport| {
-        let (id, problems) = (report.broker_id, &report.disk.as_ref()?.problems);
+        let id = report.broker_id;
+        let problems = &report.disk.as_ref()?.problems;
         (!problems.is_empty()).then(|| {
             Finding::new(
                 FindingId::BrokerProblem,

@@ -183,10 +183,8 @@ pub(super) fn retention_exceeds_disk(snapshot: &Snapshot) -> Vec<Finding> {
             Some((bytes.saturating_mul(topic.local_replicas.into()), topic.name.clone()))
         };
         let sizes: Vec<(u64, String)> = report.topics.iter().filter_map(size).collect();
-        let (needed, capacity) = (
-            sizes.iter().fold(0, |sum: u64, (bytes, _)| sum.saturating_add(*bytes)),
-            disk.log_bytes + disk.free_bytes,
-        );
+        let needed = sizes.iter().fold(0, |sum: u64, (bytes, _)| sum.saturating_add(*bytes));
+        let capacity = disk.log_bytes + disk.free_bytes;
         let (largest, topic) = sizes.into_iter().max().filter(|_| needed > capacity)?;
         let [needed, capacity, largest] = [needed, capacity, largest].map(format::bytes);
         let id = report.broker_id;
@@ -233,8 +231,8 @@ pub(super) fn placement(snapshot: &Snapshot) -> Vec<Finding> {
                 counted(topic.partitions.into(), "partition")
             )
         });
-        let (first, finding) =
-            (topics.first()?, Finding::new(id, format!("{partitions} with {state}")).evidence(lines));
+        let first = topics.first()?;
+        let finding = Finding::new(id, format!("{partitions} with {state}")).evidence(lines);
         let command = command_line(&fixes_for(snapshot, id))
             .unwrap_or_else(|| format!("cairn topic describe {}", operand(&first.name)));
         Some((if topics.len() == 1 { finding.topic(&first.name) } else { finding }, command))

@@ -109,7 +109,8 @@ fn from_here(
     broker: &BrokerStatus,
     rule: fn(&str, &str) -> Option<Finding>,
 ) -> Option<Finding> {
-    let (id, address) = (broker.broker_id, &broker.grpc_address);
+    let id = broker.broker_id;
+    let address = &broker.grpc_address;
     let error = snapshot.errors.get(address)?;
     Some(
         rule(&format!("broker {id}"), error)?

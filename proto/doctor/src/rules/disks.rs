@@ -151,10 +151,8 @@ fn corruption(id: u32, disk: &DiskReport) -> Option<Finding> {
         );
     }
     (disk.corruptions_found > 0 && disk.last_corruption_age_ms < REPAIRED_AGE_MS_MAX).then(|| {
-        let (count, age) = (
-            format::counted(disk.corruptions_found, "corrupt range"),
-            format::duration(disk.last_corruption_age_ms),
-        );
+        let count = format::counted(disk.corruptions_found, "corrupt range");
+        let age = format::duration(disk.last_corruption_age_ms);
         finding("had corrupt records")
             .severity(Severity::Warning)
             .evidence([format!(
@@ -194,7 +192,8 @@ pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
 
 pub(super) fn filling(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |report: &BrokerReport| {
-        let (id, disk) = (report.broker_id, report.disk.as_ref()?);
+        let id = report.broker_id;
+        let disk = report.disk.as_ref()?;
         let forecast = series::disk_forecast(&report.recent_history, &report.long_history, disk.free_bytes)?;
         let [remaining, basis] =
             [forecast.remaining, forecast.basis].map(|span| format::duration(span.as_secs() * 1000));

@@ -108,7 +108,8 @@ pub(super) fn failing(snapshot: &Snapshot) -> Vec<Finding> {
 
 pub(super) fn stopped(snapshot: &Snapshot) -> Vec<Finding> {
     each(snapshot, |function| {
-        let (id, describe) = (FindingId::FunctionStopped, function.command("describe"));
+        let id = FindingId::FunctionStopped;
+        let describe = function.command("describe");
         let reset = || format!("cairn group reset-offsets {}", shell_word(&function.group_name));
         Some(match (function.report.state, function.failed_record()) {
             (FunctionState::Unreadable, _) => function.blocked(id, "cannot be read").remedy(
@@ -142,7 +143,9 @@ pub(super) fn lost_input(snapshot: &Snapshot) -> Vec<Finding> {
     each(snapshot, |function| {
         let FunctionReport { losses, counters, .. } = function.report;
         let line = |loss: &Loss| {
-            let (partition, from, last) = (loss.partition, loss.from, loss.to.saturating_sub(1));
+            let partition = loss.partition;
+            let from = loss.from;
+            let last = loss.to.saturating_sub(1);
             format!("partition {partition}: offsets {from} to {last} were gone before the function read them")
         };
         (!losses.is_empty()).then(|| {
@@ -228,7 +231,8 @@ pub(super) fn adapt_group_findings(snapshot: &Snapshot, findings: &mut Vec<Findi
             Id::RetentionRisk => "The group belongs to a function. Raise the topic's retention, then fix the function or add workers.",
             _ => return true,
         };
-        (finding.advice, finding.command) = (advice.into(), function.command("describe"));
+        finding.advice = advice.into();
+        finding.command = function.command("describe");
         true
     });
 }

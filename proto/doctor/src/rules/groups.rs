@@ -50,7 +50,8 @@ pub(super) fn produced_recently(traffic: &RecentTraffic<'_>, lag: &GroupPartitio
 pub(super) fn rebalance_storms(snapshot: &Snapshot) -> Vec<Finding> {
     let finding = |group: &GroupReport| {
         let within = |age_ms: u64| group.rebalance_ages_ms.iter().filter(|age| **age <= age_ms).count();
-        let (minute, total) = (within(60_000), group.rebalance_ages_ms.len());
+        let minute = within(60_000);
+        let total = group.rebalance_ages_ms.len();
         (minute >= STORM_PER_MINUTE || (total >= STORM_PER_TEN_MINUTES && within(120_000) > 0)).then(|| {
             Finding::new(FindingId::RebalanceStorm, format!("group {:?} keeps rebalancing", group.name))
                 .group(&group.name)
@@ -96,11 +97,9 @@ pub(super) fn with_progress(
     traffic: &RecentTraffic<'_>,
 ) -> Finding {
     let describe = |lag: &&GroupPartitionReport| {
-        let (records, produced, consumed) = (
-            counted(unread(lag), "unread record"),
-            produced_recently(traffic, lag),
-            lag.consumed.unwrap_or(0),
-        );
+        let records = counted(unread(lag), "unread record");
+        let produced = produced_recently(traffic, lag);
+        let consumed = lag.consumed.unwrap_or(0);
         format!(
             "{}/{} has {records}; in the last 30 to 45 s it received {produced}, and the group read {consumed}",
             lag.topic, lag.partition
@@ -134,8 +133,9 @@ pub(super) fn slow(snapshot: &Snapshot) -> Vec<Finding> {
     if !can_judge_progress(snapshot) {
         return Vec::new();
     }
-    let (traffic, blocked, is_queued) =
-        (recent_traffic(snapshot), blocked_partitions(snapshot), queued(snapshot));
+    let traffic = recent_traffic(snapshot);
+    let blocked = blocked_partitions(snapshot);
+    let is_queued = queued(snapshot);
     let finding = |group: &GroupReport| {
         let is_slow = |lag: &&GroupPartitionReport| {
             let produced = produced_recently(&traffic, lag);
@@ -166,7 +166,8 @@ pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
     if !can_judge_progress(snapshot) {
         return Vec::new();
     }
-    let (traffic, is_queued) = (recent_traffic(snapshot), queued(snapshot));
+    let traffic = recent_traffic(snapshot);
+    let is_queued = queued(snapshot);
     // A long transaction is reported as the cause instead.
     let blocked = blocked_partitions(snapshot);
     // An idle consumer also leaves its offset unchanged, so records that arrived a moment ago do not count.
@@ -179,7 +180,8 @@ pub(super) fn stalled(snapshot: &Snapshot) -> Vec<Finding> {
         let stalled: Vec<_> =
             group.lagging.iter().filter(is_stalled).filter(|lag| !is_queued(group, lag)).collect();
         let describe = |lag: &&GroupPartitionReport| {
-            let (age, records) = (format::duration(lag.stalled_ms), counted(unread(lag), "unread record"));
+            let age = format::duration(lag.stalled_ms);
+            let records = counted(unread(lag), "unread record");
             format!(
                 "{}/{} has been at offset {} for {age}, with {records}",
                 lag.topic, lag.partition, lag.committed
@@ -206,7 +208,8 @@ pub(super) fn retention_risks(snapshot: &Snapshot) -> Vec<Finding> {
     let mut topics: BTreeMap<&str, (&TopicReport, u64, u64)> = BTreeMap::new();
     for topic in snapshot.reports().flat_map(|report| &report.topics) {
         let (_, bytes, records) = topics.entry(&topic.name).or_insert((topic, 0, 0));
-        (*bytes, *records) = (*bytes + topic.produced_bytes, *records + topic.produced_records);
+        *bytes = *bytes + topic.produced_bytes;
+        *records = *records + topic.produced_records;
     }
     let risk = |lag: &GroupPartitionReport| {
         let (topic, bytes, records) = topics.get(lag.topic.as_str())?;

@@ -85,7 +85,8 @@ pub(super) fn cut_links(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 fn partial_cut(snapshot: &Snapshot, failed: &[Link<'_>]) -> Option<Finding> {
-    let ((from, probe), brokers) = (failed.first()?, ends(failed));
+    let (from, probe) = failed.first()?;
+    let brokers = ends(failed);
     let targets: Vec<u32> = failed.iter().map(|(_, probe)| probe.broker_id).collect();
     let summary = match failed.iter().all(|(other, _)| other == from) {
         true => format!("broker {from} cannot connect to {}", broker_list(&targets)),
@@ -109,7 +110,9 @@ pub(super) fn client_addresses(snapshot: &Snapshot) -> Vec<Finding> {
         |broker: &&BrokerStatus| !broker.fenced && !broker.shutting_down && !is_down(snapshot, broker);
     let mut findings = Vec::new();
     for broker in snapshot.registered().iter().filter(is_serving) {
-        let (id, grpc, kafka) = (broker.broker_id, &broker.grpc_address, &broker.kafka_address);
+        let id = broker.broker_id;
+        let grpc = &broker.grpc_address;
+        let kafka = &broker.kafka_address;
         let grpc_error = match snapshot.responders.get(grpc) {
             Some(responder) => {
                 (*responder != id).then(|| format!("broker {responder} responds at this address"))
@@ -198,12 +201,13 @@ pub(super) fn clock_skew(snapshot: &Snapshot) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for (id, clock) in clocks {
-        let (skew, error) = (clock.offset_ms.saturating_sub(reference), clock.error_ms + reference_error);
+        let skew = clock.offset_ms.saturating_sub(reference);
+        let error = clock.error_ms + reference_error;
         if skew.saturating_abs() - error < SKEW_MS_MIN {
             continue;
         }
-        let (seconds, direction) =
-            (skew.unsigned_abs().saturating_add(500) / 1000, if skew > 0 { "ahead of" } else { "behind" });
+        let seconds = skew.unsigned_abs().saturating_add(500) / 1000;
+        let direction = if skew > 0 { "ahead of" } else { "behind" };
         findings.push(
             Finding::new(FindingId::ClockSkew, format!("the clock of broker {id} is {seconds} s {direction} the others"))
                 .brokers([id])

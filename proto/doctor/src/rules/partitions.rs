@@ -134,7 +134,8 @@ pub(super) fn unexplained(snapshot: &Snapshot, causes: &[Finding]) -> Vec<Findin
 }
 
 fn describe(shortage: &&ReplicaShortage) -> String {
-    let (partitions, examples) = (counted(shortage.partitions, "partition"), shortage.examples.join(", "));
+    let partitions = counted(shortage.partitions, "partition");
+    let examples = shortage.examples.join(", ");
     format!(
         "{partitions} without an in-sync replica on {}, such as {examples}",
         broker_list(&shortage.missing)

@@ -98,8 +98,9 @@ pub(super) fn failing_records(snapshot: &Snapshot) -> Vec<Finding> {
             "" => "the queue skips it, because it has no dead-letter topic".into(),
             topic => format!("it goes to {topic}"),
         };
-        let (partition, offset, topic) =
-            (worst.partition, worst.most_delivered_offset, operand(&worst.topic));
+        let partition = worst.partition;
+        let offset = worst.most_delivered_offset;
+        let topic = operand(&worst.topic);
         let finding = Finding::new(FindingId::RecordFailing, format!("a record keeps failing in queue {:?}", queue.name))
             .group(&queue.name)
             .evidence(failing().map(line))
@@ -143,7 +144,8 @@ pub(super) fn blocked_dead_letters(snapshot: &Snapshot) -> Vec<Finding> {
             if found.pending_ms >= PENDING_MS_MIN { found.pending_dead_letters } else { 0 }
         };
         let (total, lines) = count(queue, "unwritten dead letter", blocked)?;
-        let (name, topic) = (&queue.name, &queue.dead_letter_topic);
+        let name = &queue.name;
+        let topic = &queue.dead_letter_topic;
         let finding = Finding::new(FindingId::DeadLettersBlocked, format!("queue {name:?} cannot write its dead letters to {topic}"))
             .group(name)
             .topic(topic)

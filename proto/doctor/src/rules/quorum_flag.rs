@@ -14,7 +14,8 @@ pub(super) fn mismatch(snapshot: &Snapshot) -> Vec<Finding> {
     let evidence = |report: &BrokerReport| {
         let health = snapshot.brokers.get(&report.broker_id).and_then(|broker| broker.health.as_ref());
         if let Some(health) = health.filter(|health| !health.foreign_voters.is_empty()) {
-            let (id, foreign) = (report.broker_id, broker_list(&health.foreign_voters));
+            let id = report.broker_id;
+            let foreign = broker_list(&health.foreign_voters);
             return Some((id, format!("the --quorum of broker {id} leads to another cluster for {foreign}")));
         }
         let flag = report.settings.get("quorum").filter(|_| report.cluster_id == view.cluster_id)?;

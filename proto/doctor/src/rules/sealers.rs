@@ -65,7 +65,8 @@ pub(super) fn lagging(snapshot: &Snapshot) -> Vec<Finding> {
         return Vec::new();
     }
     // A long transaction is reported as the cause instead.
-    let (traffic, blocked) = (recent_traffic(snapshot), blocked_partitions(snapshot));
+    let traffic = recent_traffic(snapshot);
+    let blocked = blocked_partitions(snapshot);
     // If more records wait than arrived during the traffic window, the first of them is older than that window.
     let is_lagging = |lag: &&GroupPartitionReport| {
         (lag.consumed.is_some() || lag.stalled_ms >= STALLED_MS_MIN)

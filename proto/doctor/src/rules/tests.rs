@@ -138,7 +138,8 @@ impl Snapshot {
 
     fn lose_quorum(&mut self) {
         let view = self.view.as_mut().unwrap();
-        (view.controller, view.quorum_loss) = (-1, Some(v1::QuorumLoss::default()));
+        view.controller = -1;
+        view.quorum_loss = Some(v1::QuorumLoss::default());
     }
 
     /// Adds a group with one member that has 100,000 unread records in a partition that received 60,000 recently.
@@ -380,7 +381,8 @@ fn groups_are_judged_by_progress() {
 fn long_transaction_is_named_instead_of_the_consumer_that_it_stalls() {
     // The leader's age restarts after a failover, so the coordinator's age counts too.
     let open = |cluster: &mut Snapshot, open_ms| {
-        let (transactional_id, topic) = ("my job".to_owned(), "orders".to_owned());
+        let transactional_id = "my job".to_owned();
+        let topic = "orders".to_owned();
         cluster.transactions.push(CoordinatedTransaction {
             transactional_id,
             producer_id: 7,
@@ -434,7 +436,8 @@ fn configuration_mistakes_are_found() {
     for (uptime_ms, expected) in [(600_000, &[][..]), (7_200_000, &["retention-exceeds-disk 1 2 3"][..])] {
         check(expected, |cluster| {
             cluster.each_report(|report| {
-                (report.uptime_ms, report.topics[0].produced_bytes) = (uptime_ms, 80 << 30)
+                report.uptime_ms = uptime_ms;
+                report.topics[0].produced_bytes = 80 << 30;
             })
         });
     }

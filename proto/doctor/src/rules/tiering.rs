@@ -106,7 +106,8 @@ fn evidence(id: u32, store: &StoreReport) -> String {
 }
 
 pub(super) fn conditions(snapshot: &Snapshot) -> Vec<Finding> {
-    let (mut remaining, mut findings) = (stores(snapshot).collect::<Vec<_>>(), Vec::new());
+    let mut remaining = stores(snapshot).collect::<Vec<_>>();
+    let mut findings = Vec::new();
     for cause in CAUSES {
         let affected: Vec<_> = remaining.extract_if(.., |(_, store)| (cause.applies)(store)).collect();
         let brokers: Vec<u32> = affected.iter().map(|(id, _)| *id).collect();

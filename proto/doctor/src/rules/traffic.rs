@@ -44,13 +44,15 @@ pub(super) fn hot_partitions(snapshot: &Snapshot) -> Vec<Finding> {
     let Some(report) = snapshot.newest_report().filter(|_| is_complete && is_available) else {
         return Vec::new();
     };
-    let (traffic, seconds) = (recent_traffic(snapshot), float(windows().max().unwrap_or(1)) / 1000.0);
+    let traffic = recent_traffic(snapshot);
+    let seconds = float(windows().max().unwrap_or(1)) / 1000.0;
     let finding = |topic: &TopicReport| {
         let partitions = traffic.get(topic.name.as_str()).filter(|_| topic.partitions > 1)?;
         let hottest = partitions.values().max_by_key(|found| found.bytes)?;
         let others: u64 = partitions.values().map(|found| found.bytes).sum::<u64>() - hottest.bytes;
         let others = float(others) / f64::from(topic.partitions - 1) / seconds;
-        let (bytes, records) = (float(hottest.bytes) / seconds, float(hottest.records) / seconds);
+        let bytes = float(hottest.bytes) / seconds;
+        let records = float(hottest.records) / seconds;
         let is_busy = records >= HOT_RECORDS_PER_SECOND || bytes >= HOT_BYTES_PER_SECOND;
         (is_busy && bytes >= others * HOT_RATIO).then(|| {
             let [own, others] = [bytes, others].map(|rate| format::bytes(whole(rate)));

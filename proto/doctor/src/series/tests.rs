@@ -50,7 +50,8 @@ fn normal(random: &mut StdRng) -> f64 {
 
 /// Generates three days, starting at a random time of day with retention in its steady state.
 fn generate(profile: Profile, random: &mut StdRng) -> Vec<Point> {
-    let (phase, mut drift) = (random.random_range(0..DAY), 0.0);
+    let phase = random.random_range(0..DAY);
+    let mut drift = 0.0;
     let noise = if profile == Profile::Noisy { 0.5 } else { 0.15 };
     let mut point = |step: usize| {
         let time = ((step + phase) % DAY) as f64 / DAY as f64;
@@ -116,7 +117,8 @@ impl Histories {
                 .map(|index| HistorySample { age_ms: age(index), ..samples[index] })
                 .collect()
         };
-        let (recent, long) = (window(&self.recent, 1, 360), window(&self.long, LONG_STEP, 300));
+        let recent = window(&self.recent, 1, 360);
+        let long = window(&self.long, LONG_STEP, 300);
         let rates: Vec<f64> = recent.iter().map(record_rate).collect();
         let yesterday = same_time_yesterday(&long).map(record_rate).reduce(f64::min);
         [
@@ -129,7 +131,9 @@ impl Histories {
 
 /// Checks once a minute, and counts the alarms that begin on the first day and on the two later days, for each detector.
 fn false_alarms(points: &[Point]) -> [[usize; 3]; 2] {
-    let (histories, mut counts, mut before) = (Histories::of(points), [[0; 3]; 2], [false; 3]);
+    let histories = Histories::of(points);
+    let mut counts = [[0; 3]; 2];
+    let mut before = [false; 3];
     for now in (MINUTE..points.len()).step_by(MINUTE) {
         let alarms = histories.alarms(now);
         for detector in 0..3 {
@@ -148,7 +152,8 @@ fn delay(points: &[Point], fault: Fault, onset: usize) -> Option<usize> {
         Fault::Latency => (1, 5 * MINUTE),
         Fault::Leak(steps) => (2, (2 * steps).min(points.len() - onset)),
     };
-    let (mut points, free_bytes) = (points[..onset + limit].to_vec(), points[onset].free_bytes);
+    let free_bytes = points[onset].free_bytes;
+    let mut points = points[..onset + limit].to_vec();
     for (step, point) in points[onset..].iter_mut().enumerate() {
         match fault {
             Fault::Drop => point.rate /= 10.0,
@@ -166,7 +171,8 @@ const FAULTS: [Fault; 4] = [Fault::Drop, Fault::Latency, Fault::Leak(5 * MINUTE)
 
 /// Returns the false alarms, and for each of `FAULTS` the delay of each run.
 fn measure(profile: Profile, seeds: u64) -> ([[usize; 3]; 2], [Vec<Option<usize>>; 4]) {
-    let (mut alarms, mut delays) = ([[0; 3]; 2], [const { Vec::new() }; 4]);
+    let mut alarms = [[0; 3]; 2];
+    let mut delays = [const { Vec::new() }; 4];
     for seed in 0..seeds {
         let mut random = StdRng::seed_from_u64(seed);
         let points = generate(profile, &mut random);

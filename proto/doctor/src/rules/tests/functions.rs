@@ -50,7 +50,8 @@ fn add_function(cluster: &mut Snapshot, change: impl FnOnce(&mut Fixture)) {
     let presence =
         v1::GroupPresence { name: name.clone(), last_member_age_ms: Some(60_000), ..Default::default() };
     cluster.health(2).groups.push(presence);
-    let (members, lagging) = (fixture.members, vec![fixture.lag]);
+    let members = fixture.members;
+    let lagging = vec![fixture.lag];
     cluster.report(2).groups.push(v1::GroupReport { name, members, lagging, ..Default::default() });
 }
 
@@ -62,7 +63,8 @@ fn check_function(expected: &[&str], change: impl FnOnce(&mut Fixture)) -> Vec<F
 impl Fixture {
     /// Makes the group look as the generic rules report it: without members, and with a growing lag.
     fn leave(&mut self) {
-        (self.members, self.lag.consumed) = (0, Some(0));
+        self.members = 0;
+        self.lag.consumed = Some(0);
     }
 
     fn fail(&mut self, state: WorkerState, offset: Option<i64>) {
@@ -87,7 +89,8 @@ fn blocked_function_has_one_finding_with_its_offset_and_error() {
     check_function(&["function-stopped"], |function| function.definition.spec.outputs.clear());
     // The error of an earlier revision says nothing about the current one.
     check_function(&[], |function| {
-        (function.status.state, function.status.revision) = (WorkerState::Failing, 1)
+        function.status.state = WorkerState::Failing;
+        function.status.revision = 1;
     });
 }
 
@@ -125,7 +128,8 @@ fn outage_of_a_needed_topic_hides_a_failure_that_no_record_caused() {
 fn paused_function_is_a_finding_only_near_retention() {
     let pause = |function: &mut Fixture| {
         function.fail(WorkerState::Failing, None);
-        (function.definition.paused, function.heartbeat_ms) = (true, 0);
+        function.definition.paused = true;
+        function.heartbeat_ms = 0;
     };
     check_function(&[], pause);
     let findings = check_function(&["retention-risk"], |function| {

@@ -38,7 +38,8 @@ fn check_queue(
 fn start_offset_that_stands_still_is_a_finding_only_near_retention() {
     check_queue(&[], |_, _| {});
     check_queue(&["retention-risk"], |queue, partition| {
-        (queue.members, queue.idle_ms) = (0, 60_000);
+        queue.members = 0;
+        queue.idle_ms = 60_000;
         partition.position.as_mut().unwrap().oldest_unread_age_ms = Some(3_000_000);
     });
 }
@@ -52,7 +53,9 @@ fn queue_lacks_workers_only_if_it_is_idle_and_has_records() {
         (0, 30_000, 0, &[]),
     ] {
         check_queue(expected, |queue, partition| {
-            (queue.members, queue.idle_ms, partition.open_records) = (members, idle_ms, open_records);
+            queue.members = members;
+            queue.idle_ms = idle_ms;
+            partition.open_records = open_records;
         });
     }
 }
@@ -61,7 +64,8 @@ fn queue_lacks_workers_only_if_it_is_idle_and_has_records() {
 fn record_is_failing_from_its_third_failure_until_it_is_dead() {
     for (count, expected) in [(2, &[][..]), (3, &["record-failing"]), (5, &[])] {
         let findings = check_queue(expected, |_, partition| {
-            (partition.highest_delivery_count, partition.most_delivered_offset) = (count, 17);
+            partition.highest_delivery_count = count;
+            partition.most_delivered_offset = 17;
         });
         assert!(
             findings
@@ -74,11 +78,15 @@ fn record_is_failing_from_its_third_failure_until_it_is_dead() {
 #[test]
 fn blocked_dead_letters_hide_their_growth() {
     let findings = check_queue(&["dead-letters-growing"], |_, partition| {
-        (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 29_000);
+        partition.recently_dead = 3;
+        partition.pending_dead_letters = 1;
+        partition.pending_ms = 29_000;
     });
     assert_eq!(findings[0].command, "cairn queue redrive --dry-run -- '-q $x'");
     check_queue(&["dead-letters-blocked"], |queue, partition| {
         queue.members = 0;
-        (partition.recently_dead, partition.pending_dead_letters, partition.pending_ms) = (3, 1, 30_000);
+        partition.recently_dead = 3;
+        partition.pending_dead_letters = 1;
+        partition.pending_ms = 30_000;
     });
 }

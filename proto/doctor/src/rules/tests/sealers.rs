@@ -17,7 +17,8 @@ fn stopped_sealer_is_found_on_an_idle_topic_and_replaces_the_finding_for_its_gro
             if is_busy {
                 cluster.lag(|_| {});
                 let group = &mut cluster.report(2).groups[0];
-                (group.name, group.members) = (name.into(), 0);
+                group.name = name.into();
+                group.members = 0;
             }
             let presence = v1::GroupPresence {
                 name: name.into(),
@@ -40,7 +41,9 @@ fn sealer_lags_only_if_its_unsealed_records_are_older_than_the_traffic_window() 
     ] {
         check(expected, |cluster| {
             cluster.lag(|lag| {
-                (lag.high_watermark, lag.consumed, lag.stalled_ms) = (high_watermark, consumed, stalled_ms)
+                lag.high_watermark = high_watermark;
+                lag.consumed = consumed;
+                lag.stalled_ms = stalled_ms;
             });
             cluster.report(2).groups[0].name = GROUP.into();
         });

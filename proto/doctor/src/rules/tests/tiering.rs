@@ -24,8 +24,9 @@ fn store_fault_is_one_finding_that_includes_the_upload_lag() {
             for broker in [1, 3] {
                 let store = cluster.store(broker);
                 store.set_condition(condition);
-                (store.stalled_partitions, store.upload_lag_ms, store.upload_error) =
-                    (2, 90_000, "why".into());
+                store.stalled_partitions = 2;
+                store.upload_lag_ms = 90_000;
+                store.upload_error = "why".into();
             }
         });
         assert!(findings[0].summary.contains(word), "{findings:?}");
