@@ -166,7 +166,8 @@ impl Connection {
     }
 
     async fn serve(&mut self) -> Result<(), CloseReason> {
-        let (shared, draining) = (Arc::clone(&self.shared), self.draining.clone());
+        let shared = Arc::clone(&self.shared);
+        let draining = self.draining.clone();
         loop {
             let session = self.client.session().ok_or(CloseReason::NotLoggedIn)?;
             self.context = context(Principal::Session(Arc::clone(&session)));
@@ -199,8 +200,10 @@ impl Connection {
     /// Waits until the oldest request completes, a new one arrives, a pause ends, or the connection must close.
     async fn next_event(&mut self, closing: impl Future) -> Result<Event, CloseReason> {
         let Self { shared, stream, frames, pending: in_flight, produce_timer, throttle, .. } = self;
-        let (may_read, busy) = (in_flight.len() < PENDING_MAX && throttle.is_none(), !in_flight.is_empty());
-        let (broker, security) = (&shared.broker, shared.broker.security());
+        let may_read = in_flight.len() < PENDING_MAX && throttle.is_none();
+        let busy = !in_flight.is_empty();
+        let broker = &shared.broker;
+        let security = shared.broker.security();
         let completed = async {
             match in_flight.front_mut() {
                 Some(oldest) => oldest.wait(produce_timer).await,
@@ -228,7 +231,8 @@ impl Connection {
             sasl @ (ExtendedRequest::SaslHandshake(_) | ExtendedRequest::SaslAuthenticate(_)),
         ) = &request.body
         {
-            let (header, sasl) = (request.header, sasl.clone());
+            let header = request.header;
+            let sasl = sasl.clone();
             return Ok(Some(Box::pin(async move {
                 self.flush_pending().await?;
                 self.log_in(header, sasl).await

@@ -75,7 +75,8 @@ impl Throttle {
 
 impl Request {
     pub(super) fn decode(frame: ReceivedFrame) -> Result<Self, DispatchError> {
-        let (bytes, memory) = (frame.bytes.len(), frame.memory);
+        let bytes = frame.bytes.len();
+        let memory = frame.memory;
         let decoded_bytes_max = bytes.saturating_mul(DECODED_FACTOR).saturating_add(DECODED_BYTES);
         // Kafka ignores trailing bytes, and librdkafka and kafka-go send them in some requests.
         let mut reader =
@@ -154,7 +155,8 @@ impl Request {
             Body::Original(RequestBody::Produce(request)) => request.into(),
             Body::Extended(ExtendedRequest::Produce(request)) => request.into(),
             body => {
-                let (shared, memory) = (Arc::clone(shared), Mutex::new(memory));
+                let shared = Arc::clone(shared);
+                let memory = Mutex::new(memory);
                 let call = Call {
                     shared,
                     context: Context::clone(context),
@@ -207,7 +209,8 @@ impl Call {
         if self.is_stale.load(Ordering::Relaxed) {
             return Err(DispatchError::StaleConnection);
         }
-        let (mut response, is_fetch) = (response?, self.api == ApiKey::Fetch.number());
+        let mut response = response?;
+        let is_fetch = self.api == ApiKey::Fetch.number();
         if is_fetch || self.api == ExtendedApi::ShareFetch.number() {
             delay = delay.max(security.debt(&self.context, QuotaKey::ConsumerByteRate));
         }

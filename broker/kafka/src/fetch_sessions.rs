@@ -104,7 +104,8 @@ impl FetchSessions {
         owner: &str,
         by_id: bool,
     ) -> Result<FetchContext, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let mut sessions = self.sessions.lock();
         let own = sessions.get(&id).filter(|session| *session.owner == *owner);
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
@@ -138,7 +139,8 @@ impl FetchSessions {
         let FetchContext { mut entries, kind, owner } = context;
         let is_incremental = matches!(kind, Kind::Incremental(..));
         let mut responses = Vec::new();
-        let (mut with_records, mut without) = (Vec::new(), Vec::new());
+        let mut with_records = Vec::new();
+        let mut without = Vec::new();
         for (mut entry, data) in entries.drain(..).zip(results) {
             let offsets =
                 SentOffsets { high_watermark: data.high_watermark, log_start_offset: data.log_start_offset };
@@ -189,9 +191,11 @@ impl FetchSessions {
 
 fn entries(request: &FetchRequest) -> impl Iterator<Item = Entry> + '_ {
     request.topics.iter().flat_map(|FetchTopic { topic, topic_id, partitions }| {
-        let (topic, topic_id): (Arc<str>, Uuid) = (topic.as_str().into(), *topic_id);
+        let topic: Arc<str> = topic.as_str().into();
+        let topic_id: Uuid = *topic_id;
         let entry = move |params: &FetchPartition| {
-            let (topic, params) = (Arc::clone(&topic), params.clone());
+            let topic = Arc::clone(&topic);
+            let params = params.clone();
             Entry { topic, topic_id, params, last_sent: None }
         };
         partitions.iter().map(entry)

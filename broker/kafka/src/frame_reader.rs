@@ -255,7 +255,8 @@ impl FrameReader {
             return None;
         }
         let memory = self.memory.take()?;
-        (self.deadline, self.next_check) = (None, None);
+        self.deadline = None;
+        self.next_check = None;
         self.buffer.advance(LENGTH_BYTES);
         let bytes = if total_bytes <= READ_AHEAD_BYTES {
             // Copy, because a slice would keep the whole buffer alive while the batch is in flight.

@@ -78,7 +78,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 impl Shared {
     /// Rate-limits the warning about a closed connection, because clients retry several times per second.
     fn should_warn(&self, reason: &CloseReason) -> bool {
-        let (now, mut warned_at) = (self.broker.clock().now(), self.warned_at.lock());
+        let now = self.broker.clock().now();
+        let mut warned_at = self.warned_at.lock();
         let is_due = warned_at.get(&discriminant(reason)).is_none_or(|at| now.since(*at) >= WARN_INTERVAL);
         if is_due {
             warned_at.insert(discriminant(reason), now);
@@ -109,7 +110,8 @@ async fn run_server(
 ) -> Result<(), String> {
     // The protocol has no unsolicited responses, so an excess connection is simply closed.
     let mut accepted = accept_clients(listeners, &options.connections, [&[], &[]], broker.metrics());
-    let (fetch_sessions, warned_at) = (FetchSessions::default(), Mutex::default());
+    let fetch_sessions = FetchSessions::default();
+    let warned_at = Mutex::default();
     let shared = Arc::new(Shared {
         meters: ApiMeters::new(&broker),
         connections: Default::default(),

@@ -24,7 +24,8 @@ impl Connection {
         header: ReplyHeader,
         request: ExtendedRequest,
     ) -> Result<(), CloseReason> {
-        let (methods, is_logged_in) = (self.client.listener.auth, self.client.session().is_some());
+        let methods = self.client.listener.auth;
+        let is_logged_in = self.client.session().is_some();
         let ExtendedRequest::SaslHandshake(handshake) = request else {
             let problem = "SaslAuthenticate must follow SaslHandshake";
             self.send(header, failure(ErrorCode::ILLEGAL_SASL_STATE, problem.into())).await?;

@@ -124,7 +124,8 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, i32)> {
 /// The broker to send administrative requests to: the controller if it is listed, else this broker, else any listed one. Every broker
 /// forwards them.
 pub(super) fn controller_number(broker: &Broker, view: &ClusterView<'_>) -> i32 {
-    let (own, listed) = (broker_number(broker.id()), || kafka_brokers(view).map(|(number, ..)| number));
+    let own = broker_number(broker.id());
+    let listed = || kafka_brokers(view).map(|(number, ..)| number);
     let mut preferred = broker.controller().map(broker_number).into_iter().chain([own]);
     preferred
         .find(|number| listed().any(|candidate| candidate == *number))

@@ -147,7 +147,9 @@ fn parse_filter(request: DescribeAclsRequest) -> Result<AclFilter, ApiError> {
         (code != ANY).then(|| known(parse(code), subject)).transpose()
     }
     let mut filter = AclFilter::default();
-    (filter.principal, filter.host, filter.name) = (request.principal, request.host, request.resource_name);
+    filter.principal = request.principal;
+    filter.host = request.host;
+    filter.name = request.resource_name;
     filter.resource_type = unless_any(request.resource_type, ResourceType::from_code, "resource type")?;
     filter.operation = unless_any(request.operation, Operation::from_code, "operation")?;
     filter.permission = unless_any(request.permission_type, Permission::from_code, "permission type")?;

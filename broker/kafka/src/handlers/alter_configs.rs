@@ -24,7 +24,8 @@ pub(super) async fn handle(
     let checked = check_resources(call, named);
     let mut responses = Vec::with_capacity(request.resources.len());
     for (resource, checked) in request.resources.into_iter().zip(checked) {
-        let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
+        let resource_type = resource.resource_type;
+        let resource_name = resource.resource_name.clone();
         let outcome = match checked {
             Ok(()) => alter(call, resource, request.validate_only).await,
             rejected => rejected,
@@ -46,7 +47,8 @@ async fn alter(call: &Call, resource: AlterConfigsResource, validate_only: bool)
         let value = config.value.ok_or_else(|| no_value(&config.name))?;
         values.push((config.name, value));
     }
-    let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
+    let resource_type = resource.resource_type;
+    let name = resource.resource_name.as_str();
     apply(call, resource_type, name, ConfigChanges::Replace(values), validate_only).await
 }
 

@@ -85,7 +85,8 @@ pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> Alt
     let admitted = broker
         .describe_security(&call.context, Operation::AlterConfigs)
         .and_then(|_| broker.check_item_count(request.entries.len()));
-    let (admitted, validate_only) = (&admitted.map_err(api_error), request.validate_only);
+    let admitted = &admitted.map_err(api_error);
+    let validate_only = request.validate_only;
     let alter_one = |entry: AlteredEntry| async move {
         let outcome = async {
             admitted.clone()?;
@@ -105,7 +106,8 @@ pub(super) async fn alter(call: &Call, request: AlterClientQuotasRequest) -> Alt
 
 fn parse_change(entry: &AlteredEntry) -> Result<SecurityChange, ApiError> {
     let parts = entry.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone().into()));
-    let (entity, mut values) = (QuotaEntity::from_parts(parts).map_err(invalid)?, BTreeMap::new());
+    let entity = QuotaEntity::from_parts(parts).map_err(invalid)?;
+    let mut values = BTreeMap::new();
     for change in &entry.ops {
         let key = change.key.parse::<QuotaKey>().map_err(|unknown| invalid(unknown.to_string()))?;
         let value =

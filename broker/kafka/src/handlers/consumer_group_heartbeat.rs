@@ -47,7 +47,8 @@ async fn heartbeat(
     if let Some(problem) = find_problem(&request) {
         return Err((ErrorCode::INVALID_REQUEST, problem.into()));
     }
-    let (group, member_id) = (std::mem::take(&mut request.group_id), request.member_id.clone());
+    let group = std::mem::take(&mut request.group_id);
+    let member_id = request.member_id.clone();
     let update = call.shared.broker.consumer_heartbeat(&call.context, &group, parse(call, request)?).await;
     let ConsumerUpdate { epoch, interval, assigned } = update.map_err(api_error)?;
     Ok(ConsumerGroupHeartbeatResponse {
@@ -62,7 +63,8 @@ async fn heartbeat(
 /// Returns the first rule of the protocol that the request breaks.
 fn find_problem(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
     let is_invalid = |id: &String| id.trim().is_empty() || id.len() > ID_BYTES_MAX;
-    let (epoch, topics) = (request.member_epoch, &request.subscribed_topic_names);
+    let epoch = request.member_epoch;
+    let topics = &request.subscribed_topic_names;
     let is_joining = epoch == ConsumerHeartbeat::JOIN;
     let rules = [
         (request.group_id.is_empty(), "the group id is empty"),

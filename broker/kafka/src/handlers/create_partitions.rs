@@ -60,7 +60,8 @@ async fn create(
         Some(assignments) => parse_assignments(assignments, added)?,
         None => Vec::new(),
     };
-    let (name, total) = (topic.name.clone(), topic.count.into());
+    let name = topic.name.clone();
+    let total = topic.count.into();
     let created =
         broker.add_partitions(context, NewPartitions { name, total, assignment, validate_only }).await;
     created.map_err(|error| (error.code(), error.to_string()))

@@ -37,7 +37,8 @@ pub(super) async fn handle(
     call.shared.broker.admission().admit(&call.context, Access::Authenticated)?;
     let too_many = call.shared.broker.check_item_count(request.topics.len()).err();
     let context = call.context_with_timeout(request.timeout_ms);
-    let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
     for topic in &request.topics {
         if !seen.insert(topic.name.clone()) {
             duplicates.insert(topic.name.clone());
@@ -45,8 +46,10 @@ pub(super) async fn handle(
     }
     // A reply names each topic once.
     let distinct: Vec<_> = request.topics.into_iter().filter(|topic| seen.remove(&topic.name)).collect();
-    let (too_many, duplicates, context, validate_only) =
-        (&too_many, &duplicates, &context, request.validate_only);
+    let too_many = &too_many;
+    let duplicates = &duplicates;
+    let context = &context;
+    let validate_only = request.validate_only;
     let create_one = |topic: CreatableTopic| async move {
         let name = topic.name.clone();
         let outcome = match too_many {
@@ -87,7 +90,8 @@ async fn create(
         let value = config.value.ok_or_else(no_value)?;
         configs.insert(config.name, value);
     }
-    let (name, own) = (topic.name.clone(), configs.clone());
+    let name = topic.name.clone();
+    let own = configs.clone();
     let new =
         NewTopic { name: topic.name, partitions, replication_factor, assignment, configs, validate_only };
     let created = broker.create_topic(context, new).await;
@@ -99,7 +103,8 @@ async fn create(
         .permissions(&context.principal)
         .allows(Access::topic(Operation::DescribeConfigs, &name))
     {
-        let (topic_config_error_code, configs) = (ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(Vec::new()));
+        let topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        let configs = Some(Vec::new());
         return Ok(CreatableTopicResult {
             name,
             topic_id,

@@ -29,7 +29,8 @@ pub(super) async fn handle(
     let view = call.view()?;
     let checked = &call.shared.broker.check_item_count(requested.len());
     let (requested, mut responses) = split_duplicates(&view, requested);
-    let (view, context) = (&view, &context);
+    let view = &view;
+    let context = &context;
     let delete_one = |topic: DeleteTopicState| async move {
         let known = find(view, &topic);
         let mut result = DeletableTopicResult {
@@ -78,7 +79,8 @@ fn split_duplicates(
         }
         same.push(topic);
     }
-    let (mut unique, mut rejected) = (Vec::new(), Vec::new());
+    let mut unique = Vec::new();
+    let mut rejected = Vec::new();
     for mut same in order.into_iter().filter_map(|key| named.remove(&key)) {
         if same.len() > 1 {
             rejected.push(DeletableTopicResult {

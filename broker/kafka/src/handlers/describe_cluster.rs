@@ -108,8 +108,13 @@ mod tests {
 
     #[test]
     fn operations_mask_matches_the_operation_codes() {
-        let [create, alter, describe, cluster_action, describe_configs, alter_configs, idempotent_write] =
-            [5, 7, 8, 9, 10, 11, 12];
+        let create = 5;
+        let alter = 7;
+        let describe = 8;
+        let cluster_action = 9;
+        let describe_configs = 10;
+        let alter_configs = 11;
+        let idempotent_write = 12;
         let operations =
             [create, alter, describe, cluster_action, describe_configs, alter_configs, idempotent_write];
         assert_eq!(

@@ -104,7 +104,11 @@ mod tests {
 
     #[test]
     fn operations_mask_matches_the_operation_codes() {
-        let [read, delete, describe, describe_configs, alter_configs] = [3, 6, 8, 10, 11];
+        let read = 3;
+        let delete = 6;
+        let describe = 8;
+        let describe_configs = 10;
+        let alter_configs = 11;
         let operations = [read, delete, describe, describe_configs, alter_configs];
         assert_eq!(GROUP_OPERATIONS.iter().map(|operation| operation.code()).collect::<Vec<_>>(), operations);
     }

@@ -34,8 +34,10 @@ pub(super) async fn describe(
     call: &Call,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    let (broker, context) = (&call.shared.broker, call.context_with_timeout(READY_TIMEOUT_MS));
-    let (mut transaction_states, mut seen) = (Vec::new(), BTreeSet::new());
+    let broker = &call.shared.broker;
+    let context = call.context_with_timeout(READY_TIMEOUT_MS);
+    let mut transaction_states = Vec::new();
+    let mut seen = BTreeSet::new();
     // Skip duplicates, because a result may list many partitions.
     for transactional_id in request.transactional_ids.into_iter().filter(|id| seen.insert(id.clone())) {
         let found =
@@ -53,7 +55,8 @@ pub(super) async fn describe(
 }
 
 fn encode(call: &Call, found: TransactionDescription) -> DescribedTransaction {
-    let (view, mut topics) = (call.view().ok(), BTreeMap::<&str, Vec<i32>>::new());
+    let view = call.view().ok();
+    let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     for partition in &found.partitions {
         if let Some(topic) = view.as_ref().and_then(|view| view.visible_topic_by_id(partition.topic)) {
             topics.entry(&topic.name).or_default().extend(i32::try_from(partition.partition.get()));

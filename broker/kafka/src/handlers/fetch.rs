@@ -36,7 +36,8 @@ const STORAGE_ERROR_SINCE: i16 = 6;
 pub(super) async fn handle(call: &Call, request: FetchRequest) -> Result<FetchResponse, AdmissionError> {
     let sessions = &call.shared.fetch_sessions;
     let by_id = call.version >= BY_ID_SINCE;
-    let (broker, security) = (&call.shared.broker, call.shared.broker.security());
+    let broker = &call.shared.broker;
+    let security = call.shared.broker.security();
     // Another connection of this client may have used up the quota.
     broker
         .admission()
@@ -63,7 +64,8 @@ async fn read(
     entries: &[Entry],
 ) -> Result<(Vec<PartitionData>, Vec<NodeEndpoint>), AdmissionError> {
     let broker = &call.shared.broker;
-    let (mut view, isolation) = (call.view()?, isolation(request.isolation_level));
+    let mut view = call.view()?;
+    let isolation = isolation(request.isolation_level);
     let mut requests = Vec::with_capacity(entries.len());
     let mut resolved: Vec<Result<(TopicPartition, Option<BrokerId>), ErrorCode>> =
         Vec::with_capacity(entries.len());
@@ -151,7 +153,8 @@ fn by_topic(changed: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse>
         match topics.last_mut() {
             Some(last) if last.topic == *topic && last.topic_id == topic_id => last.partitions.push(data),
             _ => {
-                let (topic, partitions) = ((*topic).to_owned(), vec![data]);
+                let topic = (*topic).to_owned();
+                let partitions = vec![data];
                 topics.push(FetchableTopicResponse { topic, topic_id, partitions });
             }
         }
@@ -161,7 +164,8 @@ fn by_topic(changed: Vec<(Entry, PartitionData)>) -> Vec<FetchableTopicResponse>
 
 /// Returns the bytes of batches in the response.
 fn record_metrics(call: &Call, response: &FetchResponse) -> usize {
-    let (metrics, mut total) = (call.shared.broker.metrics(), 0);
+    let metrics = call.shared.broker.metrics();
+    let mut total = 0;
     metrics.fetch_responses.inc();
     for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
         let bytes = data.records.as_ref().map_or(0, Bytes::len);

@@ -23,8 +23,10 @@ pub(super) async fn handle(
     call: &Call,
     request: JoinGroupRequest,
 ) -> Result<JoinGroupResponse, AdmissionError> {
-    let (group, member_id) = (request.group_id.clone(), request.member_id.clone());
-    let (request, memory) = (parse_request(call, request), call.take_memory());
+    let group = request.group_id.clone();
+    let member_id = request.member_id.clone();
+    let request = parse_request(call, request);
+    let memory = call.take_memory();
     let joined = call.shared.broker.join_group(&call.context, &group, request, memory).await;
     Ok(match joined {
         Ok(joined) => encode_response(joined),

@@ -16,7 +16,8 @@ pub(super) async fn handle(
     let moving = match call.shared.broker.reassignments(&call.context, "") {
         Ok(moving) => moving,
         Err(error) => {
-            let (error_code, error_message) = (error.code(), Some(error.to_string()));
+            let error_code = error.code();
+            let error_message = Some(error.to_string());
             return Ok(ListPartitionReassignmentsResponse {
                 error_code,
                 error_message,

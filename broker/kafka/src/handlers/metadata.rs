@@ -215,8 +215,14 @@ mod tests {
 
     #[test]
     fn operations_mask_matches_the_operation_codes() {
-        let [read, write, create, delete, alter, describe] = [3, 4, 5, 6, 7, 8];
-        let [describe_configs, alter_configs] = [10, 11];
+        let read = 3;
+        let write = 4;
+        let create = 5;
+        let delete = 6;
+        let alter = 7;
+        let describe = 8;
+        let describe_configs = 10;
+        let alter_configs = 11;
         let operations = [read, write, create, delete, alter, describe, describe_configs, alter_configs];
         assert_eq!(TOPIC_OPERATIONS.iter().map(|operation| operation.code()).collect::<Vec<_>>(), operations);
     }

@@ -77,9 +77,10 @@ impl ParsedOffsets {
         call: &Call,
         topics: impl Iterator<Item = (RequestedTopic, Vec<OffsetCommitRequestPartition>)>,
     ) -> (CommittedOffsets, Self) {
-        let (view, now_ms) =
-            (call.view().or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)), call.shared.broker.clock().wall_ms());
-        let (mut offsets, mut results) = (CommittedOffsets::new(), Vec::new());
+        let view = call.view().or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+        let now_ms = call.shared.broker.clock().wall_ms();
+        let mut offsets = CommittedOffsets::new();
+        let mut results = Vec::new();
         for (topic, partitions) in topics {
             let collect = |requested: OffsetCommitRequestPartition| {
                 let partition_index = requested.partition_index;

@@ -43,7 +43,8 @@ pub(super) async fn handle(
             Ok(deleted) => deleted,
             Err(error) => return Ok(OffsetDeleteResponse { error_code: error.code(), ..Default::default() }),
         };
-    let (gone, in_use) = (BTreeSet::from_iter(gone), BTreeSet::from_iter(in_use));
+    let gone = BTreeSet::from_iter(gone);
+    let in_use = BTreeSet::from_iter(in_use);
     let code = |key: &PartitionKey| {
         if gone.contains(key) {
             return ErrorCode::NONE;

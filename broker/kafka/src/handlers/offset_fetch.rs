@@ -119,7 +119,8 @@ async fn fetch_groups(
     // All groups share one deadline.
     let context = call.context_with_timeout(READY_TIMEOUT_MS);
     // Skip duplicates, because a result may contain all of a group's offsets.
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut groups = Vec::new();
     for (group, member) in requested {
         if seen.insert(group.group_id.clone()) {
             groups.push(fetch_group(call, &context, group, is_stable, member).await);

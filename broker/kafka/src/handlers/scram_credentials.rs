@@ -71,7 +71,8 @@ pub(super) async fn alter(
     call: &Call,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let (broker, mut by_user) = (&call.shared.broker, BTreeMap::<String, Changes>::new());
+    let broker = &call.shared.broker;
+    let mut by_user = BTreeMap::<String, Changes>::new();
     request
         .deletions
         .into_iter()
@@ -98,7 +99,8 @@ pub(super) async fn alter(
 fn parse_change(state: &SecurityState, name: &str, changes: Changes) -> Result<SecurityChange, ApiError> {
     let unacceptable = |problem| (ErrorCode::UNACCEPTABLE_CREDENTIAL, problem);
     check_name("a user name", name).map_err(unacceptable)?;
-    let (mut set, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut set = Vec::new();
+    let mut seen = BTreeSet::new();
     for (code, new) in changes {
         let mechanism = Mechanism::from_code(code)
             .ok_or_else(|| (ErrorCode::UNSUPPORTED_SASL_MECHANISM, "unknown mechanism".into()))?;

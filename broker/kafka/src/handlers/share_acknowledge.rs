@@ -206,7 +206,8 @@ pub(super) fn by_topic<T>(results: BTreeMap<PartitionKey, T>) -> impl Iterator<I
 
 /// Converts one partition's batches to ranges of one kind each.
 fn parse(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack>, &'static str> {
-    let (mut acks, mut next) = (Vec::with_capacity(batches.len()), 0);
+    let mut acks = Vec::with_capacity(batches.len());
+    let mut next = 0;
     for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types, .. } in batches {
         if *first_offset < next || last_offset < first_offset || *last_offset == i64::MAX {
             return Err("the acknowledged offsets must be valid, ascend and not overlap");

@@ -46,7 +46,8 @@ pub(super) async fn handle(
     let response = fetch(call, &view, request).await.unwrap_or_else(|(error_code, message)| {
         kafka_message!(ShareFetchResponse { error_code, error_message: Some(message) })
     });
-    let (broker, mut bytes) = (&call.shared.broker, 0);
+    let broker = &call.shared.broker;
+    let mut bytes = 0;
     for result in response.responses.iter().flat_map(|topic| &topic.partitions) {
         bytes += result.records.len();
         if let Some(name) = result.error_code.name().filter(|_| !result.error_code.is_none()) {
@@ -72,7 +73,8 @@ async fn fetch(
     let acquisition_lock_timeout_ms = millis(session.queue.lock_duration());
     call.share_sessions.put_back(session);
 
-    let (mut results, mut hints) = (Results::default(), LeaderHints::new(view.listener));
+    let mut results = Results::default();
+    let mut hints = LeaderHints::new(view.listener);
     for (key, _) in partitions(&request.topics) {
         results.of(key);
     }
@@ -157,7 +159,8 @@ async fn acquire(
     if only_acknowledges || queue.partitions().next().is_none() {
         return Ok(Vec::new());
     }
-    let (broker, security) = (&call.shared.broker, call.shared.broker.security());
+    let broker = &call.shared.broker;
+    let security = call.shared.broker.security();
     // Another connection of this client may have used up the quota.
     let quota = security.await_quota(&call.context, QuotaKey::ConsumerByteRate);
     broker.admission().draining().run_until_cancelled(quota).await;

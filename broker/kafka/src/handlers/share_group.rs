@@ -53,7 +53,8 @@ pub(super) async fn heartbeat(
 
 pub(super) async fn describe(call: &Call, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse {
     // Skip duplicates, because each result contains all members of a group.
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut groups = Vec::new();
     for group_id in request.group_ids.into_iter().filter(|name| seen.insert(name.clone())) {
         let mut group = describe_one(call, &group_id).await.unwrap_or_else(|(error_code, message)| {
             kafka_message!(DescribedShareGroup { error_code, error_message: Some(message) })

@@ -35,9 +35,11 @@ pub(super) async fn describe(
     let items: usize = topics.map(|topic| item_weight(&topic.topic_name, topic.partitions.len())).sum();
     let within_limit = call.shared.broker.check_item_count(items + request.groups.len()).map_err(api_error);
     // Skip duplicates, because a result can be much larger than its request.
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut groups = Vec::new();
     for group in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
-        let (group_id, requested) = (group.group_id, group.topics);
+        let group_id = group.group_id;
+        let requested = group.topics;
         let offsets = match within_limit.clone() {
             Ok(()) => call.shared.broker.share_offsets(&call.context, &group_id).await.map_err(api_error),
             Err(error) => Err(error),
@@ -64,7 +66,8 @@ fn encode_topics(
     let requested = requested.unwrap_or_else(|| {
         let topics = offsets.chunk_by(|left, right| left.topic == right.topic);
         let request = |same: &[ShareOffset]| {
-            let (topic_name, partitions) = (same.first()?.topic.clone(), same.iter().map(index_of).collect());
+            let topic_name = same.first()?.topic.clone();
+            let partitions = same.iter().map(index_of).collect();
             Some(kafka_message!(RequestedTopic { topic_name, partitions }))
         };
         topics.filter_map(request).collect()
@@ -112,7 +115,8 @@ async fn reset(
 ) -> Result<AlterShareGroupOffsetsResponse, ApiError> {
     let items = request.topics.iter().map(|topic| item_weight(&topic.topic_name, topic.partitions.len()));
     call.shared.broker.check_item_count(items.sum()).map_err(api_error)?;
-    let (mut offsets, mut responses) = (BTreeMap::new(), Vec::new());
+    let mut offsets = BTreeMap::new();
+    let mut responses = Vec::new();
     for requested in request.topics {
         let topic = view.topic(Operation::Read, &requested.topic_name).map_err(api_error);
         let mut add = |new: &NewStartOffset| {

@@ -104,7 +104,8 @@ pub(super) async fn add_partitions(
 }
 
 pub(super) async fn add_offsets(call: &Call, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
-    let (id, producer) = (&request.transactional_id, identity(request.producer_id, request.producer_epoch));
+    let id = &request.transactional_id;
+    let producer = identity(request.producer_id, request.producer_epoch);
     let error_code = match call.authorize(Access::transactional_id(Operation::Write, id)) {
         Err(denial) => denial.code(),
         Ok(()) => match call.shared.broker.offsets_partition(&call.context, &request.group_id).await {

@@ -15,7 +15,8 @@ use cairn_proto::{
 use cairn_service::Access;
 
 pub(super) async fn handle(call: &Call, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-    let (level, updates) = (call.shared.broker.feature_level(), request.feature_updates);
+    let level = call.shared.broker.feature_level();
+    let updates = request.feature_updates;
     let authorized = call.authorize(Access::cluster(Operation::Alter)).map_err(api_error);
     match authorized.and_then(|()| updates.iter().try_for_each(|update| check(update, level))) {
         Ok(()) => {
@@ -30,7 +31,8 @@ pub(super) async fn handle(call: &Call, request: UpdateFeaturesRequest) -> Updat
 }
 
 fn check(update: &FeatureUpdate, level: FeatureLevel) -> Result<(), ApiError> {
-    let (name, wanted) = (update.feature.chars().take(64).collect::<String>(), update.max_version_level);
+    let name = update.feature.chars().take(64).collect::<String>();
+    let wanted = update.max_version_level;
     let known = FEATURES.into_iter().find(|(known, ..)| *known == name);
     let current = known.filter(|(.., feature)| level.allows(*feature)).map_or(0, |(_, version, _)| version);
     let message = match known {

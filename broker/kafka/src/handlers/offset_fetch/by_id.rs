@@ -28,7 +28,8 @@ pub(crate) async fn handle(
     let is_too_large =
         call.shared.broker.check_subscription_count(request.groups.iter().map(weight).sum()).is_err();
     let context = call.context_with_timeout(READY_TIMEOUT_MS);
-    let (mut seen, mut groups) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut groups = Vec::new();
     for group in request.groups {
         if is_too_large {
             groups.push(kafka_message!(OffsetFetchResponseGroup {
