@@ -75,7 +75,9 @@ impl Entry {
 }
 
 fn decode_record(offset: i64, bytes: &mut Bytes) -> Option<EntryRecord> {
-    let (timestamp_ms, key, value) = (bytes.try_get_i64().ok()?, take_string(bytes)?, take_string(bytes)?);
+    let timestamp_ms = bytes.try_get_i64().ok()?;
+    let key = take_string(bytes)?;
+    let value = take_string(bytes)?;
     let headers = (0..bytes.try_get_u32().ok()?).map(|_| Some((take_string(bytes)??, take_string(bytes)?)));
     Some(EntryRecord { offset, timestamp_ms, key, value, headers: headers.collect::<Option<_>>()? })
 }
@@ -172,7 +174,8 @@ mod tests {
     #[test]
     fn decoding_accepts_exactly_one_entry() {
         let bytes = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\x01k\xff\xff\xff\xff\0\0\0\x01\0\0\0\x01h\0\0\0\0";
-        let (key, headers) = (Some("k".into()), vec![("h".into(), Some(Bytes::new()))]);
+        let key = Some("k".into());
+        let headers = vec![("h".into(), Some(Bytes::new()))];
         let record = EntryRecord { offset: 7, timestamp_ms: 9, key, value: None, headers };
         assert_eq!(Entry::decode(Bytes::from_static(bytes)).unwrap(), Entry::Record(record));
         for length in 0..bytes.len() {

@@ -173,7 +173,8 @@ impl Reporter {
     }
 
     pub(crate) fn problem(&self, subject: &str, reason: impl fmt::Display) {
-        let (subject, reason) = (subject.to_owned(), reason.to_string());
+        let subject = subject.to_owned();
+        let reason = reason.to_string();
         let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
         if problems.insert(subject.clone(), reason.clone()).as_ref() != Some(&reason) {
             self.report(Event::Problem { subject, reason });

@@ -72,7 +72,8 @@ impl TreeDir {
 /// # Errors
 /// Fails if `topic` is not a topic's name, or a directory is unreadable.
 pub fn list_trees(dir: &Path, topic: &str) -> Result<Vec<TreeDir>, SealError> {
-    let (topic_dir, mut trees) = (topic_dir(dir, topic)?, Vec::new());
+    let topic_dir = topic_dir(dir, topic)?;
+    let mut trees = Vec::new();
     for partition in list_names::<u32>(&topic_dir)? {
         let parent = topic_dir.join(partition.to_string());
         let tree_dir = |tree: TreeId| TreeDir { partition, path: parent.join(tree.to_string()), tree };

@@ -184,7 +184,8 @@ impl SigningKey {
     /// Returns this key as a witness's, and its cosignature line for `text`.
     #[cfg(test)]
     pub(crate) fn cosign(&self, text: &str, time: u64) -> (crate::WitnessKey, String) {
-        let (name, public) = (self.name(), &self.public.bytes);
+        let name = self.name();
+        let public = &self.public.bytes;
         let id = key_id(name, 4, public);
         let signature = self.pair.sign(format!("cosignature/v1\ntime {time}\n{text}").as_bytes());
         let line = STANDARD.encode([id.as_slice(), &time.to_be_bytes(), signature.as_ref()].concat());

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn note_opens_only_with_its_key_and_name() {
-        let (key, other) = (SigningKey::generate("a").unwrap(), SigningKey::generate("a").unwrap());
+        let key = SigningKey::generate("a").unwrap();
+        let other = SigningKey::generate("a").unwrap();
         let text = key.sign("a/t", "one\n\ntwo\n").to_string();
         for text in [text.clone(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
             let note: Note = text.parse().unwrap();

@@ -20,7 +20,8 @@ impl FromStr for TreeId {
     fn from_str(text: &str) -> Result<Self, FormatError> {
         let mut numbers = text.splitn(3, '-').map(parse_count);
         let mut parse = || {
-            let (created_ms, generation) = (numbers.next()??, numbers.next()??.try_into().ok()?);
+            let created_ms = numbers.next()??;
+            let generation = numbers.next()??.try_into().ok()?;
             Some(Self { generation, created_ms, first_offset: numbers.next()??.try_into().ok()? })
         };
         parse().ok_or_else(|| FormatError::new("a tree's name must be CREATED-GENERATION-OFFSET"))
@@ -52,8 +53,10 @@ impl FromStr for Origin {
     fn from_str(text: &str) -> Result<Self, FormatError> {
         let mut parts = text.rsplitn(4, '/').map(|part| check_name(part).is_ok().then_some(part));
         let mut parse = || {
-            let (tree, partition) = (parts.next()??.parse().ok()?, parse_count(parts.next()??)?);
-            let (topic, name) = (parts.next()??.to_owned(), parts.next()??.to_owned());
+            let tree = parts.next()??.parse().ok()?;
+            let partition = parse_count(parts.next()??)?;
+            let topic = parts.next()??.to_owned();
+            let name = parts.next()??.to_owned();
             Some(Self { name, topic, partition: partition.try_into().ok()?, tree })
         };
         parse().ok_or_else(|| FormatError::new("the origin must be NAME/TOPIC/PARTITION/TREE"))

@@ -90,7 +90,8 @@ impl Sealer {
         report: impl Fn(Event) + Send + Sync + 'static,
     ) -> Result<Self, SealError> {
         let SealerOptions { topic, dir, key, witnesses, interval, until_end } = options;
-        let (reporter, public_key) = (Reporter::new(report), key.public_key().clone());
+        let reporter = Reporter::new(report);
+        let public_key = key.public_key().clone();
         let (checkpoints, latest) = watch::channel(Checkpoints::new());
         let cosigner =
             (!witnesses.is_empty()).then(|| Cosigner::new(witnesses, latest, Arc::clone(&reporter)));

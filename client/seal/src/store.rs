@@ -69,7 +69,8 @@ impl Store {
         topic: &str,
     ) -> Result<Self, SealError> {
         let topic_dir = topic_dir(dir, topic)?;
-        let (lock, path) = (disk::lock(&topic_dir)?, topic_dir.join(IDENTITY_FILE));
+        let lock = disk::lock(&topic_dir)?;
+        let path = topic_dir.join(IDENTITY_FILE);
         let given = key.public_key().to_string();
         let identity: Identity = match read_file(&path, JSON_BYTES_MAX)? {
             Some(json) => from_json(&json, &path)?,
@@ -83,7 +84,8 @@ impl Store {
         if identity.public_key != given {
             return Err(SealError::WrongKey { path: topic_dir, expected: identity.public_key, given });
         }
-        let (dir, topic) = (dir.to_owned(), topic.to_owned());
+        let dir = dir.to_owned();
+        let topic = topic.to_owned();
         Ok(Self { disk, key, dir, topic, identity, trees: BTreeMap::new(), lock })
     }
 
@@ -137,7 +139,8 @@ impl Store {
         disk::require_locked(&self.dir.join(&self.topic), &self.lock)?;
         let latest: BTreeMap<u32, TreeDir> =
             list_trees(&self.dir, &self.topic)?.into_iter().map(|tree| (tree.partition, tree)).collect();
-        let (mut batch, mut interrupted) = (Batch::new(&*self.disk), Vec::new());
+        let mut batch = Batch::new(&*self.disk);
+        let mut interrupted = Vec::new();
         for (partition, tree_dir) in latest {
             // A killed sealer may have left its last renames unsynced.
             batch.include(&self.dir, &format!("{}/{partition}/{}", self.topic, tree_dir.tree));
@@ -169,11 +172,14 @@ impl Store {
     /// Starts an empty tree for each of these partitions. The caller publishes their current trees first. A tree's directory
     /// appears atomically.
     pub(crate) fn start_trees(&mut self, starts: &[Start], now_ms: u64) -> Result<(), SealError> {
-        let (topic_dir, staging) = (self.dir.join(&self.topic), next_name("tree"));
+        let topic_dir = self.dir.join(&self.topic);
+        let staging = next_name("tree");
         disk::require_locked(&topic_dir, &self.lock)?;
-        let (mut batch, mut trees) = (Batch::new(&*self.disk), Vec::new());
+        let mut batch = Batch::new(&*self.disk);
+        let mut trees = Vec::new();
         for start in starts {
-            let (partition, previous) = (start.partition, self.trees.get(&start.partition));
+            let partition = start.partition;
+            let previous = self.trees.get(&start.partition);
             let generation =
                 previous.map_or(0, |previous| previous.origin().tree.generation.saturating_add(1));
             let id = TreeId { generation, created_ms: now_ms, first_offset: start.first_offset };
@@ -206,7 +212,8 @@ impl Store {
         let topic_dir = self.dir.join(&self.topic);
         disk::require_locked(&topic_dir, &self.lock)?;
         let mut grown: Vec<&mut Tree> = self.trees.values_mut().filter(|tree| tree.has_pending()).collect();
-        let (mut batch, next) = (Batch::new(&*self.disk), next_name(CHECKPOINT_FILE));
+        let mut batch = Batch::new(&*self.disk);
+        let next = next_name(CHECKPOINT_FILE);
         let mut superseded = Vec::new();
         let state = |tree: &mut &mut Tree| Some((tree.take_state()?, tree.published.dir.clone()));
         batch.replace(STATE_FILE, &grown.iter_mut().filter_map(state).collect::<Vec<_>>())?;

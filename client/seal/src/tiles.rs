@@ -13,9 +13,11 @@ const WIDTH: usize = 1 << HEIGHT;
 
 /// Returns the path of a tile below its tree's directory.
 fn tile_path(level: usize, index: u64, width: usize) -> String {
-    let (mut name, mut rest) = (format!("{:03}", index % 1000), index / 1000);
+    let mut name = format!("{:03}", index % 1000);
+    let mut rest = index / 1000;
     while rest > 0 {
-        (name, rest) = (format!("x{:03}/{name}", rest % 1000), rest / 1000);
+        name = format!("x{:03}/{name}", rest % 1000);
+        rest = rest / 1000;
     }
     if width == WIDTH { format!("tile/{level}/{name}") } else { format!("tile/{level}/{name}.p/{width}") }
 }
@@ -71,7 +73,9 @@ impl Edge {
 
     /// Appends leaves, and returns the tiles that the larger tree has in addition.
     pub(crate) fn extend(&mut self, leaves: Vec<Hash>) -> Vec<NewTile> {
-        let (mut tiles, mut added, mut count) = (Vec::new(), leaves, self.size);
+        let mut tiles = Vec::new();
+        let mut added = leaves;
+        let mut count = self.size;
         self.size += added.len() as u64;
         for level in 0.. {
             if added.is_empty() {
@@ -155,7 +159,9 @@ impl TileReader {
     /// Returns the proof that a leaf is in the tree of `size` leaves, starting with the leaf's sibling.
     pub fn inclusion_proof(&mut self, index: u64, size: u64) -> Result<Vec<Hash>, SealError> {
         require(index < size && size <= self.size())?;
-        let (mut proof, mut from, mut to) = (Vec::new(), 0, size);
+        let mut proof = Vec::new();
+        let mut from = 0;
+        let mut to = size;
         while to - from > 1 {
             proof.push(self.descend(index, &mut from, &mut to)?);
         }
@@ -166,7 +172,9 @@ impl TileReader {
     /// Returns the proof that the tree of `new` leaves extends that of `old` leaves.
     pub fn consistency_proof(&mut self, old: u64, new: u64) -> Result<Vec<Hash>, SealError> {
         require(old <= new && new <= self.size())?;
-        let (mut proof, mut from, mut to) = (Vec::new(), 0, new);
+        let mut proof = Vec::new();
+        let mut from = 0;
+        let mut to = new;
         while old > 0 && to > old {
             proof.push(self.descend(old - 1, &mut from, &mut to)?);
         }
@@ -190,14 +198,16 @@ impl TileReader {
 
     fn subtree(&mut self, from: u64, to: u64) -> Result<Hash, SealError> {
         let height = (to - from).ilog2() as usize;
-        let (left, middle) = (self.complete_subtree(height, from >> height)?, from + (1 << height));
+        let left = self.complete_subtree(height, from >> height)?;
+        let middle = from + (1 << height);
         if middle == to { Ok(left) } else { Ok(node_hash(&left, &self.subtree(middle, to)?)) }
     }
 
     /// Returns the root of the subtree with `2^height` leaves that has `position` such subtrees to its left.
     fn complete_subtree(&mut self, height: usize, position: u64) -> Result<Hash, SealError> {
         require(position < self.size() >> height)?;
-        let (level, count) = (height / HEIGHT, 1 << (height % HEIGHT));
+        let level = height / HEIGHT;
+        let count = 1 << (height % HEIGHT);
         let (index, first) = locate(position << (height % HEIGHT));
         let hashes = self.tile(level, index)?.and_then(|tile| tile.get(first..first + count));
         hashes.map(root_of).ok_or_else(outside_tree)

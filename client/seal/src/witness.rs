@@ -71,7 +71,8 @@ impl Cosigner {
         latest: watch::Receiver<Checkpoints>,
         reporter: Arc<Reporter>,
     ) -> Result<Self, SealError> {
-        let (http, retry_at) = (Http::new(&witnesses)?, Instant::now());
+        let http = Http::new(&witnesses)?;
+        let retry_at = Instant::now();
         let peer = |witness| Peer { witness, sizes: BTreeMap::new(), retry_at, rejected: BTreeMap::new() };
         Ok(Self {
             http,
@@ -87,7 +88,9 @@ impl Cosigner {
         loop {
             let is_last = matches!(timeout(RETRY_INTERVAL, self.latest.changed()).await, Ok(Err(_)));
             self.update_candidates().await;
-            let (http, candidates, reporter) = (&self.http, &self.candidates, &*self.reporter);
+            let http = &self.http;
+            let candidates = &self.candidates;
+            let reporter = &*self.reporter;
             let mut passes = Vec::new();
             for (index, peer) in self.peers.iter_mut().enumerate() {
                 let wanted = candidates.values().filter(|candidate| !candidate.signers.contains(&index));
@@ -140,7 +143,9 @@ impl Cosigner {
 
     /// Writes the checkpoints that have new cosignatures.
     async fn store(&mut self) {
-        let (now, mut due, mut texts) = (Instant::now(), Vec::new(), Vec::new());
+        let now = Instant::now();
+        let mut due = Vec::new();
+        let mut texts = Vec::new();
         for candidate in self.candidates.values_mut().filter(|candidate| !candidate.is_stored) {
             let (count, fewer_since) = &mut candidate.stored;
             if candidate.signers.len() >= *count || now >= *fewer_since.get_or_insert(now) + PRECEDENCE {
@@ -158,7 +163,8 @@ impl Cosigner {
         match spawn_blocking(write).await {
             Ok(Ok(())) => {
                 for candidate in due {
-                    (candidate.is_stored, candidate.stored) = (true, (candidate.signers.len(), None));
+                    candidate.is_stored = true;
+                    candidate.stored = (candidate.signers.len(), None);
                 }
                 self.reporter.resolve(STORING);
             }
@@ -178,7 +184,9 @@ impl Peer {
         is_last: bool,
         reporter: &Reporter,
     ) -> Vec<(Origin, String)> {
-        let (now, witness, mut requests) = (Instant::now(), &self.witness, Vec::new());
+        let now = Instant::now();
+        let witness = &self.witness;
+        let mut requests = Vec::new();
         for published in wanted {
             let origin = published.checkpoint().origin.clone();
             if is_last || (self.retry_at <= now && self.rejected.get(&origin).is_none_or(|at| *at <= now)) {
@@ -188,8 +196,8 @@ impl Peer {
                 });
             }
         }
-        let (mut requests, mut responses) =
-            (stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS), Vec::new());
+        let mut requests = stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
+        let mut responses = Vec::new();
         let calling = format!("calling witness {}", witness.key.name());
         while let Some((result, size, origin)) = requests.next().await {
             let cosigning = format!("{calling} for {origin}");

@@ -62,7 +62,8 @@ impl FromStr for WitnessKey {
 
 impl fmt::Display for WitnessKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, bytes) = (self.name(), &self.0.bytes);
+        let name = self.name();
+        let bytes = &self.0.bytes;
         formatter.write_str(&key_text(name, key_id(name, TYPE_COSIGNATURE, bytes), TYPE_COSIGNATURE, bytes))
     }
 }
@@ -93,7 +94,8 @@ mod tests {
         let alias: WitnessKey = witness.public_key().text_as("alias").parse().unwrap();
         let mut renamed = STANDARD.decode(line.trim_end().rsplit(' ').next().unwrap()).unwrap();
         renamed[..4].copy_from_slice(&key_id("alias", TYPE_COSIGNATURE, &alias.0.bytes));
-        let (signed, renamed) = (log.sign("log/t", "text\n"), STANDARD.encode(renamed));
+        let signed = log.sign("log/t", "text\n");
+        let renamed = STANDARD.encode(renamed);
         let note: Note = format!("{signed}{line}{line}— alias {renamed}\n").parse().unwrap();
         assert_eq!(note.cosignatures(std::slice::from_ref(&alias)).len(), 1);
         assert_eq!(note.cosignatures(&[key.clone(), key, alias]).len(), 1);

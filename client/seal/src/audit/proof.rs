@@ -96,7 +96,8 @@ fn root_from(leaf: Hash, index: u64, size: u64, path: &[Hash]) -> Option<Hash> {
     if size == 1 || index >= size {
         return (index < size && path.is_empty()).then_some(leaf);
     }
-    let (left_size, (sibling, below)) = (1 << (size - 1).ilog2(), path.split_last()?);
+    let left_size = 1 << (size - 1).ilog2();
+    let (sibling, below) = path.split_last()?;
     Some(match index.checked_sub(left_size) {
         None => node_hash(&root_from(leaf, index, left_size, below)?, sibling),
         Some(index) => node_hash(sibling, &root_from(leaf, index, size - left_size, below)?),

@@ -22,7 +22,9 @@ pub async fn prove(
     partition: u32,
     offset: i64,
 ) -> Result<Proof, AuditError> {
-    let (dir, name, mut encoder) = (dir.to_owned(), topic.to_owned(), EntryEncoder::default());
+    let dir = dir.to_owned();
+    let name = topic.to_owned();
+    let mut encoder = EntryEncoder::default();
     let found = in_background(move || find_leaf(&dir, &name, partition, offset)).await?;
     let at = format!("{topic}/{partition}@{offset}");
     let Some((leaf, mut proof)) = found else {
@@ -72,9 +74,10 @@ pub(super) fn find_leaf(
     if (origin.topic.as_str(), origin.partition, origin.tree) != (topic, partition, tree.tree) {
         return Err(SealError::corrupt(&tree.path, format!("the checkpoint belongs to {origin}")));
     }
-    let (mut tiles, index) =
-        (TileReader::open(&tree.path, *size, root)?, offset.abs_diff(tree.tree.first_offset));
-    let (leaf, path) = (tiles.leaf(index)?, tiles.inclusion_proof(index, *size)?);
+    let mut tiles = TileReader::open(&tree.path, *size, root)?;
+    let index = offset.abs_diff(tree.tree.first_offset);
+    let leaf = tiles.leaf(index)?;
+    let path = tiles.inclusion_proof(index, *size)?;
     Ok(Some((leaf, Proof { entry: Bytes::new(), index, path, checkpoint })))
 }
 

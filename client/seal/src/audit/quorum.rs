@@ -37,7 +37,8 @@ impl Quorum {
     pub(super) fn check(&self, checkpoint: &SignedCheckpoint) -> Result<Vec<Cosignature>, FormatError> {
         let valid = checkpoint.cosignatures(&self.witnesses);
         if valid.len() < self.required {
-            let (valid, required) = (valid.len(), self.required);
+            let valid = valid.len();
+            let required = self.required;
             return Err(FormatError::new(format!("it has {valid} of {required} required cosignatures")));
         }
         Ok(valid)

@@ -58,7 +58,8 @@ impl Partition {
 
     /// Returns the work of comparing the next run.
     fn take_run(&mut self, run: RecordRun) -> impl FnOnce() -> Result<Compared, SealError> + use<> {
-        let (range, mut tally) = (self.advance(run.next_offset()), Tally::new(self.tally.policy));
+        let range = self.advance(run.next_offset());
+        let mut tally = Tally::new(self.tally.policy);
         // The consumer hides the records before its position, but one that started earlier would return them.
         if let Some((base_offset, _)) = run.leader_epochs().first().filter(|_| self.follows_run) {
             tally.add(Kind::Repeated, *base_offset..range.start);
@@ -66,8 +67,9 @@ impl Partition {
         self.follows_run = true;
         let mut comparer = self.idle.pop().unwrap_or_else(|| Comparer::new(Arc::clone(&self.trees)));
         move || {
-            let (partition, offsets, compacted_from) =
-                (run.partition_number(), count(&range), run.compacted_from());
+            let partition = run.partition_number();
+            let offsets = count(&range);
+            let compacted_from = run.compacted_from();
             comparer.compare(range, run, compacted_from, &mut tally)?;
             Ok(Compared { partition, offsets, tally, comparer })
         }
@@ -133,7 +135,8 @@ pub async fn verify(
 
     Box::pin(scan(client, &options.topic, &mut partitions, progress)).await?;
 
-    let (mut reports, mut all_trees) = (Vec::new(), Vec::new());
+    let mut reports = Vec::new();
+    let mut all_trees = Vec::new();
     for (number, Partition { trees, tally, log, .. }) in partitions {
         let high_watermark = high_watermarks.get(&number).map_or(log.end, |end| log.end.max(*end));
         let tree_reports = trees.iter().map(|tree| tree.report.clone()).collect();
@@ -174,7 +177,9 @@ async fn scan(
     progress: impl Fn(u64, u64),
 ) -> Result<(), AuditError> {
     let total = partitions.values().map(|partition| count(&partition.unread)).fold(0, u64::saturating_add);
-    let (mut builder, mut reading, mut done) = (client.consumer(), 0, 0_u64);
+    let mut builder = client.consumer();
+    let mut reading = 0;
+    let mut done = 0_u64;
     for (number, partition) in partitions.iter().filter(|(_, partition)| !partition.unread.is_empty()) {
         builder = builder.assign_at(topic, *number, partition.unread.start, None);
         reading += 1;

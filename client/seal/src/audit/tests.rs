@@ -18,7 +18,8 @@ use proptest::prelude::*;
 use std::{fs, ops::Range, path::PathBuf};
 
 fn record(offset: i64, value: char) -> ConsumedRecord {
-    let (value, headers) = (Some(value.to_string().into()), Default::default());
+    let value = Some(value.to_string().into());
+    let headers = Default::default();
     ConsumedRecord { topic: "t".into(), partition: 0, offset, timestamp_ms: 1, key: None, value, headers }
 }
 
@@ -39,7 +40,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (root, key) = (tempfile::tempdir().unwrap(), SigningKey::generate("k").unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let key = SigningKey::generate("k").unwrap();
         let options = VerifyOptions {
             topic: "t".into(),
             dir: root.path().join("evidence"),
@@ -64,7 +66,8 @@ impl Fixture {
 
     /// Writes the tree `TOPIC/PARTITION/TREE`.
     fn seal(&self, tree: &str, log: &str) -> SignedCheckpoint {
-        let (origin, mut encoder) = (format!("k/{tree}").parse::<Origin>().unwrap(), EntryEncoder::default());
+        let origin = format!("k/{tree}").parse::<Origin>().unwrap();
+        let mut encoder = EntryEncoder::default();
         let leaf = |(offset, c)| match c {
             '.' => leaf_hash(encoder.no_record(offset)),
             '-' => leaf_hash(encoder.removed(offset)),
@@ -158,7 +161,8 @@ fn edited_or_missing_tile_fails_and_later_tiles_are_still_compared() {
     let fixture = Fixture::new();
     fixture.seal("t/0/1-0-0", &"a".repeat(800));
     let mut log = records(0, &"a".repeat(800));
-    (log[0], log[700]) = (record(0, 'x'), record(700, 'x'));
+    log[0] = record(0, 'x');
+    log[700] = record(700, 'x');
     let tiles = fixture.path("t/0/1-0-0/tile/0");
     let mut tile = fs::read(tiles.join("000")).unwrap();
     tile[..32].copy_from_slice(&leaf_hash(EntryEncoder::default().record(&log[0])));
@@ -220,7 +224,8 @@ fn saved_checkpoints_reveal_an_old_copy_a_rewrite_and_a_deleted_tree() {
     let saved = fixture.root.path().join("saved/here");
     fixture.options.since = Some(saved.clone());
     assert!(trees::load(&fixture.options).is_err(), "nothing is saved yet");
-    (fixture.options.since, fixture.options.save) = (None, Some(saved.clone()));
+    fixture.options.since = None;
+    fixture.options.save = Some(saved.clone());
     for log in ["ab", "abc"] {
         fixture.seal("t/0/1-0-0", log);
         assert!(fixture.passes());
@@ -228,7 +233,8 @@ fn saved_checkpoints_reveal_an_old_copy_a_rewrite_and_a_deleted_tree() {
     }
     fixture.seal("t/0/1-0-0", "ab");
     fixture.expect_problem("has 2 leaves, but the saved checkpoint has 3");
-    (fixture.options.since, fixture.options.save) = (Some(saved), None);
+    fixture.options.since = Some(saved);
+    fixture.options.save = None;
     fixture.seal("t/0/1-0-0", "abxd");
     fixture.expect_problem("differ from the saved checkpoint");
     fs::remove_dir_all(fixture.path("t/0")).unwrap();
@@ -247,7 +253,8 @@ fn quorum_needs_distinct_witnesses_and_a_consistent_checkpoint() {
     assert!(Quorum::new(vec![one.clone(), one.clone()], None).is_err());
     assert!([0, 2].iter().all(|count| Quorum::new(vec![one.clone()], Some(*count)).is_err()));
     fixture.options.quorum = Quorum::new(vec![one, two], None).unwrap();
-    let (file, VerifyOptions { key, quorum, .. }) = (fixture.path("t/0/1-0-0/cosigned"), &fixture.options);
+    let file = fixture.path("t/0/1-0-0/cosigned");
+    let VerifyOptions { key, quorum, .. } = &fixture.options;
     fixture.seal("t/0/1-0-0", "abc");
     fixture.expect_problem("missing");
     fs::write(&file, format!("{signed}{first}{first}")).unwrap();

@@ -33,7 +33,8 @@ impl Tree {
 
     /// Fails unless the tree once had the checkpoint `earlier`, which the error calls `name`.
     fn require_extends(&self, earlier: &Checkpoint, name: &str) -> Result<(), SealError> {
-        let (size, earlier_size) = (self.checkpoint().size, earlier.size);
+        let size = self.checkpoint().size;
+        let earlier_size = earlier.size;
         let reason = if size < earlier_size {
             format!("the tree has {size} leaves, but {name} has {earlier_size}")
         } else if self.tiles()?.root_at(earlier_size)? != earlier.root {
@@ -61,7 +62,8 @@ impl Evidence {
     fn chain(&mut self) {
         let mut expected = 0;
         for tree in &self.trees {
-            let (generation, first) = (tree.checkpoint().origin.tree.generation, tree.offsets.start);
+            let generation = tree.checkpoint().origin.tree.generation;
+            let first = tree.offsets.start;
             if generation != expected {
                 let origin = &tree.report.origin;
                 self.tally.problem(format!("expected the tree of generation {expected}, but found {origin}"));
@@ -134,7 +136,8 @@ fn load_tree(options: &VerifyOptions, dir: &TreeDir, tally: &mut Tally) -> Resul
     let Some(signed) = unless_corrupt(read_signed(options, dir, CHECKPOINT_FILE), tally)? else {
         return Ok(None);
     };
-    let (from, to) = (dir.tree.first_offset, signed.unverified().end_offset());
+    let from = dir.tree.first_offset;
+    let to = signed.unverified().end_offset();
     let origin = signed.unverified().origin.to_string();
     let report = TreeReport { origin, from, to, cosigned_to: None, cosignatures: Vec::new() };
     let mut tree = Tree { path: dir.path.clone(), signed, offsets: from..to, report };
@@ -168,7 +171,8 @@ fn read_saved(options: &VerifyOptions) -> Result<Vec<Checkpoint>, SealError> {
     if let Some(since) = &options.since {
         dirs = list_trees(since, &options.topic)?;
         if dirs.is_empty() {
-            let (since, topic) = (since.display(), &options.topic);
+            let since = since.display();
+            let topic = &options.topic;
             let reason = format!("{since} has no saved checkpoints of {topic}: save some with --save first");
             return Err(SealError::Invalid(reason));
         }
@@ -190,10 +194,12 @@ fn read_saved(options: &VerifyOptions) -> Result<Vec<Checkpoint>, SealError> {
 pub(super) fn save(dir: &Path, trees: &[Tree]) -> Result<(), SealError> {
     let dir = &std::path::absolute(dir).map_err(SealError::io("find", dir))?;
     let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(dir);
-    let (mut batch, mut renames) = (Batch::new(&FileSystem), Vec::new());
+    let mut batch = Batch::new(&FileSystem);
+    let mut renames = Vec::new();
     for tree in trees {
         let Origin { topic, partition, tree: id, .. } = &tree.checkpoint().origin;
-        let (parent, name) = (dir.join(format!("{topic}/{partition}")), id.to_string());
+        let parent = dir.join(format!("{topic}/{partition}"));
+        let name = id.to_string();
         let (parent, name, file) = match parent.join(&name) {
             path if path.exists() => (path, CHECKPOINT_FILE.to_owned(), next_name(CHECKPOINT_FILE)),
             _ => (parent, name.clone(), format!("{}/{CHECKPOINT_FILE}", next_name(&name))),

@@ -72,7 +72,8 @@ impl Appender {
 
     /// Discards the pending leaves, and reads the trees from disk.
     pub(super) fn load(&mut self) -> Result<(), SealError> {
-        (self.pending_leaves, self.pending_records) = (0, 0);
+        self.pending_leaves = 0;
+        self.pending_records = 0;
         self.compacted.clear();
         self.store.load()?;
         let replaced = self.store.replaced_without_cosignature()?;
@@ -151,8 +152,9 @@ impl Appender {
 
     /// Adds a leaf for each offset of the run. The inner error is that of a malformed record, before which the leaves end.
     pub(super) fn append(&mut self, mut run: RecordRun) -> Result<Result<(), String>, SealError> {
-        let (partition, end, compacted_from) =
-            (run.partition_number(), run.next_offset(), run.compacted_from());
+        let partition = run.partition_number();
+        let end = run.next_offset();
+        let compacted_from = run.compacted_from();
         if let Some(tree) = self.store.trees.get_mut(&partition) {
             run.leader_epochs().iter().for_each(|(first, epoch)| tree.state.epochs.push(*first, *epoch));
         }
@@ -179,7 +181,8 @@ impl Appender {
                 return Ok(Ok(()));
             };
             tree.push(leaf_hash(self.encoder.record(&record)));
-            (self.pending_leaves, self.pending_records) = (self.pending_leaves + 1, self.pending_records + 1);
+            self.pending_leaves = self.pending_leaves + 1;
+            self.pending_records = self.pending_records + 1;
             if self.pending_leaves >= PENDING_MAX {
                 self.publish()?;
             }

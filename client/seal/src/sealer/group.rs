@@ -47,7 +47,8 @@ impl Group {
         mut sealed: watch::Receiver<Offsets>,
         reporter: &Reporter,
     ) -> Result<(), Interruption> {
-        let (mut commit, mut is_open) = (None, true);
+        let mut commit = None;
+        let mut is_open = true;
         loop {
             if commit.is_none() {
                 let mut due = sealed.borrow_and_update().clone();

@@ -133,7 +133,8 @@ impl<'a> Reader<'a> {
         self.require_cluster()?;
         let found = self.context.descriptions.borrow_and_update().partitions.clone();
         let start = |found: &PartitionDescription| {
-            let (partition, tree) = (found.partition, self.sealer.appender.store.trees.get(&found.partition));
+            let partition = found.partition;
+            let tree = self.sealer.appender.store.trees.get(&found.partition);
             let (cause, first_offset) = plan::new_tree(Facts {
                 topic_id: &self.topic_id,
                 log_start: found.log_start_offset.filter(|_| found.leader.is_some()),
@@ -164,8 +165,11 @@ impl<'a> Reader<'a> {
 
     /// Starts a consumer at the trees' positions. With their epochs, each leader checks that its log has not been truncated.
     async fn replace_consumer(&mut self) -> Result<(), Interruption> {
-        (self.consumer, self.is_stale, self.reading) = (None, false, self.readable().collect());
-        let (topic, mut builder) = (&self.sealer.topic, self.client.consumer());
+        self.reading = self.readable().collect();
+        self.consumer = None;
+        self.is_stale = false;
+        let topic = &self.sealer.topic;
+        let mut builder = self.client.consumer();
         for tree in
             self.reading.iter().filter_map(|partition| self.sealer.appender.store.trees.get(partition))
         {
@@ -242,8 +246,11 @@ impl<'a> Reader<'a> {
     /// epochs, which would look like a truncation too.
     fn look_up_divergence(&mut self, partition: u32, is_rejected: bool) {
         let Some(tree) = self.sealer.appender.tree(partition, &self.topic_id) else { return };
-        let (client, epochs, position) = (self.client, tree.read_epochs(), tree.position());
-        let (topic, topic_id) = (self.sealer.topic.clone(), self.topic_id.clone());
+        let client = self.client;
+        let epochs = tree.read_epochs();
+        let position = tree.position();
+        let topic = self.sealer.topic.clone();
+        let topic_id = self.topic_id.clone();
         self.reading.remove(&partition);
         self.diverged.insert(partition);
         self.lookups.push(Box::pin(async move {
@@ -292,7 +299,8 @@ impl<'a> Reader<'a> {
                 u64::try_from(self.consumer.as_ref()?.end_offset(&self.sealer.topic, *partition)? - sealed)
                     .ok()
             };
-            let (records, lag) = (self.sealer.appender.records(), sealed.iter().filter_map(lag).sum());
+            let records = self.sealer.appender.records();
+            let lag = sealed.iter().filter_map(lag).sum();
             self.sealer.reporter.report(Event::Progress { records, lag });
         }
         if *self.context.sealed.borrow() != sealed {
@@ -322,7 +330,8 @@ async fn find_epoch_end(
     epoch: Option<i32>,
 ) -> Result<(Option<i32>, i64), Interruption> {
     require_current_routes(client, topic).await?;
-    let (admin, partitions) = (client.admin(), [partition]);
+    let admin = client.admin();
+    let partitions = [partition];
     let at = epoch.map_or(OffsetAt::Latest, OffsetAt::EpochEnd);
     let found = Box::pin(admin.list_offsets(topic, &partitions, at)).await?.pop();
     require_topic_id(client, topic, topic_id).await?;

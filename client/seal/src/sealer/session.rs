@@ -36,7 +36,8 @@ impl Sealer {
             begun = Box::pin(self.begin(client)) => begun?,
             () = stopped(stop) => return Ok(()),
         };
-        let (topic, reporter) = (self.topic.clone(), Arc::clone(&self.reporter));
+        let topic = self.topic.clone();
+        let reporter = Arc::clone(&self.reporter);
         let (described, descriptions) = watch::channel(description);
         let (sealed, sealed_offsets) = watch::channel(Offsets::new());
         let context = Context { cluster_id, descriptions, committed: group.committed.clone(), sealed, ends };

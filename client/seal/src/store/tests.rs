@@ -56,7 +56,8 @@ impl Fixture {
 
     /// E2: each checkpoint on disk has all its tiles. Returns the trees by origin.
     fn readers(&self) -> BTreeMap<Origin, TileReader> {
-        let (mut ends, mut readers) = (BTreeMap::new(), BTreeMap::new());
+        let mut ends = BTreeMap::new();
+        let mut readers = BTreeMap::new();
         for tree in list_trees(self.dir.path(), "t").unwrap() {
             let Checkpoint { origin, size, root } = self.checkpoint(&tree);
             let mut reader = TileReader::open(&tree.path, size, &root).unwrap();
@@ -103,7 +104,8 @@ fn checkpoints_stay_consistent_after_a_failure_at_every_operation() {
         (1..=operations + 1).flat_map(|at| (0..5_usize).map(move |pattern| (at, pattern)))
     {
         println!("failure at operation {fails_at}, pattern {pattern}");
-        let (fixture, mut random) = (Fixture::new(), (fails_at * 5 + pattern) as u64);
+        let fixture = Fixture::new();
+        let mut random = (fails_at * 5 + pattern) as u64;
         let mut is_lost = || {
             random = random.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1);
             pattern == 1 || random >> 63 == 1

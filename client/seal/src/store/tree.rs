@@ -71,7 +71,8 @@ impl Tree {
             }
             _ => Epochs::default(),
         };
-        let (state, edge) = (State { topic_id, cause, epochs }, Edge::default());
+        let state = State { topic_id, cause, epochs };
+        let edge = Edge::default();
         let published =
             Published { dir, signed: Checkpoint { origin, size: 0, root: edge.root() }.sign(key) };
         Self { published, stored_state: state.clone(), state, edge, pending: Vec::new() }
@@ -98,7 +99,8 @@ impl Tree {
         };
         let is_interrupted = next.is_some();
         let published = Published { dir: dir.path.clone(), signed: next.unwrap_or(current) };
-        let (checkpoint, path) = (published.checkpoint(), dir.path.join(STATE_FILE));
+        let checkpoint = published.checkpoint();
+        let path = dir.path.join(STATE_FILE);
         let edge = Edge::read(&dir.path, checkpoint.size, &checkpoint.root)?;
         let json =
             read_file(&path, JSON_BYTES_MAX)?.ok_or_else(|| corrupt(STATE_FILE, "the file is missing"))?;

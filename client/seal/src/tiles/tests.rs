@@ -29,7 +29,9 @@ fn paths_group_the_index_by_three_digits() {
 
 #[test]
 fn edge_has_the_right_root_however_the_leaves_arrive() {
-    let (leaves, mut edge, mut size) = (leaves(65_800), Edge::default(), 0);
+    let leaves = leaves(65_800);
+    let mut edge = Edge::default();
+    let mut size = 0;
     for next in [0, 1, 255, 256, 257, 1024, 65_536, 65_800] {
         edge.extend(leaves[size..next].to_vec());
         size = next;
@@ -44,7 +46,8 @@ fn edge_has_the_right_root_however_the_leaves_arrive() {
 
 #[test]
 fn proofs_match_their_definitions_at_earlier_sizes() {
-    let (leaves, dir) = (leaves(777), tempfile::tempdir().unwrap());
+    let leaves = leaves(777);
+    let dir = tempfile::tempdir().unwrap();
     write_tiles(dir.path(), &leaves);
     let mut reader = TileReader::open(dir.path(), 777, &root_of(&leaves)).unwrap();
     let sizes = [1, 2, 3, 6, 7, 8, 255, 256, 257, 512, 600, 777];
@@ -61,7 +64,8 @@ fn proofs_match_their_definitions_at_earlier_sizes() {
 
 #[test]
 fn reader_rejects_altered_tiles() {
-    let (leaves, dir) = (leaves(600), tempfile::tempdir().unwrap());
+    let leaves = leaves(600);
+    let dir = tempfile::tempdir().unwrap();
     for (tile, length) in [("0/001", 8192), ("0/001", 100), ("0/002.p/88", 88 * 32), ("1/000.p/2", 64)] {
         write_tiles(dir.path(), &leaves);
         std::fs::write(dir.path().join("tile").join(tile), vec![1; length]).unwrap();

@@ -81,7 +81,8 @@ impl Http {
         published: &Arc<Published>,
         old: u64,
     ) -> Result<String, Failure> {
-        let (size, rejected) = (published.checkpoint().size, |reason: String| Err(Failure::Rejected(reason)));
+        let size = published.checkpoint().size;
+        let rejected = |reason: String| Err(Failure::Rejected(reason));
         let (mut status, mut body) = self.post(witness, published, old).await?;
         if let (StatusCode::CONFLICT, Ok(known)) = (status, body.trim().parse::<u64>()) {
             if known > size {
@@ -137,7 +138,8 @@ impl Http {
 
 /// Returns the old size, the consistency proof, an empty line and the checkpoint.
 fn request_body(published: &Published, old: u64) -> Result<String, SealError> {
-    let (size, root) = (published.checkpoint().size, &published.checkpoint().root);
+    let size = published.checkpoint().size;
+    let root = &published.checkpoint().root;
     let proof = TileReader::open(&published.dir, size, root)?.consistency_proof(old, size)?;
     let lines: String = proof.iter().map(|hash| STANDARD.encode(hash) + "\n").collect();
     Ok(format!("old {old}\n{lines}\n{}", published.signed))

@@ -16,13 +16,14 @@ async fn serve(
     name: &str,
     respond: fn(u64, usize, String) -> Option<(u16, String)>,
 ) -> Witness {
-    let (key, listener) =
-        (SigningKey::generate(name).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let key = SigningKey::generate(name).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let witness = format!("http://{}/={}", listener.local_addr().unwrap(), key.cosign("\n", 1).0);
     tasks.spawn(async move {
         let mut open = Vec::new();
         loop {
-            let (mut socket, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            let mut socket = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
             while socket.read_line(&mut head).await.unwrap() > 2 {}
             assert!(head.starts_with("POST /add-checkpoint "), "{head}");
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
@@ -65,7 +66,8 @@ async fn offer(dir: &Path, size: u8, witnesses: &[Witness], known: &[Witness]) -
 
 #[tokio::test]
 async fn faulty_witnesses_are_reported_and_do_not_affect_the_others() {
-    let (dir, tasks) = (tempfile::tempdir().unwrap(), &mut JoinSet::new());
+    let dir = tempfile::tempdir().unwrap();
+    let tasks = &mut JoinSet::new();
     let witnesses = [
         serve(tasks, "new", |old, proof, line| ((old, proof) == (0, 0)).then_some((200, line))).await,
         serve(tasks, "known", |old, proof, line| {
