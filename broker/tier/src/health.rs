@@ -91,7 +91,8 @@ impl Health {
 
     /// Returns the current state, without a request to the store.
     pub fn snapshot(&self) -> HealthSnapshot {
-        let (state, now) = (self.state.lock(), self.clock.now());
+        let state = self.state.lock();
+        let now = self.clock.now();
         HealthSnapshot {
             fault: state.tracker.fault(now),
             corrupt_objects: state.tracker.corrupt_objects(now).collect(),
@@ -102,7 +103,8 @@ impl Health {
 
     /// Applies a change, and logs an event if the fault has changed.
     fn update(&self, change: impl FnOnce(&mut State, Monotonic)) {
-        let (mut state, now) = (self.state.lock(), self.clock.now());
+        let mut state = self.state.lock();
+        let now = self.clock.now();
         change(&mut state, now);
         let fault = state.tracker.fault(now);
         let kind = fault.as_ref().map(|(kind, _)| *kind);
@@ -148,7 +150,8 @@ impl ObservedStore {
         received: fn(&T) -> usize,
     ) -> StoreFuture<'a, T> {
         Box::pin(async move {
-            let (health, started) = (&*self.health, self.health.clock.now());
+            let health = &*self.health;
+            let started = self.health.clock.now();
             let id = health.state.lock().tracker.begin(operation, bytes, started);
             let _in_flight = InFlight(health, id);
             let result = request.await;

@@ -37,9 +37,12 @@ pub(crate) async fn run(context: Arc<Context>) {
 /// Returns once the metadata names a marker. Any broker may create it, because the controller may have no store. No
 /// broker writes a recorded marker again: it would make an empty mount point look like the store.
 async fn create(context: &Context) {
-    let (host, options) = (&context.host, &context.options);
-    let (id, started) = (StoreId(host.random_id()), context.clock.now());
-    let (mut written, mut failures) = (None, 0);
+    let host = &context.host;
+    let options = &context.options;
+    let id = StoreId(host.random_id());
+    let started = context.clock.now();
+    let mut written = None;
+    let mut failures = 0;
     let recorded = loop {
         let image = host.image();
         if let Some(recorded) = image.tiering.store {
@@ -98,7 +101,8 @@ fn record(context: &Context, result: Result<(), TierError>) {
         _ => {}
     }
     let mut status = context.status.lock();
-    (status.marker, status.marker_error) = (marker, result.err().map(|error| error.to_string()));
+    status.marker = marker;
+    status.marker_error = result.err().map(|error| error.to_string());
 }
 
 /// Passes the result of a read of the marker to the replicas, and returns their new rule.

@@ -18,15 +18,18 @@ pub(crate) async fn run(context: Arc<Context>) {
     let Context { replicas, clock, options, .. } = &*context;
     let mut failing_since = BTreeMap::<TopicPartition, Monotonic>::new();
     loop {
-        let (started, pending) = (clock.now(), replicas.pending_resets());
+        let started = clock.now();
+        let pending = replicas.pending_resets();
         // One request finds a failed store, however many partitions wait.
         let store_error = if pending.is_empty() { None } else { context.check_marker().await.err() };
-        let (context, store_error) = (&context, store_error.as_ref());
+        let context = &context;
+        let store_error = store_error.as_ref();
         let attempts = stream::iter(pending).map(|(partition, epoch)| async move {
             (partition, reset(context, partition, epoch, store_error).await)
         });
         let results: Vec<_> = attempts.buffer_unordered(options.uploads_max).collect().await;
-        let (earlier, mut resets) = (std::mem::take(&mut failing_since), Vec::new());
+        let earlier = std::mem::take(&mut failing_since);
+        let mut resets = Vec::new();
         for (partition, result) in results {
             let Err(error) = result else { continue };
             let since = earlier.get(&partition).copied().unwrap_or(started);

@@ -78,7 +78,8 @@ impl Deletions {
     }
 
     fn take_due(&self) -> Vec<ObjectName> {
-        let (now, mut queue) = (self.context.clock.now(), self.queue.lock());
+        let now = self.context.clock.now();
+        let mut queue = self.queue.lock();
         let count = queue.iter().take(PARALLEL).take_while(|(due, _)| *due <= now).count();
         queue.drain(..count).map(|(_, name)| name).collect()
     }

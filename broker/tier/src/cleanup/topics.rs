@@ -18,7 +18,8 @@ struct Progress {
 pub(super) async fn run(context: &Context) {
     let Context { host, clock, options, .. } = context;
     let after = |delay: Duration| Monotonic(clock.now().0 + delay);
-    let (mut topics, mut list_at) = (BTreeMap::<TopicId, Progress>::new(), Monotonic::default());
+    let mut topics = BTreeMap::<TopicId, Progress>::new();
+    let mut list_at = Monotonic::default();
     loop {
         host.sleep(options.poll_interval).await;
         if !host.is_controller() {
@@ -59,7 +60,8 @@ async fn clean(
     topic: TopicId,
     progress: &mut Progress,
 ) -> Result<Duration, TierError> {
-    let (cleanup, mut is_empty) = (progress.cleanup, true);
+    let cleanup = progress.cleanup;
+    let mut is_empty = true;
     for cluster in owned_clusters(image) {
         let prefix = topic_prefix(cluster, topic);
         // One listing for each partition keeps a large topic's names out of memory.
@@ -67,7 +69,8 @@ async fn clean(
             let mut garbage = list(context, &format!("{prefix}{partition}/")).await?;
             garbage.retain(|name| name.partition.topic == topic && cleanup.covers(name.id.epoch));
             for names in garbage.chunks(PARALLEL) {
-                (is_empty, progress.was_empty) = (false, false);
+                is_empty = false;
+                progress.was_empty = false;
                 delete(context, names).await?;
             }
         }

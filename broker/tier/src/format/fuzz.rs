@@ -26,7 +26,8 @@ pub fn samples() -> (Index, Page, Manifest) {
         max_timestamp_ms: 6,
         last_append_ms: 9,
     };
-    let (pages, objects) = (vec![entry(start, middle)], vec![entry(middle, end)]);
+    let pages = vec![entry(start, middle)];
+    let objects = vec![entry(middle, end)];
     let epochs = vec![EpochStart { epoch: id.epoch, start }];
     (
         Index { start, end, chunks, aborted, producers: "snapshot".into() },

@@ -85,7 +85,8 @@ impl Index {
     /// The object is corrupt, or has a later format.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         codec::decode(MAGIC, bytes, |cursor| {
-            let (start, end) = (cursor.offset()?, cursor.offset()?);
+            let start = cursor.offset()?;
+            let end = cursor.offset()?;
             require(start < end, "empty offset range")?;
             let chunks = read_chunks(cursor, start..end)?;
             let aborted = cursor.list(ABORTED_BYTES, |cursor| {
@@ -126,13 +127,16 @@ impl Index {
 }
 
 fn read_chunks(cursor: &mut Cursor<'_>, offsets: Range<Offset>) -> Result<Vec<Chunk>, FormatError> {
-    let (mut start, mut position) = (offsets.start, 0);
+    let mut start = offsets.start;
+    let mut position = 0;
     cursor.list(CHUNK_BYTES, |cursor| {
-        let (end, bytes) = (cursor.offset()?, cursor.u32()?);
+        let end = cursor.offset()?;
+        let bytes = cursor.u32()?;
         require(start < end && end <= offsets.end && bytes > 0, "a chunk is empty or out of order")?;
         let chunk =
             Chunk { start, end, position, bytes, max_timestamp_ms: cursor.i64()?, crc: cursor.u32()? };
-        (start, position) = (end, chunk.range().end);
+        start = end;
+        position = chunk.range().end;
         Ok(chunk)
     })
 }

@@ -255,11 +255,13 @@ impl Page {
 
 /// Also checks that the sizes can be added up.
 fn require_contiguous<'a>(entries: impl Iterator<Item = &'a Entry>) -> Result<(), FormatError> {
-    let (mut end, mut bytes) = (None, 0_u64);
+    let mut end = None;
+    let mut bytes = 0_u64;
     for entry in entries {
         let follows = end.is_none_or(|end| end == entry.start);
         require(follows && entry.start < entry.end, "entries overlap or leave a gap")?;
-        (end, bytes) = (Some(entry.end), bytes.saturating_add(entry.bytes).saturating_add(entry.index_bytes));
+        end = Some(entry.end);
+        bytes = bytes.saturating_add(entry.bytes).saturating_add(entry.index_bytes);
     }
     require(bytes < 1 << 62, "impossible size")
 }

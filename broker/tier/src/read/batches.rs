@@ -24,7 +24,8 @@ pub(super) fn batches_from(
 ) -> impl Iterator<Item = (BatchHeader, Range<usize>)> {
     let mut position = 0;
     let next = move || {
-        let (start, header) = (position, BatchHeader::parse(chunk.get(position..)?).ok()?);
+        let start = position;
+        let header = BatchHeader::parse(chunk.get(position..)?).ok()?;
         position += header.total_bytes();
         (position <= chunk.len()).then_some((header, start..position))
     };
@@ -49,7 +50,8 @@ pub(super) fn select(chunk: &Bytes, offsets: Range<Offset>, bytes_max: usize) ->
         {
             break;
         }
-        (run.bytes.end, run.offsets.end) = (bytes.end, Offset(header.next_offset()));
+        run.bytes.end = bytes.end;
+        run.offsets.end = Offset(header.next_offset());
     }
     Some(run)
 }

@@ -185,7 +185,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     fn try_reserve(&self, slots: &mut Slots<K, V>, bytes: usize) -> Option<Permit> {
-        let (budget, now) = (self.options.cache_bytes, self.clock.now());
+        let budget = self.options.cache_bytes;
+        let now = self.clock.now();
         let metadata_max = (budget / 4).min(budget.saturating_sub(bytes));
         while !self.fits(bytes) {
             let (key, _) = slots
@@ -213,7 +214,8 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
 
     /// Evicts the idle items.
     pub(super) fn expire(&self) {
-        let (mut slots, now) = (self.slots.lock(), self.clock.now());
+        let mut slots = self.slots.lock();
+        let now = self.clock.now();
         let idle = slots.order.values().filter(|(_, since)| now.since(*since) >= self.options.idle_expiry);
         for key in idle.map(|(key, _)| *key).collect::<Vec<_>>() {
             slots.remove(key);

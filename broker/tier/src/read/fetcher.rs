@@ -185,7 +185,9 @@ impl Fetcher {
     /// Updates a chunk's class, and on its first read starts a prefetch. The window doubles while a consumer moves quickly
     /// from chunk to chunk.
     fn record_read(&self, prefix: Prefix, chunk: &CachedChunk, next_offset: Offset) {
-        let (loader, now, offsets) = (&self.loader, self.loader.clock.now(), chunk.value.located.chunk);
+        let loader = &self.loader;
+        let now = self.loader.clock.now();
+        let offsets = chunk.value.located.chunk;
         if chunk.value.first_read.get().is_none() {
             let previous = loader.cached(prefix.source, Offset(offsets.start.get() - 1));
             let previous = previous.and_then(|previous| previous.value.first_read.get().copied());

@@ -43,7 +43,8 @@ impl Positions {
     }
 
     pub(super) async fn load(&self, loader: &Loader, prefix: &Prefix, position: Offset) -> Result<()> {
-        let (mut offset, mut next) = (position, Next::Markers(prefix.end));
+        let mut offset = position;
+        let mut next = Next::Markers(prefix.end);
         while let Some(located) = loader.locate(prefix, offset, i64::MIN).await? {
             offset = located.chunk.end;
             let chunk = loader.chunk(prefix, located, None).await?;

@@ -102,8 +102,8 @@ impl Loader {
         clock: SharedClock,
         options: ReadOptions,
     ) -> Self {
-        let (cache, requests) =
-            (Cache::new(options, Arc::clone(&clock)), Semaphore::new(options.requests_max));
+        let cache = Cache::new(options, Arc::clone(&clock));
+        let requests = Semaphore::new(options.requests_max);
         Self {
             cache,
             host,
@@ -266,7 +266,8 @@ impl Loader {
         mut download: Download,
         decode: impl Fn(Bytes) -> Result<T, FormatError>,
     ) -> Result<Arc<Counted<T>>> {
-        let (key, class) = (download.key, download.class);
+        let key = download.key;
+        let class = download.class;
         if let Some(cached) = self.cache.get(key).and_then(|item| item.downcast::<Counted<T>>().ok()) {
             if class == Class::Metadata {
                 self.cache.insert(key, cached.clone(), cached.permit.bytes(), class);
@@ -285,7 +286,8 @@ impl Loader {
             let result = self.download(prefix, download, decode).await;
             self.in_flight.lock().remove(&key);
             result.map(|counted| {
-                let (bytes, item) = (counted.permit.bytes(), Arc::new(counted) as Item);
+                let bytes = counted.permit.bytes();
+                let item = Arc::new(counted) as Item;
                 self.cache.insert(key, Arc::clone(&item), bytes, class);
                 item
             })
@@ -300,7 +302,8 @@ impl Loader {
         mut download: Download,
         decode: impl Fn(Bytes) -> Result<T, FormatError>,
     ) -> Result<Counted<T>> {
-        let (mut name, mut failures) = (download.object.to_string(), 0);
+        let mut name = download.object.to_string();
+        let mut failures = 0;
         loop {
             let mut permit = match download.permit.take() {
                 Some(permit) => permit,
@@ -332,7 +335,8 @@ impl Loader {
             if failures == ATTEMPTS_MAX {
                 let error = self.report_corrupt(prefix, &download, problem);
                 download.object = download.object.spare().ok_or(error)?;
-                (name, failures) = (download.object.to_string(), 0);
+                name = download.object.to_string();
+                failures = 0;
             }
             download.permit = Some(permit);
         }

@@ -208,7 +208,8 @@ impl Reader {
         results: &mut [Option<Unread>],
         timeout: impl Future,
     ) {
-        let (mut tiered, mut loads) = (Vec::new(), Vec::new());
+        let mut tiered = Vec::new();
+        let mut loads = Vec::new();
         for (query, unread) in queries.iter().zip(results) {
             let (Some(unread), Ok(Some(prefix))) = (unread, self.prefix(query.partition)) else { continue };
             let position = query.offset.max(unread.log_start);

@@ -34,7 +34,8 @@ impl Loader {
     /// Returns the greatest timestamp in the prefix, or a negative number. The summaries of the page, object and chunk in
     /// which the log starts may describe deleted records, so the search descends into those.
     pub(super) async fn greatest_timestamp(&self, prefix: &Prefix) -> Result<i64> {
-        let (start, mut greatest) = (prefix.start, -1);
+        let start = prefix.start;
+        let mut greatest = -1;
         let (page, mut object) = {
             let manifest = &self.manifest(prefix).await?.value;
             (scan(&manifest.pages, start, &mut greatest), scan(&manifest.objects, start, &mut greatest))

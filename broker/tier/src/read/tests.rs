@@ -26,7 +26,8 @@ async fn every_consumer_finishes_within_any_budget() {
     for (budget, partitions) in
         [(0, 5), (700, 5), (CHUNK_BYTES, 5), (3 * CHUNK_BYTES, 20), (128 * CHUNK_BYTES, 1000)]
     {
-        let (fixture, log) = (Fixture::new(budget), batches(12));
+        let fixture = Fixture::new(budget);
+        let log = batches(12);
         let consume = async |partition| {
             assert!(fixture.consume(fixture.upload(partition, &log, 4).await).await == log.concat())
         };
@@ -44,7 +45,8 @@ async fn every_consumer_finishes_within_any_budget() {
 
 #[tokio::test(start_paused = true)]
 async fn prefetch_hides_the_delay_and_consumers_share_each_download() {
-    let (fixture, log) = (Fixture::new(AMPLE), batches(1024));
+    let fixture = Fixture::new(AMPLE);
+    let log = batches(1024);
     let prefix = fixture.upload(0, &log, 128).await;
     join_all((0..4).map(|offset| fixture.read_at(prefix, offset).map(Result::unwrap))).await;
     assert!(fixture.world.started.elapsed() < 5 * DELAY, "the manifest, a page, an index and a chunk");
@@ -59,8 +61,8 @@ async fn prefetch_hides_the_delay_and_consumers_share_each_download() {
 #[tokio::test(start_paused = true)]
 async fn download_outlives_its_request_and_delays_others_only_for_the_hold() {
     let fixture = Fixture::new(CHUNK_BYTES);
-    let (abandoned, other) =
-        (fixture.upload(0, &batches(2), 2).await, fixture.upload(1, &batches(2), 2).await);
+    let abandoned = fixture.upload(0, &batches(2), 2).await;
+    let other = fixture.upload(1, &batches(2), 2).await;
     assert!(fixture.read_at(abandoned, 0).now_or_never().is_none());
     sleep(4 * DELAY).await;
     assert!(timeout(SECOND, fixture.read_at(other, 0)).await.is_err());
@@ -81,7 +83,8 @@ async fn unsent_batches_count_until_they_are_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn corrupt_response_is_retried_and_never_cached() {
-    let (fixture, log) = (Fixture::new(AMPLE), batches(4));
+    let fixture = Fixture::new(AMPLE);
+    let log = batches(4);
     let prefix = fixture.upload(0, &log, 4).await;
     fixture.world.corruptions.store(1, Relaxed);
     assert!(fixture.read_at(prefix, 4).await.unwrap().batches == log[2..].concat());
@@ -96,7 +99,8 @@ async fn corrupt_response_is_retried_and_never_cached() {
 #[tokio::test(start_paused = true)]
 async fn every_fault_is_retriable_and_limits_its_requests() {
     let fixture = Fixture::new(AMPLE);
-    let (prefix, store) = (fixture.upload(0, &batches(4), 2).await, &fixture.world.objects);
+    let prefix = fixture.upload(0, &batches(4), 2).await;
+    let store = &fixture.world.objects;
     for kind in ErrorKind::ALL {
         store.fail(Some(kind));
         for _ in 0..100 {
@@ -142,7 +146,8 @@ async fn read_lists_only_overlapping_transactions_and_detects_truncation() {
 
 #[tokio::test(start_paused = true)]
 async fn read_passes_over_batches_that_compaction_has_emptied() {
-    let (fixture, mut log) = (Fixture::new(0), batches(8));
+    let fixture = Fixture::new(0);
+    let mut log = batches(8);
     for number in [1, 2, 3, 4, 7] {
         let header = BatchHeader { record_count: 0, ..BatchHeader::parse(&log[number]).unwrap() };
         log[number][..HEADER_BYTES].copy_from_slice(&header.encode());
@@ -159,7 +164,8 @@ async fn searches_by_time_match_a_scan_from_every_log_start() {
     let times: Vec<i64> = (0..32).map(|offset| offset * 7 % 11 + (32 - offset) / 2).collect();
     let log: Vec<_> = (0..).step_by(2).zip(times.chunks(2)).map(|(base, times)| batch(base, times)).collect();
     let fixture = Fixture::new(0);
-    let (whole, loader) = (fixture.upload(0, &log, 4).await, &fixture.fetcher.loader);
+    let whole = fixture.upload(0, &log, 4).await;
+    let loader = &fixture.fetcher.loader;
     for start in 0..29 {
         let prefix = Prefix { start: Offset(start), local_start: Offset(29), ..whole };
         let records = || (0..).zip(times.iter().copied()).filter(|(offset, _)| *offset >= start);
@@ -178,7 +184,9 @@ async fn searches_by_time_match_a_scan_from_every_log_start() {
 
 #[tokio::test(start_paused = true)]
 async fn group_lag_skips_markers() {
-    let (fixture, mut log, positions) = (Fixture::new(0), batches(4), Positions::default());
+    let fixture = Fixture::new(0);
+    let mut log = batches(4);
+    let positions = Positions::default();
     for number in [1, 3] {
         // The attribute of a control batch.
         log[number][22] |= 0x20;

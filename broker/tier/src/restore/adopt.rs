@@ -282,7 +282,8 @@ async fn newer_pointers(
     options: AdoptOptions,
     on_progress: OnProgress<'_>,
 ) -> Result<Vec<AdoptedPointer>, RestoreError> {
-    let (image, mut searches) = (context.host.image(), Vec::new());
+    let image = context.host.image();
+    let mut searches = Vec::new();
     for topic in image.topics.values().filter(|_| image.tiering.is_recovered) {
         let Some(kind) = image.tier_kind(topic) else { continue };
         let cleanup = image.tiering.cleanups.get(&topic.id).copied();

@@ -99,7 +99,8 @@ impl Backups {
     }
 
     pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
-        let (options, mut failures) = (&context.options, 0_u32);
+        let options = &context.options;
+        let mut failures = 0_u32;
         loop {
             let started = context.clock.now();
             self.0.lock().confirmed_at.get_or_insert(started);
@@ -146,7 +147,8 @@ impl Backups {
         cluster: ClusterId,
     ) -> Result<Option<Arc<Stored>>, TierError> {
         let Some(last) = self.0.lock().last.clone() else { return Ok(None) };
-        let (name, expected) = (last.version.name(cluster), Arc::clone(&last));
+        let name = last.version.name(cluster);
+        let expected = Arc::clone(&last);
         let content = get(context, &name).await?;
         if context.blocking(move || content.is_some_and(|bytes| bytes == expected.backup.encode())).await {
             return Ok(Some(last));

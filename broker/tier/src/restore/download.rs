@@ -48,7 +48,8 @@ pub(crate) async fn run(context: Arc<Context>) {
                 tracing::debug!("cannot record the end of a download: {error}");
             }
         }
-        let (options, has_failed) = (&context.options, results.iter().any(Option::is_none));
+        let options = &context.options;
+        let has_failed = results.iter().any(Option::is_none);
         context.host.sleep(if has_failed { options.retry_max } else { options.poll_interval }).await;
     }
 }
@@ -169,7 +170,8 @@ impl Download {
         let restored_end = |partition: TopicPartition| {
             self.restore.ranges.get(&partition).map_or(Offset::ZERO, |(_, end)| *end)
         };
-        let (now_ms, mut batches) = (self.context.clock.wall_ms(), Vec::new());
+        let now_ms = self.context.clock.wall_ms();
+        let mut batches = Vec::new();
         while let Some(batch) = Batch::split_first(&mut bytes)? {
             let batch = if self.holds_offsets {
                 restored_offsets(&batch, now_ms, restored_end)?

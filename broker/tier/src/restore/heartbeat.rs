@@ -73,7 +73,8 @@ pub(super) async fn find_running(
     except: Option<ClusterId>,
     on_progress: OnProgress<'_>,
 ) -> Result<Option<ClusterId>, TierError> {
-    let (mut watched, mut timeout) = (Vec::new(), Duration::ZERO);
+    let mut watched = Vec::new();
+    let mut timeout = Duration::ZERO;
     for cluster in catalog::clusters(context).await? {
         let Some((content, heartbeat)) = read(context, cluster).await? else { continue };
         let now_ms = context.clock.wall_ms();
@@ -83,7 +84,8 @@ pub(super) async fn find_running(
             watched.push((cluster, content));
         }
     }
-    let (started, mut waited) = (context.clock.now(), Duration::ZERO);
+    let started = context.clock.now();
+    let mut waited = Duration::ZERO;
     while waited < timeout {
         let step = "seconds without a heartbeat of another cluster";
         on_progress(Progress { step, done: waited.as_secs(), total: timeout.as_secs() });

@@ -161,7 +161,8 @@ impl Inspection {
         is_selected: impl Fn(&Entry) -> bool,
         on_bytes: impl Fn(u64),
     ) -> Result<(), TierError> {
-        let (partition, start) = (self.partition, self.start);
+        let partition = self.partition;
+        let start = self.start;
         let known: BTreeSet<_> = self.damaged_ids().collect();
         let unchecked: Vec<_> = self
             .objects
@@ -177,8 +178,8 @@ impl Inspection {
             };
             index.chunks.retain(|chunk| chunk.end > start.max(object.start) && chunk.start < object.end);
             let name = Kind::Log.name(partition, object.id);
-            let (mut chunks, mut corrupt) =
-                (read_chunks(context, &name, index.chunks), None::<Range<Offset>>);
+            let mut chunks = read_chunks(context, &name, index.chunks);
+            let mut corrupt = None::<Range<Offset>>;
             while let Some((chunk, bytes)) = chunks.next().await {
                 if if_intact(bytes)?.is_none() {
                     corrupt.get_or_insert(chunk.start.max(object.start)..chunk.end).end =
@@ -244,7 +245,8 @@ impl Inspection {
     }
 
     fn add_damage(&mut self, kind: Kind, id: ObjectId, offsets: Range<Offset>, is_missing: bool) {
-        let (partition, offsets) = (self.partition, offsets.start.max(self.start)..offsets.end);
+        let partition = self.partition;
+        let offsets = offsets.start.max(self.start)..offsets.end;
         let range = Some(PartitionRange { partition, offsets });
         self.damaged.push(Damage { object: kind.name(partition, id), is_missing, range });
     }

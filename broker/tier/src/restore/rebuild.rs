@@ -70,7 +70,8 @@ pub(crate) async fn restore(
 ) -> Result<Restored, RestoreError> {
     let cluster = check_store(context).await?;
     let (mut stored, mut damaged) = choose_backup(context, source).await?;
-    let (backup, copy) = (&stored.backup, stored.version.name_of_copy(cluster));
+    let backup = &stored.backup;
+    let copy = stored.version.name_of_copy(cluster);
     check_level(&context.host.image(), backup)?;
     let begin = backup.begin_command(&copy, options.accept_data_loss);
     context.host.image().check(&begin).map_err(ProposeError::from)?;
@@ -79,7 +80,8 @@ pub(crate) async fn restore(
     let now_ms = context.clock.wall_ms();
     let expired =
         expiry::plan(&context.host.image(), &mut stored.backup, &pointers, now_ms, options.keep_expired);
-    let (backup, successors) = (&stored.backup, catalog::successors(context, &stored, cluster).await);
+    let backup = &stored.backup;
+    let successors = catalog::successors(context, &stored, cluster).await;
     let unlisted = catalog::count_unlisted_topics(context, backup).await?;
     // An empty listing proves nothing if the store was unmounted meanwhile.
     check_store(context).await?;
@@ -182,10 +184,12 @@ async fn plan(
     damaged: &mut Vec<Damage>,
     on_progress: OnProgress<'_>,
 ) -> Result<Pointers, TierError> {
-    let (image, mut searches) = (context.host.image(), Vec::new());
+    let image = context.host.image();
+    let mut searches = Vec::new();
     for topic in &backup.topics {
         let Some(kind) = kind_of(&image, backup, topic) else { continue };
-        let (cluster, cleanup) = (backup.cluster, backup.cleanups.get(&topic.id).copied());
+        let cluster = backup.cluster;
+        let cleanup = backup.cleanups.get(&topic.id).copied();
         let partitions = partitions_of(topic).into_iter().zip(&topic.partitions);
         searches.extend(partitions.map(|(partition, saved)| Search {
             cluster,
@@ -213,7 +217,8 @@ async fn plan_partition(
     context: &Context,
     search: Search,
 ) -> Result<(Option<TierPointer>, Vec<Damage>), TierError> {
-    let (image, partition) = (context.host.image(), search.partition);
+    let image = context.host.image();
+    let partition = search.partition;
     let is_created = image.partition(partition).is_some()
         || image.tiering.restore.as_ref().is_some_and(|restore| restore.is_created);
     let mut found =
@@ -245,7 +250,8 @@ async fn restore_settings(
     options: &RestoreOptions,
     on_progress: OnProgress<'_>,
 ) -> Result<(), ProposeError> {
-    let (image, mode) = (context.host.image(), backup.security.acl_mode);
+    let image = context.host.image();
+    let mode = backup.security.acl_mode;
     let mut commands = backup.settings_commands(&image);
     if options.restores_acl_mode && mode > image.security.acl_mode {
         commands.insert(0, Command::AlterSecurity(SecurityChange::SetAclMode(mode)));

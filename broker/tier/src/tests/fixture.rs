@@ -175,7 +175,9 @@ impl Node {
             ..TierOptions::with_interval(2 * SECOND)
         };
         adjust(&mut options);
-        let (store, host, clock) = (Arc::new(LossyStore::default()), world.clone(), world.clone());
+        let store = Arc::new(LossyStore::default());
+        let host = world.clone();
+        let clock = world.clone();
         let url = "memory".to_string();
         let tier = Tier::new(TierSetup {
             broker: BROKER,
@@ -321,10 +323,11 @@ impl Node {
 
     /// Verifies everything that the committed manifest uses. Returns the names, and the offsets of the records.
     pub(super) fn committed(&self) -> (BTreeSet<String>, Vec<i64>) {
-        let (context, partition) = (self.tier.context(), self.partition);
+        let context = self.tier.context();
+        let partition = self.partition;
         let manifest = ready(context.manifest(partition, self.pointer().unwrap().manifest.unwrap()));
-        let (mut names, mut offsets) =
-            (BTreeSet::from([Kind::Manifest.name(partition, manifest.id)]), Vec::new());
+        let mut names = BTreeSet::from([Kind::Manifest.name(partition, manifest.id)]);
+        let mut offsets = Vec::new();
         names.extend(manifest.pages.iter().map(|page| Kind::Page.name(partition, page.id)));
         let spares = manifest.pages.iter().map(|page| page.id).chain([manifest.id]);
         names.extend(spares.map(|id| Kind::Spare.name(partition, id)));

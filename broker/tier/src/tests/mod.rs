@@ -37,7 +37,8 @@ fn one_commit_covers_many_objects_and_superseded_manifests_are_deleted_later() {
 #[test]
 fn replica_reported_as_full_hastens_uploads_and_commits() {
     let mut node = Node::with_options(&[], |options| {
-        (options.upload_interval, options.commit_interval) = (3600 * SECOND, 10 * SECOND);
+        options.upload_interval = 3600 * SECOND;
+        options.commit_interval = 10 * SECOND;
     });
     node.produce(1);
     node.run(30);
@@ -128,7 +129,8 @@ fn commits_with_unknown_outcomes_survive_sweeps_and_may_apply_late() {
 #[test]
 fn rate_is_limited_and_a_long_backlog_does_not_starve_other_partitions() {
     let mut node = Node::with_options(&[], |options| {
-        (options.uploads_max, options.upload_bytes_per_second) = (1, Some(40_000));
+        options.uploads_max = 1;
+        options.upload_bytes_per_second = Some(40_000);
     });
     node.produce(100);
     node.produce_to(partition(1, 1), 1);
@@ -204,8 +206,9 @@ fn backup_that_is_longer_than_its_log_is_kept_and_reported_before_its_rewrite() 
         let state = &mut cluster.state;
         Arc::make_mut(&mut state.tiering).pointers[&node.partition].end = Offset(3);
         let record = Arc::make_mut(&mut Arc::make_mut(&mut state.topics[&topic_id(1)]).partitions[0]);
-        let (leader_epoch, replica, cause) =
-            (record.leader_epoch, record.leader.unwrap(), LossCause::Accepted);
+        let leader_epoch = record.leader_epoch;
+        let replica = record.leader.unwrap();
+        let cause = LossCause::Accepted;
         record.loss_events.push(LossEvent {
             leader_epoch,
             index: state.index,

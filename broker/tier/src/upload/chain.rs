@@ -49,7 +49,8 @@ impl Chain {
 
     /// Returns the entry that commits the whole chain. If the start has passed its end, it needs a trimmed manifest first.
     pub(super) fn commit(&self, partition: TopicPartition, leader_epoch: LeaderEpoch) -> Option<TierCommit> {
-        let (pointer, base) = (self.staged.last()?.0, self.committed.map(|committed| committed.base()));
+        let pointer = self.staged.last()?.0;
+        let base = self.committed.map(|committed| committed.base());
         (self.uploaded()?.end == pointer.end).then_some(TierCommit { partition, leader_epoch, base, pointer })
     }
 }

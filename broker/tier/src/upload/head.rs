@@ -57,7 +57,8 @@ impl Head {
             *page = summary(page.id, page.index_bytes, &self.first_page).unwrap_or(*page);
         }
         if start > manifest.end {
-            (manifest.end, manifest.epochs) = (start, Vec::new());
+            manifest.end = start;
+            manifest.epochs = Vec::new();
         }
         let begun = manifest.epochs.partition_point(|epoch| epoch.start <= start);
         manifest.epochs.drain(..begun.saturating_sub(1));

@@ -235,7 +235,8 @@ impl Job {
         bytes_max: usize,
     ) -> Result<Vec<LogObject>, TierError> {
         let mut from = offsets.start;
-        let (context, partition) = (Arc::clone(&self.shared.context), self.partition);
+        let context = Arc::clone(&self.shared.context);
+        let partition = self.partition;
         let ids: Vec<ObjectId> = (0..count).map(|_| self.next_id()).collect();
         let is_tier = !self.is_backup;
         let read = move || {

@@ -79,7 +79,8 @@ struct Uploader {
 }
 
 pub(crate) async fn run(context: Arc<Context>, deletions: Arc<Deletions>) {
-    let (image, limits) = (context.host.image(), Limits::new(&context.options));
+    let image = context.host.image();
+    let limits = Limits::new(&context.options);
     let mut uploader = Uploader {
         shared: Arc::new(Shared { context, deletions, limits, sequence: 0.into() }),
         image,
@@ -101,7 +102,10 @@ pub(crate) async fn run(context: Arc<Context>, deletions: Arc<Deletions>) {
         match event {
             Event::Poll => uploader.poll(),
             Event::Finished(finished) => uploader.finish(finished.map(|finished| *finished)),
-            Event::Proposed(error) => (uploader.is_proposing, uploader.commit_error) = (false, error),
+            Event::Proposed(error) => {
+                uploader.is_proposing = false;
+                uploader.commit_error = error;
+            }
         }
     }
 }
@@ -121,7 +125,8 @@ impl Uploader {
         if !self.is_proposing && (self.is_commit_urgent || time.now >= self.commit_at) {
             self.propose(time.now);
         }
-        let (mut budget, mut pending) = (CACHED_ENTRIES_MAX, Vec::new());
+        let mut budget = CACHED_ENTRIES_MAX;
+        let mut pending = Vec::new();
         let shared_error = context.status.lock().marker_error.clone().or_else(|| self.commit_error.clone());
         for partition in self.partitions.values_mut() {
             partition.limit_memory(&mut budget, Monotonic(time.now.0 + options.deletion_delay));
@@ -159,7 +164,8 @@ impl Uploader {
             self.settings.clear();
         }
         self.partitions.retain(|id, partition| {
-            (partition.due, partition.expired_below) = (None, None);
+            partition.due = None;
+            partition.expired_below = None;
             let Some(garbage) = partition.chain.observe(image.tier_pointer(*id).copied()) else {
                 return false;
             };
@@ -228,7 +234,8 @@ impl Uploader {
 
     fn finish(&mut self, finished: Option<(TopicPartition, Result<Done, TierError>)>) {
         self.jobs -= 1;
-        let (time, options) = (self.time(), &self.shared.context.options);
+        let time = self.time();
+        let options = &self.shared.context.options;
         if let Some((id, result)) = finished
             && let Some(partition) = self.partitions.get_mut(&id)
         {
@@ -254,9 +261,11 @@ impl Uploader {
     /// Proposes the staged manifests, oldest first, and the raised starts. The starts need no store.
     fn propose(&mut self, now: Monotonic) {
         let context = Arc::clone(&self.shared.context);
-        let (broker, count_max) = (context.broker, context.options.commit_partitions_max);
+        let broker = context.broker;
+        let count_max = context.options.commit_partitions_max;
         let has_marker = context.status.lock().marker == MarkerState::Matches;
-        let (mut commits, mut starts) = (BTreeMap::new(), Vec::new());
+        let mut commits = BTreeMap::new();
+        let mut starts = Vec::new();
         for (&partition, state) in &self.partitions {
             let commit = state.chain.commit(partition, state.epoch).filter(|_| has_marker);
             commits.extend(state.chain.oldest_staged().map(|oldest| oldest.sequence).zip(commit));

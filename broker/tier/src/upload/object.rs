@@ -49,7 +49,9 @@ fn chunks(start: Offset, runs: &[Bytes], chunk_bytes: usize) -> Result<Vec<Chunk
         max_timestamp_ms: NO_TIMESTAMP_MS,
         crc: 0,
     };
-    let (mut chunks, mut chunk, mut crc) = (Vec::new(), empty(start, 0), crc32fast::Hasher::new());
+    let mut chunks = Vec::new();
+    let mut chunk = empty(start, 0);
+    let mut crc = crc32fast::Hasher::new();
     for run in runs {
         let mut rest: &[u8] = run;
         while !rest.is_empty() {

@@ -167,7 +167,9 @@ impl Partition {
 
     /// Updates `due`, `expired_below` and the lag.
     pub(super) fn plan(&mut self, view: &View<'_>) {
-        let (backlog, now, uploaded) = (&view.backlog, view.time.now, self.chain.uploaded());
+        let backlog = &view.backlog;
+        let now = view.time.now;
+        let uploaded = self.chain.uploaded();
         let start = match uploaded {
             Some(uploaded) if self.kind == TierKind::Tier => uploaded.start,
             _ => uploaded.map_or(Offset::ZERO, |uploaded| uploaded.start).max(backlog.local_start),
@@ -261,11 +263,13 @@ impl Partition {
 
     /// Whether the backup may be the only copy of lost records, and the operator still has time to restore them.
     fn holds_backup(&mut self, view: &View<'_>, backup: &TierPointer) -> bool {
-        let (now, hold) = (view.time.now, view.options.diverged_backup_hold);
+        let now = view.time.now;
+        let hold = view.options.diverged_backup_hold;
         let last_loss = view.record.loss_events.last().map(|loss| loss.leader_epoch);
         let is_after_loss = last_loss > backup.manifest.map(|manifest| manifest.epoch);
         if self.held_since.is_none() && is_after_loss && plan::is_diverged(backup, &view.backlog) {
-            let (topic_id, partition) = (self.id.topic, self.id.partition.get());
+            let topic_id = self.id.topic;
+            let partition = self.id.partition.get();
             tracing::warn!(event = "backup_diverged", %topic_id, partition, "{}", held_message(hold));
             self.held_since = Some(now);
         }
@@ -274,7 +278,8 @@ impl Partition {
 
     /// Starts the job that is due.
     pub(super) fn start(&mut self, shared: &Arc<Shared>, cluster: ClusterId) -> Option<JobFuture> {
-        let (work, partition) = (self.due.take()?, self.id);
+        let work = self.due.take()?;
+        let partition = self.id;
         if work.step == Step::Check {
             self.checks.on_started(self.loss.as_ref());
         }
@@ -338,7 +343,8 @@ impl Partition {
                 self.set_head(head);
             }
             Ok(Done::Deferred(deferred)) => {
-                (self.deferred, self.retry_at) = (Some(deferred), Monotonic(now.0 + options.retry_min));
+                self.deferred = Some(deferred);
+                self.retry_at = Monotonic(now.0 + options.retry_min);
             }
             Ok(Done::Nothing) => self.gap_end = work.backlog_end,
             Err(last) => {
@@ -351,7 +357,8 @@ impl Partition {
     }
 
     fn set_head(&mut self, head: Head) {
-        (self.manifest_start, self.check_at) = (head.manifest.start, None);
+        self.manifest_start = head.manifest.start;
+        self.check_at = None;
         self.head = Some(Arc::new(head));
     }
 
@@ -361,7 +368,10 @@ impl Partition {
             Some(rest) => *budget = rest,
             // Keep it until the start that it justifies is committed.
             None if self.expired_below.is_some() => {}
-            None => (self.head, self.reload_at) = (None, reload_at),
+            None => {
+                self.head = None;
+                self.reload_at = reload_at;
+            }
         }
     }
 

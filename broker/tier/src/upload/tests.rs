@@ -50,7 +50,8 @@ fn backlog(local_start: i64, bytes: u64) -> Backlog {
 fn head(timestamps: &[i64]) -> Head {
     let mut head = Head::empty(partition(1, 0), id(timestamps.len() as u64), false, Offset::ZERO);
     for &max_timestamp_ms in timestamps {
-        let (start, end) = (head.manifest.end, head.manifest.end.advance(10));
+        let start = head.manifest.end;
+        let end = head.manifest.end.advance(10);
         let entry = Entry {
             id: id(start.get().unsigned_abs()),
             start,

@@ -159,7 +159,8 @@ fn index(start: Offset, batches: &[Vec<u8>]) -> Index {
     let mut index =
         Index { start, end: start, chunks: Vec::new(), aborted: vec![ABORTED], producers: Bytes::new() };
     for pair in batches.chunks(2) {
-        let (headers, bytes) = (pair.iter().map(|batch| BatchHeader::parse(batch).unwrap()), pair.concat());
+        let headers = pair.iter().map(|batch| BatchHeader::parse(batch).unwrap());
+        let bytes = pair.concat();
         let end = Offset(headers.clone().next_back().unwrap().next_offset());
         index.chunks.push(Chunk {
             start: index.end,
@@ -206,13 +207,14 @@ impl Fixture {
             self.world.objects.put(&kind.name(partition, id), vec![bytes.clone()]).await.unwrap();
             bytes.len() as u64
         };
-        let (mut objects, mut pages, mut end) = (Vec::new(), Vec::new(), Offset::ZERO);
+        let mut objects = Vec::new();
+        let mut pages = Vec::new();
+        let mut end = Offset::ZERO;
         for (sequence, batches) in batches.chunks(per_object).enumerate() {
-            let (id, index) = (id(sequence), index(end, batches));
-            let (bytes, index_bytes) = (
-                put(Kind::Log, id, batches.concat().into()).await,
-                put(Kind::Index, id, index.encode()).await,
-            );
+            let id = id(sequence);
+            let index = index(end, batches);
+            let bytes = put(Kind::Log, id, batches.concat().into()).await;
+            let index_bytes = put(Kind::Index, id, index.encode()).await;
             let max_timestamp_ms = index.chunks.iter().map(|chunk| chunk.max_timestamp_ms).max().unwrap();
             objects.push(Entry {
                 id,
@@ -237,7 +239,8 @@ impl Fixture {
         }
         let epochs = [(1, 0), (3, 4), (5, 8)]
             .map(|(epoch, start)| EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) });
-        let (id, start) = (id(batches.len()), Offset::ZERO);
+        let id = id(batches.len());
+        let start = Offset::ZERO;
         let manifest =
             Manifest { partition, id, is_backup: false, start, end, epochs: epochs.into(), pages, objects };
         put(Kind::Manifest, id, manifest.encode()).await;
@@ -271,7 +274,8 @@ impl Fixture {
 
     /// Reads a partition, one batch at a time.
     pub(super) async fn consume(&self, prefix: Prefix) -> Vec<u8> {
-        let (mut request, mut bytes) = (ReadRequest { bytes_max: 1, ..request(prefix, 0) }, Vec::new());
+        let mut request = ReadRequest { bytes_max: 1, ..request(prefix, 0) };
+        let mut bytes = Vec::new();
         while request.offset < prefix.end {
             let read = self.read(prefix, request).await.unwrap();
             bytes.extend_from_slice(&read.batches);
