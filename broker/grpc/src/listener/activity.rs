@@ -65,12 +65,14 @@ impl ActivityService {
         &self,
         request: Request<wire::GroupLagRequest>,
     ) -> Result<Response<wire::GroupLags>, Status> {
-        let (broker, context) = (&self.services.broker, self.services.call_context(&request));
+        let broker = &self.services.broker;
+        let context = self.services.call_context(&request);
         let view = broker.view(&context).map_err(|rejection| rejection_status(&rejection))?;
         let names = request.into_inner().groups.into_iter();
         let names = names.filter(|name| view.permissions.allows(Access::group(Operation::Describe, name)));
         let groups = broker.measure_lag(names.collect()).await;
-        let (mut lags, now_ms) = (Vec::new(), broker.clock().wall_ms());
+        let mut lags = Vec::new();
+        let now_ms = broker.clock().wall_ms();
         for stats in groups {
             let known = stats.partitions.iter().map(|lag| (lag.partition, Some(measured(lag, now_ms))));
             for (partition, measured) in known.chain(stats.unknown.iter().map(|unknown| (*unknown, None))) {
@@ -102,7 +104,8 @@ impl ActivityService {
         &self,
         request: Request<wire::TopicGroupsRequest>,
     ) -> Result<Response<wire::TopicGroups>, Status> {
-        let (monitor, context) = (self.monitor.clone(), self.services.call_context(&request));
+        let monitor = self.monitor.clone();
+        let context = self.services.call_context(&request);
         let topic = request.into_inner().topic;
         respond_off_thread(move || Ok(wire::TopicGroups { groups: monitor.topic_groups(&context, &topic)? }))
             .await
@@ -112,7 +115,8 @@ impl ActivityService {
         &self,
         request: Request<wire::TopicSharesRequest>,
     ) -> Result<Response<wire::TopicShares>, Status> {
-        let (monitor, context) = (self.monitor.clone(), self.services.call_context(&request));
+        let monitor = self.monitor.clone();
+        let context = self.services.call_context(&request);
         let wire::TopicSharesRequest { topics, broker } = request.into_inner();
         let broker = broker.map_or(self.services.broker.id(), BrokerId);
         respond_off_thread(move || {

@@ -96,7 +96,8 @@ impl Services {
     }
 
     fn open_backup_call(&self, request: Request<BackupRequest>) -> Response<Updates> {
-        let (context, broker) = (context_of(request.extensions()), self.broker.clone());
+        let context = context_of(request.extensions());
+        let broker = self.broker.clone();
         // One slot is for progress and one for the result, so the task never waits for the client.
         let (to_client, updates) = mpsc::channel(2);
         let (report, progress) = watch::channel(Progress::default());
@@ -221,8 +222,10 @@ fn damaged_objects(damaged: Vec<Damage>, label: impl Fn(TopicId) -> String) -> V
     let convert = |Damage { object, is_missing, range }| {
         let mut damaged = v1::DamagedObject { object, missing: is_missing, ..v1::DamagedObject::default() };
         if let Some(PartitionRange { partition, offsets }) = range {
-            (damaged.topic, damaged.partition) = (label(partition.topic), partition.partition.get());
-            (damaged.start_offset, damaged.end_offset) = (offsets.start.get(), offsets.end.get());
+            damaged.topic = label(partition.topic);
+            damaged.partition = partition.partition.get();
+            damaged.start_offset = offsets.start.get();
+            damaged.end_offset = offsets.end.get();
         }
         damaged
     };

@@ -200,7 +200,8 @@ fn full_status(
     status: ClusterStatus,
     listener: &str,
 ) -> v1::StatusResponse {
-    let (image, partitions) = (&status.image, &status.partitions);
+    let image = &status.image;
+    let partitions = &status.partitions;
     let brokers = image.brokers.iter().map(|(id, record)| {
         let mut broker = v1::BrokerStatus {
             broker_id: id.get(),

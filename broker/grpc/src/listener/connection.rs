@@ -179,7 +179,8 @@ impl AsyncRead for ServerSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (allowance, before) = (self.gate.allowance.load(Relaxed), buffer.filled().len());
+        let allowance = self.gate.allowance.load(Relaxed);
+        let before = buffer.filled().len();
         let socket = Pin::new(&mut self.socket);
         if allowance == 0 {
             // The flush fails once the login is overdue.

@@ -56,7 +56,8 @@ impl DiagnosticsService {
         &self,
         request: Request<v1::BrokerReportRequest>,
     ) -> Result<Response<v1::BrokerReport>, Status> {
-        let (broker, context) = (&self.services.broker, self.services.call_context(&request));
+        let broker = &self.services.broker;
+        let context = self.services.call_context(&request);
         let image = self.monitor.image(&context).map_err(|rejection| rejection_status(&rejection))?;
         // The semaphore is never closed.
         let _permit = self.reports.acquire().await;
@@ -221,7 +222,8 @@ fn shortage((shortage, (partitions, examples)): (Shortage, (u64, Vec<String>))) 
 
 fn group(stats: &GroupStats, activity: &GroupActivity, report: &SelfReport) -> v1::GroupReport {
     let lagging = stats.partitions.iter().filter(|lag| lag.records() > 0).filter_map(|lag| {
-        let (committed, progress) = (lag.committed.get(), activity.offsets.get(&lag.partition));
+        let committed = lag.committed.get();
+        let progress = activity.offsets.get(&lag.partition);
         Some(v1::GroupPartitionReport {
             topic: report.image.topic(lag.partition.topic)?.name.clone(),
             partition: lag.partition.partition.get(),

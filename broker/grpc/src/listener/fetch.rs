@@ -141,8 +141,8 @@ impl FetchTask {
 
     /// Sends a response unless the client has lost its permission since it subscribed.
     async fn deliver(&mut self, push: Push, delay: Duration) {
-        let (broker, bytes) =
-            (&self.services.broker, push.outcome.as_ref().map_or(0, |read| read.batches.len()));
+        let broker = &self.services.broker;
+        let bytes = push.outcome.as_ref().map_or(0, |read| read.batches.len());
         if let Err(error) = broker.authorize_topic(&self.context, Operation::Read, push.partition.topic) {
             self.session.add_credit(bytes as u64);
             return self.end_subscription(push.subscription, error.code_and_message()).await;

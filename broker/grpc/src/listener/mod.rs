@@ -195,7 +195,8 @@ async fn run_server(
                 .max_decoding_message_size(NAME_REQUEST_BYTES_MAX),
         )
         .add_service(health_service.max_decoding_message_size(NAME_REQUEST_BYTES_MAX));
-    let (routes, cluster) = (guard::guarded(routes, broker.security()), broker.cluster_id());
+    let routes = guard::guarded(routes, broker.security());
+    let cluster = broker.cluster_id();
     let routes = identity::checked(routes, broker.id(), move || cluster);
     let until = async {
         stop.cancelled().await;

@@ -67,7 +67,8 @@ impl HealthService {
         let (report, foreign_voters) =
             tokio::join!(self.monitor.health(&context), self.foreign_voters(&image));
         let report = report.map_err(|rejection| rejection_status(&rejection))?;
-        let (now, image) = (self.services.broker.clock().now(), report.image);
+        let now = self.services.broker.clock().now();
+        let image = report.image;
         let partition_name =
             |id: &TopicPartition| Some(format!("{}/{}", image.topic(id.topic)?.name, id.partition));
         let groups = report.groups.into_iter().map(|(name, presence)| v1::GroupPresence {
@@ -121,7 +122,8 @@ fn availability(found: Availability) -> v1::Availability {
 }
 
 fn client_problem((client, problem, occurrences): (String, ClientProblem, Occurrences)) -> v1::ClientProblem {
-    let (seconds, seconds_since_last) = (occurrences.seconds(), occurrences.seconds_since_last());
+    let seconds = occurrences.seconds();
+    let seconds_since_last = occurrences.seconds_since_last();
     let mut converted = v1::ClientProblem { client, seconds, seconds_since_last, ..Default::default() };
     match problem {
         ClientProblem::Throttled { entity, key, value_bits } => {

@@ -135,7 +135,8 @@ impl Reader {
                 () = self.to_client.closed() => return Ok(()),
             };
             let Some(request) = request else { return Ok(()) };
-            let (security, bytes) = (self.services.broker.security(), request.batch.len());
+            let security = self.services.broker.security();
+            let bytes = request.batch.len();
             let ((), delay) = security.run_metered(&self.context, self.handle(request, slot)).await;
             if let Some(memory) = &self.memory {
                 memory.release();
@@ -176,7 +177,8 @@ impl Reader {
             Ok(request) => request,
             Err(error) => return replier.reject(&error),
         };
-        let (partition, no_ack) = (request.partition, request.acks == Acks::None);
+        let partition = request.partition;
+        let no_ack = request.acks == Acks::None;
         if let Err(error) = self.session.authorize(&self.context) {
             return replier.reject(&error);
         }

@@ -190,7 +190,8 @@ impl Handler {
         request: Request<v1::ReadRecordsRequest>,
     ) -> Result<Response<v1::ReadRecordsResponse>, Status> {
         let call = self.start_call(&request);
-        let (broker, context) = (&self.services.broker, context_of(request.extensions()));
+        let broker = &self.services.broker;
+        let context = context_of(request.extensions());
         let request = request.into_inner();
         let read = Box::pin(async { call?.read(&request).await });
         let outcome = while_logged_in(broker, &context, async { Ok(read.await) }).await?;

@@ -46,13 +46,14 @@ impl Services {
     }
 
     async fn set_password(&self, request: Request<v1::SetPasswordRequest>) -> Reply<v1::SecurityResponse> {
-        let (context, v1::SetPasswordRequest { name, password, is_new }) =
-            (self.call_context(&request), request.into_inner());
+        let context = self.call_context(&request);
+        let v1::SetPasswordRequest { name, password, is_new } = request.into_inner();
         Ok(outcome(self.broker.set_password(&context, name, password, is_new).await))
     }
 
     async fn delete_user(&self, request: Request<v1::DeleteUserRequest>) -> Reply<v1::SecurityResponse> {
-        let (context, mode) = (self.call_context(&request), change_mode(&request));
+        let context = self.call_context(&request);
+        let mode = change_mode(&request);
         Ok(outcome(self.broker.delete_user(&context, request.into_inner().name, mode).await))
     }
 
@@ -68,13 +69,15 @@ impl Services {
     }
 
     async fn create_acls(&self, request: Request<v1::CreateAclsRequest>) -> Reply<v1::SecurityResponse> {
-        let (context, mode) = (self.call_context(&request), change_mode(&request));
+        let context = self.call_context(&request);
+        let mode = change_mode(&request);
         let acls: Result<_, UnknownName> = request.into_inner().acls.into_iter().map(Acl::try_from).collect();
         Ok(self.change(&context, acls.map(SecurityChange::CreateAcls).map_err(Into::into), mode).await)
     }
 
     async fn delete_acls(&self, request: Request<v1::AclFilter>) -> Reply<v1::AclsResponse> {
-        let (context, mode) = (self.call_context(&request), change_mode(&request));
+        let context = self.call_context(&request);
+        let mode = change_mode(&request);
         let deleted = async {
             let (acls, notes) =
                 self.broker.delete_acls(&context, &[request.into_inner().try_into()?], mode).await?;
@@ -145,8 +148,8 @@ fn outcome(result: Result<Notes, SecurityError>) -> Response<v1::SecurityRespons
 }
 
 pub(super) fn quota_change(request: v1::AlterQuotasRequest) -> Result<SecurityChange, SecurityError> {
-    let (entity, mut values) =
-        (access::entity(request.entity).map_err(SecurityError::Invalid)?, BTreeMap::new());
+    let entity = access::entity(request.entity).map_err(SecurityError::Invalid)?;
+    let mut values = BTreeMap::new();
     for key in request.remove {
         values.insert(key.parse::<QuotaKey>()?, None);
     }

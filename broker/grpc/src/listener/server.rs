@@ -69,11 +69,13 @@ impl Server {
     /// Serves until `until` completes and the last call has ended. Dropping the future also closes the connections gracefully.
     pub(super) async fn run(self, listeners: Vec<BoundListener>, metrics: &Metrics, until: impl Future) {
         let server = Arc::new(Self { routes: self.routes.prepare(), ..self });
-        let (options, limits) = (&server.options, &server.options.connections);
+        let options = &server.options;
+        let limits = &server.options.connections;
         let rejection = connection::goaway_frame(limits.connections_max);
         let mut accepted =
             accept_clients(listeners, limits, [&rejection, &connection::memory_goaway_frame()], metrics);
-        let (connections, closing) = (TaskTracker::new(), CancellationToken::new());
+        let connections = TaskTracker::new();
+        let closing = CancellationToken::new();
         let close = closing.drop_guard_ref();
         let mut until = pin!(until);
         loop {
@@ -124,8 +126,10 @@ impl Driver {
         socket: LazySocket<Connection>,
         client: Arc<Client>,
     ) -> Result<Box<Self>, h2::Error> {
-        let (options, socket) = (&server.options, ServerSocket::new(socket));
-        let (gate, progress) = (Arc::clone(&socket.gate), Arc::clone(&socket.progress));
+        let options = &server.options;
+        let socket = ServerSocket::new(socket);
+        let gate = Arc::clone(&socket.gate);
+        let progress = Arc::clone(&socket.progress);
         gate.allow(LOGIN_READ_BYTES);
         let http2 = h2::server::Builder::new()
             .initial_window_size(options.memory.base_window_bytes)
@@ -209,7 +213,8 @@ impl Driver {
     }
 
     fn manage_memory(&mut self, context: &mut Context<'_>) -> Result<(), h2::Error> {
-        let (options, mut inbound) = (&self.server.options, self.inbound.lock());
+        let options = &self.server.options;
+        let mut inbound = self.inbound.lock();
         if self.next_check.take_if(|timer| timer.as_mut().poll(context).is_ready()).is_some() {
             if inbound.check_for_stall(self.gate.take_bytes_read()) {
                 tracing::warn!(

@@ -34,7 +34,8 @@ impl SilenceTimer {
 
     /// Records that a read returned.
     pub(super) fn on_read(&mut self) {
-        (self.checks_since_progress, self.unread_bytes) = (0, 0);
+        self.checks_since_progress = 0;
+        self.unread_bytes = 0;
     }
 
     /// Records the outcome of a write. A write that succeeds after a blocked one shows that the client has received data.

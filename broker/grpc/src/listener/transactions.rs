@@ -80,7 +80,8 @@ impl Services {
         &self,
         request: Request<v1::InitProducerRequest>,
     ) -> Result<Response<v1::TransactionResponse>, Status> {
-        let (context, request) = (self.call_context(&request), request.get_ref());
+        let context = self.call_context(&request);
+        let request = request.get_ref();
         let init = transaction::Request::Init {
             timeout: Duration::from_millis(request.timeout_ms.into()),
             current: None,
@@ -144,7 +145,8 @@ impl Services {
         let context = self.call_context(&request);
         let aborted = self.broker.abort_transaction(&context, &request.get_ref().transactional_id).await;
         let ((error, message), aborted) = outcome(aborted.map_err(Failure::from));
-        let (is_known, aborted) = (aborted.flatten().is_some(), aborted.flatten() == Some(true));
+        let is_known = aborted.flatten().is_some();
+        let aborted = aborted.flatten() == Some(true);
         Ok(Response::new(v1::AbortTransactionResponse { error, message, is_known, aborted }))
     }
 
@@ -152,7 +154,8 @@ impl Services {
         &self,
         request: Request<v1::ListOpenTransactionsRequest>,
     ) -> Result<Response<v1::ListOpenTransactionsResponse>, Status> {
-        let (context, now_ms) = (self.call_context(&request), self.broker.clock().wall_ms());
+        let context = self.call_context(&request);
+        let now_ms = self.broker.clock().wall_ms();
         let ((error, message), open) =
             outcome(self.broker.open_transactions(&context).map_err(Failure::from));
         let open = open.unwrap_or_default();

@@ -54,7 +54,9 @@ async fn run_server(
         .map(clone_listener)
         .collect::<io::Result<_>>()
         .map_err(|error| failed(error.to_string()))?;
-    let (security, id, metadata) = (broker.security.clone(), broker.id, broker.metadata.clone());
+    let security = broker.security.clone();
+    let id = broker.id;
+    let metadata = broker.metadata.clone();
     let readiness = broker.readiness.clone();
     let routes = guarded(
         axum::Router::new().fallback_service(StatusOnly(ClusterServer::new(WaitingService(broker)))).into(),

@@ -59,7 +59,8 @@ impl Appenders {
             capacity: Semaphore::new(PUSHES_MAX as usize),
         }));
         for (kind, name) in [(Kind::Tail, "follow"), (Kind::Backlog, "catch-up")] {
-            let (shared, apply) = (Arc::clone(&appenders.0), apply.clone());
+            let shared = Arc::clone(&appenders.0);
+            let apply = apply.clone();
             thread::Builder::new().name(format!("{name}-{leader}")).spawn(move || {
                 while let Some((partitions, pushes)) = shared.next(kind) {
                     let count = pushes.len();
@@ -80,7 +81,8 @@ impl Appenders {
         permits.forget();
         let mut queues = self.0.queues.lock();
         for push in pushes {
-            let (partition, kind) = (push.stream_id().partition, Kind::of(&push));
+            let partition = push.stream_id().partition;
+            let kind = Kind::of(&push);
             match queues.pushes.entry(partition) {
                 Entry::Occupied(mut waiting) => waiting.get_mut().push_back(push),
                 Entry::Vacant(entry) => {
@@ -123,7 +125,8 @@ impl Shared {
     fn next(&self, kind: Kind) -> Option<(Vec<TopicPartition>, Vec<Push>)> {
         let mut queues = self.queues.lock();
         self.work(kind).wait_while(&mut queues, |queues| !queues.ended && queues.queue_for(kind).is_empty());
-        let (partitions, mut pushes) = (std::mem::take(queues.queue_for(kind)), Vec::new());
+        let partitions = std::mem::take(queues.queue_for(kind));
+        let mut pushes = Vec::new();
         for partition in &partitions {
             let Some(waiting) = queues.pushes.get_mut(partition) else { continue };
             pushes.extend(std::iter::from_fn(|| waiting.pop_front_if(|push| Kind::of(push) == kind)));

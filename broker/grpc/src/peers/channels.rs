@@ -70,7 +70,8 @@ impl Channels {
     /// # Errors
     /// A description of the problem, if the address is invalid.
     pub(super) fn get(&self, peer: &PeerAddress, purpose: Purpose) -> Result<Channel, String> {
-        let (mut open, address) = (self.open.lock(), &peer.address);
+        let mut open = self.open.lock();
+        let address = &peer.address;
         let key = (address.clone(), purpose);
         if let Some(channel) = open.get(&key) {
             let Some(mismatch) = channel.mismatch() else { return Ok(expecting(channel, peer)) };

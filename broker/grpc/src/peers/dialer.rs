@@ -33,7 +33,8 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (config, mut connector) = (self.0.internal_client_config(), HttpConnector::new());
+        let config = self.0.internal_client_config();
+        let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         Box::pin(async move {

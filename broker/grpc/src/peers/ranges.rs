@@ -50,7 +50,8 @@ impl RangeSource for GrpcRangeSource {
         if range.next_offset < request.from.get() {
             return Err("the response ends before the requested offset".into());
         }
-        let (next_offset, compacted_to) = (Offset(range.next_offset), Offset(range.compacted_to));
+        let next_offset = Offset(range.next_offset);
+        let compacted_to = Offset(range.compacted_to);
         Ok(Range { batches: range.batches, next_offset, compacted_to })
     }
 }

@@ -170,7 +170,9 @@ impl ReplicationStreams {
         let _ = reports.try_send(first);
         let mut pushes = self.open(peer, outgoing).await?;
         let notify = Arc::new(NotifyWaker::default());
-        let (replicas, leader, waker) = (self.replicas.clone(), peer.broker, Arc::clone(&notify));
+        let replicas = self.replicas.clone();
+        let leader = peer.broker;
+        let waker = Arc::clone(&notify);
         let receiver = tokio::task::spawn_blocking(move || replicas.open_receiver(leader, waker)).await;
         let receiver = Arc::new(receiver.map_err(to_status)?);
         let applier = Arc::clone(&receiver);

@@ -82,7 +82,8 @@ mod tests {
     fn calls_and_results_round_trip() {
         let topic = TopicId::from_slice(&[7; 16]).expect("16 bytes");
         let partition = TopicPartition { topic, partition: PartitionIndex(3) };
-        let (token, snapshot) = (Token(9), Snapshot::at(Offset(5)));
+        let token = Token(9);
+        let snapshot = Snapshot::at(Offset(5));
         for kind in [
             StateCallKind::Open { leader_epoch: LeaderEpoch(2), start: Offset(5) },
             StateCallKind::Write { token, sequence: 4, snapshot: Some(Arc::new(snapshot.clone())) },

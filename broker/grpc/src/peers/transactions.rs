@@ -86,7 +86,8 @@ fn encode_marks(marks: Vec<Mark>) -> Vec<wire::Mark> {
 
 fn decode_marks(marks: Vec<wire::Mark>) -> Option<Vec<Mark>> {
     let decode = |wire::Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch }| {
-        let (data_epoch, marker_epoch) = (decode_epoch(data_epoch)?, decode_epoch(marker_epoch)?);
+        let data_epoch = decode_epoch(data_epoch)?;
+        let marker_epoch = decode_epoch(marker_epoch)?;
         Some(Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch })
     };
     marks.into_iter().map(decode).collect()

@@ -56,7 +56,8 @@ impl GrpcTransport {
         purpose: Purpose,
         outgoing: mpsc::Receiver<Bytes>,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        let (this, peer) = (self.clone(), peer.clone());
+        let this = self.clone();
+        let peer = peer.clone();
         let opened = async move {
             let mut client = this.client(&peer, purpose)?;
             let outgoing = ReceiverStream::new(outgoing).map(|payload| Envelope { payload });
@@ -79,7 +80,8 @@ impl PeerTransport for GrpcTransport {
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<Result<Bytes, TransportError>> {
-        let (this, peer) = (self.clone(), peer.clone());
+        let this = self.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let is_small = message.len() <= SMALL_MESSAGE_BYTES_MAX;
             let purpose = if is_small { Purpose::Metadata } else { Purpose::BulkMetadata };

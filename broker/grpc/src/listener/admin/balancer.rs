@@ -82,7 +82,8 @@ impl Services {
         &self,
         request: Request<v1::DecommissionBrokerRequest>,
     ) -> Result<Response<v1::BalancerChangeResponse>, Status> {
-        let (context, broker) = (self.call_context(&request), BrokerId(request.get_ref().broker_id));
+        let context = self.call_context(&request);
+        let broker = BrokerId(request.get_ref().broker_id);
         Ok(change_response(self.broker.decommission_broker(&context, broker).await))
     }
 }

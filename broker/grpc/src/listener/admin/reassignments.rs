@@ -46,7 +46,8 @@ impl Services {
                 Ok(replicas) => (success(), broker_ids(&replicas)),
                 Err(failure) => (failure.code_and_message(), Vec::new()),
             };
-            let (topic, partition) = (entry.topic, entry.partition);
+            let topic = entry.topic;
+            let partition = entry.partition;
             v1::ReassignmentOutcome { topic, partition, error, message, replicas }
         };
         let (error, message) = success();

@@ -67,7 +67,8 @@ pub(in crate::listener) fn offsets(
     view: &ClusterView<'_>,
     now_ms: i64,
 ) -> Result<(CommittedOffsets, Vec<PartitionKey>), InvalidField> {
-    let (mut offsets, mut unknown) = (CommittedOffsets::new(), Vec::new());
+    let mut offsets = CommittedOffsets::new();
+    let mut unknown = Vec::new();
     for entry in given {
         let key = (entry.topic, partition_index(entry.partition)?);
         let known = view.visible_topic(&key.0).filter(|topic| {

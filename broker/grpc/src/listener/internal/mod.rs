@@ -121,7 +121,8 @@ async fn run_server(
     let accepted = Acceptor::new(vec![listener], limits, connection::goaway_frame(connections_max), metrics);
     let certificates = services.certificates.clone();
     let incoming = accepted.map(move |accepted| {
-        let ((stream, slot), certificates) = (accepted?, certificates.clone());
+        let (stream, slot) = accepted?;
+        let certificates = certificates.clone();
         let wrap = |stream| Connection::new(stream, slot, HANDSHAKE_TIMEOUT);
         std::io::Result::Ok(ServerSocket::new(LazySocket::new(
             async move { accept_broker(stream, wrap, &certificates).await },
@@ -132,7 +133,8 @@ async fn run_server(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX);
     let streams = services.streams.clone();
-    let (broker, metadata) = (services.broker, services.metadata.clone());
+    let broker = services.broker;
+    let metadata = services.metadata.clone();
     let routes = Routes::new(peer)
         .add_service(
             ConditionalLogServer::new(services.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX),
@@ -213,7 +215,8 @@ impl InternalServices {
         let read = tokio::task::spawn_blocking(move || replicas.range(&request)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let range = read.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        let (next_offset, compacted_to) = (range.next_offset.get(), range.compacted_to.get());
+        let next_offset = range.next_offset.get();
+        let compacted_to = range.compacted_to.get();
         Ok(Response::new(wire::Range { batches: range.batches, next_offset, compacted_to }))
     }
 }

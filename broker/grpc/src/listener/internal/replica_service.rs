@@ -58,7 +58,8 @@ impl ReplicaService {
     fn open(&self, request: http::Request<Body>) -> Body {
         let (to_follower, pushes) = mpsc::channel(QUEUED_MAX);
         let reports = Messages::new(request.into_body(), REPORT_BYTES_MAX);
-        let (services, stop) = (self.services.clone(), self.stop.clone());
+        let services = self.services.clone();
+        let stop = self.stop.clone();
         self.services.streams.spawn(async move {
             let stream = FollowerStream { to_follower: to_follower.clone(), reports };
             let outcome = tokio::select! {

@@ -104,7 +104,8 @@ pub(super) async fn run(
     context: &Context,
     v1::AcknowledgeRequest { group, acknowledgements, only_local }: v1::AcknowledgeRequest,
 ) -> Result<v1::AcknowledgeResponse, Failure> {
-    let (call, broker) = (Call::start(handler, context)?, handler.broker());
+    let call = Call::start(handler, context)?;
+    let broker = handler.broker();
     let session = broker.queue_session(context, &group, Locks::Detached)?;
     check_count(&acknowledgements)?;
     let mut by_leader: BTreeMap<BrokerId, (Vec<usize>, Vec<v1::Acknowledgement>)> = BTreeMap::new();

@@ -71,7 +71,8 @@ pub(super) async fn describe(
     context: &Context,
     v1::DescribeQueueRequest { group }: v1::DescribeQueueRequest,
 ) -> Result<v1::DescribeQueueResponse, Failure> {
-    let (broker, not_found) = (handler.broker(), || CoordinatorError::Delete(DeleteGroupError::NotFound));
+    let broker = handler.broker();
+    let not_found = || CoordinatorError::Delete(DeleteGroupError::NotFound);
     broker.admission().admit(context, Access::group(Operation::Describe, &group))?;
     broker.view(context)?.has_groups().then_some(()).ok_or_else(not_found)?;
     let description = broker.describe_share_group(context, &group).await?.ok_or_else(not_found)?;
@@ -144,7 +145,8 @@ pub(super) async fn reset(
     context: &Context,
     request: v1::ResetQueueRequest,
 ) -> Result<v1::ResetQueueResponse, Failure> {
-    let (broker, mut offsets) = (handler.broker(), BTreeMap::new());
+    let broker = handler.broker();
+    let mut offsets = BTreeMap::new();
     broker.admission().admit(context, Access::group(Operation::Read, &request.group))?;
     broker.check_item_count(request.offsets.len())?;
     for entry in &request.offsets {

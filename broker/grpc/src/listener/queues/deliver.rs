@@ -47,9 +47,10 @@ impl Page {
         (topic, partition): (&str, TopicPartition),
         delivered: Delivered,
     ) {
-        let (broker, left) = (handler.broker(), self.left);
-        let (lock_set, lock_ms) =
-            (delivered.lock_set, u32::try_from(delivered.lock_duration.as_millis()).unwrap_or(u32::MAX));
+        let broker = handler.broker();
+        let left = self.left;
+        let lock_set = delivered.lock_set;
+        let lock_ms = u32::try_from(delivered.lock_duration.as_millis()).unwrap_or(u32::MAX);
         let memory = broker.admission().response_memory().reserve(delivered.batches.len()).await;
         let permit = Arc::clone(&handler.conversions).acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
@@ -134,7 +135,8 @@ fn select(delivered: &Delivered, bounds: Bounds) -> Selection {
                 None if offset < decoded => missing,
                 _ => AckKind::Return,
             };
-            let (offset, delivery_count) = (Offset(offset), Some(delivery_count));
+            let offset = Offset(offset);
+            let delivery_count = Some(delivery_count);
             selection.unsent.push(Ack { first: offset, last: offset, kind, delivery_count });
         }
     }

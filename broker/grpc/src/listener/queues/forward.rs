@@ -42,7 +42,8 @@ impl<'a> Call<'a> {
         request: impl Message,
         timeout: Duration,
     ) -> Result<R, Failure> {
-        let (broker, principal) = (self.handler.broker(), &self.context.principal);
+        let broker = self.handler.broker();
+        let principal = &self.context.principal;
         let unknown = |reason: &str| {
             Failure::new(
                 ErrorCode::OutcomeUnknown,

@@ -37,9 +37,11 @@ type ToClient = mpsc::Sender<Result<v1::ReceiveResponse, Status>>;
 
 /// Spawns the stream's task and returns its responses.
 pub(super) fn open(handler: &Handler, request: Request<Streaming<v1::ReceiveRequest>>) -> Responses {
-    let (context, requests) = (context_of(request.extensions()), request.into_inner());
+    let context = context_of(request.extensions());
+    let requests = request.into_inner();
     // A queued response holds decoded records, so there is room for only one.
-    let ((to_client, responses), owned) = (mpsc::channel(1), handler.clone());
+    let (to_client, responses) = mpsc::channel(1);
+    let owned = handler.clone();
     handler.services.streams.spawn(async move {
         let broker = owned.broker();
         let served = Box::pin(serve(&owned, &context, requests, &to_client));
@@ -105,11 +107,13 @@ enum Event {
 
 impl Stream<'_> {
     async fn run(&mut self, mut requests: Streaming<v1::ReceiveRequest>) -> Result<(), Status> {
-        let (handler, context, mut is_open) = (self.handler, self.context, true);
+        let handler = self.handler;
+        let context = self.context;
+        let mut is_open = true;
         let security = handler.broker().security();
         while is_open || !self.pending.is_empty() {
-            let (limits, paused_until) =
-                (Page::new(handler, context, self.credit).limits(), self.paused_until);
+            let limits = Page::new(handler, context, self.credit).limits();
+            let paused_until = self.paused_until;
             let session = &mut self.session;
             let fetch = async {
                 security.pause(context, paused_until).await;
@@ -150,7 +154,8 @@ impl Stream<'_> {
         for v1::TopicPartitions { topic, partitions } in &request.add {
             for &partition in partitions {
                 if let Err(failure) = self.add(topic, partition) {
-                    let (topic, (error, message)) = (topic.clone(), failure.into_fields());
+                    let topic = topic.clone();
+                    let (error, message) = failure.into_fields();
                     response.removed.push(v1::RemovedPartition {
                         topic,
                         partition,
@@ -171,7 +176,8 @@ impl Stream<'_> {
         }
         if request.clear_credit {
             // A cancelled fetch may have acquired records. A fetch of no records returns them to the queue.
-            (self.credit, response.credit_cleared) = (0, true);
+            self.credit = 0;
+            response.credit_cleared = true;
             let limits = Page::new(self.handler, self.context, 0).limits();
             Box::pin(self.session.fetch(self.context, limits, Duration::ZERO)).await.map_err(status)?;
         }
@@ -195,8 +201,10 @@ impl Stream<'_> {
 
     /// Sends the records that the credit allows, and removes the partitions that failed. Returns the byte quota's pause.
     async fn deliver(&mut self, fetched: Vec<Fetched>) -> Result<Duration, Status> {
-        let (handler, context) = (self.handler, self.context);
-        let (mut page, mut removed) = (Page::new(handler, context, self.credit), Vec::new());
+        let handler = self.handler;
+        let context = self.context;
+        let mut page = Page::new(handler, context, self.credit);
+        let mut removed = Vec::new();
         for Fetched { partition, outcome } in fetched {
             let topic = self.names.get(&partition.topic).map_or("", String::as_str);
             match outcome {
@@ -207,7 +215,8 @@ impl Stream<'_> {
                     self.session.remove(partition);
                     let (error, message, current_leader) =
                         with_leader_hint(handler.broker(), context, partition, &error);
-                    let (topic, partition) = (topic.to_owned(), partition.partition.get());
+                    let topic = topic.to_owned();
+                    let partition = partition.partition.get();
                     removed.push(v1::RemovedPartition { topic, partition, error, message, current_leader });
                 }
             }

@@ -31,7 +31,8 @@ pub(super) async fn run(
     context: &Context,
     mut request: v1::TakeRequest,
 ) -> Result<v1::TakeResponse, Failure> {
-    let (call, broker) = (Call::start(handler, context)?, handler.broker());
+    let call = Call::start(handler, context)?;
+    let broker = handler.broker();
     // This checks the permission and the feature level, also on a broker that leads none of the partitions.
     broker.queue_session(context, &request.group, Locks::Detached)?;
     broker.check_item_count(request.topics.len())?;
@@ -87,7 +88,8 @@ async fn run_round(
     request: &v1::TakeRequest,
     wait: Duration,
 ) -> Result<v1::TakeResponse, Failure> {
-    let (mut leaders, mut failure) = (BTreeSet::new(), None);
+    let mut leaders = BTreeSet::new();
+    let mut failure = None;
     for name in &request.topics {
         let topic = topic(call.handler, call.context, name).await?;
         for (index, record) in topic.partitions.iter().enumerate() {
@@ -134,8 +136,8 @@ async fn find_ready(
     let probe = |leader| async move {
         (leader, at_leader(call, leader, v1::TakeRequest { only_wait: true, ..request.clone() }, wait).await)
     };
-    let (mut probes, mut ready) =
-        (leaders.into_iter().map(probe).collect::<FuturesUnordered<_>>(), Vec::new());
+    let mut probes = leaders.into_iter().map(probe).collect::<FuturesUnordered<_>>();
+    let mut ready = Vec::new();
     let grace = if wait.is_zero() { GRACE } else { Duration::ZERO };
     loop {
         let next = match ready.is_empty() {
@@ -176,9 +178,11 @@ async fn take_locally(
     request: &v1::TakeRequest,
     wait: Duration,
 ) -> Result<v1::TakeResponse, Failure> {
-    let (handler, context, broker) = (call.handler, call.context, call.handler.broker());
-    let (mut session, mut topics) =
-        (broker.queue_session(context, &request.group, Locks::Detached)?, Vec::new());
+    let handler = call.handler;
+    let context = call.context;
+    let broker = call.handler.broker();
+    let mut session = broker.queue_session(context, &request.group, Locks::Detached)?;
+    let mut topics = Vec::new();
     for name in &request.topics {
         let topic = topic(handler, context, name).await?;
         for (index, _) in
@@ -196,10 +200,12 @@ async fn take_locally(
     timeout(call.time_left(), quota).await.or(Err(throttled))?;
     session.begin_at(random_index()).await;
     let mut page = Page::new(handler, context, usize::try_from(request.max_records).unwrap_or(RECORDS_MAX));
-    let (mut failure, mut wait) = (None, wait.min(call.time_left()));
+    let mut failure = None;
+    let mut wait = wait.min(call.time_left());
     // A fetch may acquire only offsets that compaction has removed.
     while page.records.is_empty() && !call.time_left().is_zero() {
-        let (fetched, mut has_acquired) = (session.fetch(context, page.limits(), wait).await?, false);
+        let fetched = session.fetch(context, page.limits(), wait).await?;
+        let mut has_acquired = false;
         for fetched in fetched {
             let topic = topics.iter().find(|topic| topic.id == fetched.partition.topic);
             let partition = (topic.map_or("", |topic| topic.name.as_str()), fetched.partition);

@@ -62,11 +62,13 @@ impl Page {
         aborted: &[v1::AbortedTransaction],
         bounds: Bounds,
     ) -> Result<(), Unreadable> {
-        let (mut aborted, mut aborting) = (aborted.iter().peekable(), BTreeSet::new());
+        let mut aborted = aborted.iter().peekable();
+        let mut aborting = BTreeSet::new();
         while let Some(batch) =
             Batch::split_first(&mut batches).map_err(|error| self.unreadable(0, &error))?
         {
-            let (end, last_epoch) = (batch.header().next_offset(), batch.header().leader_epoch);
+            let end = batch.header().next_offset();
+            let last_epoch = batch.header().leader_epoch;
             let last_epoch = (last_epoch >= 0).then_some(last_epoch);
             batch.check_crc().map_err(|error| self.unreadable(end, &error))?;
             while let Some(begun) = aborted.next_if(|aborted| aborted.first_offset < end) {

@@ -251,10 +251,10 @@ impl Call<'_> {
                 let metrics = self.broker().metrics();
                 metrics.fetch_responses.inc();
                 metrics.fetch_bytes.inc_by(u64::try_from(read.batches.len()).unwrap_or(u64::MAX));
-                (response.log_start_offset, response.high_watermark) =
-                    (read.log_start.get(), read.high_watermark.get());
-                (response.aborted, response.batches) =
-                    (crate::listener::convert::aborted(&read.aborted), read.batches);
+                response.log_start_offset = read.log_start.get();
+                response.high_watermark = read.high_watermark.get();
+                response.aborted = crate::listener::convert::aborted(&read.aborted);
+                response.batches = read.batches;
             }
             Err(error) if error.is_not_leader() => {
                 return Err(Failure::new(ErrorCode::NotLeader, error.to_string()));
@@ -262,9 +262,11 @@ impl Call<'_> {
             Err(error) => {
                 (response.error, response.message) = error.code_and_message();
                 if let FetchError::OutOfRange { start, end, .. } = error {
-                    (response.log_start_offset, response.high_watermark) = (start.get(), end.get());
+                    response.log_start_offset = start.get();
+                    response.high_watermark = end.get();
                 } else if let FetchError::Damaged { from, to, .. } = error {
-                    (response.damaged_from, response.damaged_to) = (from.get(), to.get());
+                    response.damaged_from = from.get();
+                    response.damaged_to = to.get();
                 }
             }
         }
@@ -305,8 +307,8 @@ impl Call<'_> {
         let view = self.broker().view(&self.context)?;
         let deleted = || Failure::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
         let remote = |leader| {
-            let (endpoints, is_internal) =
-                (&view.broker(leader)?.endpoints, view.feature_level().allows(Feature::Security));
+            let endpoints = &view.broker(leader)?.endpoints;
+            let is_internal = view.feature_level().allows(Feature::Security);
             let address = if is_internal { &endpoints.internal } else { &endpoints.grpc }.clone()?;
             let peer = PeerAddress { address, broker: leader, cluster: self.broker().cluster_id() };
             Some(Route::Remote(Leader { peer, is_internal }))

@@ -89,7 +89,8 @@ impl Call<'_> {
             return Ok((fetched, None));
         }
         let admission = self.broker().admission();
-        let (memory, bytes) = (admission.response_memory(), bounds.bytes_max.max(fetched.batches.len()));
+        let memory = admission.response_memory();
+        let bytes = bounds.bytes_max.max(fetched.batches.len());
         if let Some(permit) = memory.try_reserve(bytes) {
             return Ok((fetched, Some(permit)));
         }

@@ -155,7 +155,9 @@ impl RequestBody {
     }
 
     fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
-        let (inbound, id, kind) = (&mut *self.memory.inbound.lock(), self.memory.stream_id, self.kind);
+        let inbound = &mut *self.memory.inbound.lock();
+        let id = self.memory.stream_id;
+        let kind = self.kind;
         inbound.wake_connection();
         if let Some(length) =
             self.boundaries.incomplete_length().filter(|length| *length > UNRESERVED_BYTES_MAX)

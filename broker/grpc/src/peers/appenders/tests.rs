@@ -28,7 +28,8 @@ fn push(number: u64, partition: u32, is_backlog: bool) -> Push {
 async fn push_overtakes_the_other_kind_but_never_its_own_partition() {
     for is_backlog in [true, false] {
         let (stall, stalled) = std::sync::mpsc::channel::<()>();
-        let (stalled, (sender, mut applied)) = (Arc::new(Mutex::new(stalled)), mpsc::unbounded_channel());
+        let stalled = Arc::new(Mutex::new(stalled));
+        let (sender, mut applied) = mpsc::unbounded_channel();
         let apply = move |pushes: Vec<Push>| {
             for number in pushes.iter().map(|push| push.stream_id().number) {
                 if number == 1 {

@@ -21,7 +21,8 @@ impl GrpcTransport {
         T: 'static,
         F: Future<Output = Result<Response<W>, Status>> + Send + 'static,
     {
-        let (channels, peer) = (self.channels.clone(), peer.clone());
+        let channels = self.channels.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let channel = channels.get(&peer, Purpose::BulkMetadata).ok()?;
             match call(BalancingClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)).await {
@@ -57,7 +58,8 @@ impl BalancerPeers for GrpcTransport {
 
 fn decode_load(wire::LoadReport { total_bytes, free_bytes, logs }: wire::LoadReport) -> LoadReport {
     let log = |log: wire::LogLoad| {
-        let (produced, fetched) = (log.produced_bytes_per_second, log.fetched_bytes_per_second);
+        let produced = log.produced_bytes_per_second;
+        let fetched = log.fetched_bytes_per_second;
         (log.log_id, Load { size_bytes: log.size_bytes, produced, fetched })
     };
     LoadReport { disk: Disk { total_bytes, free_bytes }, logs: logs.into_iter().map(log).collect() }

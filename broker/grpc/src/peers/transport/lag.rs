@@ -16,7 +16,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 impl LagSource for GrpcTransport {
     fn unread(&self, peer: &PeerAddress, queries: &[UnreadQuery]) -> UnreadResults {
         let request = wire::UnreadRequest { queries: queries.iter().map(encode_query).collect() };
-        let (channels, peer) = (self.channels.clone(), peer.clone());
+        let channels = self.channels.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let channel = channels.get(&peer, Purpose::BulkMetadata).ok()?;
             let mut client = LagClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);

@@ -14,7 +14,8 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 impl SharePeers for GrpcTransport {
     fn exchange(&self, peer: &PeerAddress, calls: Vec<StateCall>) -> ShareResults {
-        let (channels, peer) = (self.channels.clone(), peer.clone());
+        let channels = self.channels.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let request = ShareCalls { calls: calls.into_iter().map(encode_call).collect() };
             let channel = channels.get(&peer, Purpose::Metadata)?;

@@ -14,7 +14,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 impl TransactionPeers for GrpcTransport {
     fn exchange(&self, peer: &PeerAddress, calls: Vec<PeerCall>) -> Exchanged {
         let request = TransactionCalls { calls: calls.into_iter().map(encode_call).collect() };
-        let (channels, peer) = (self.channels.clone(), peer.clone());
+        let channels = self.channels.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let Ok(channel) = channels.get(&peer, Purpose::Metadata) else { return Vec::new() };
             let mut client = TransactionPeerClient::new(channel);
