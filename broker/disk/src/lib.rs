@@ -204,7 +204,8 @@ pub fn check_alignment(
     memory: &[u8],
 ) -> DiskResult<()> {
     let address = memory.as_ptr().addr();
-    let (block, length) = (block_bytes as u64, memory.len());
+    let block = block_bytes as u64;
+    let length = memory.len();
     // Memory needs only page alignment, so an `AlignedBuffer` always qualifies.
     if position.is_multiple_of(block) && length.is_multiple_of(block_bytes) && address.is_multiple_of(4096) {
         return Ok(());

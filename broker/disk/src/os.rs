@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn dropped_lock_is_released_despite_a_copy_of_its_descriptor() {
-        let (disk, directory) = (OsDisk::shared(), tempfile::tempdir().expect("a directory"));
+        let disk = OsDisk::shared();
+        let directory = tempfile::tempdir().expect("a directory");
         let lock = disk.lock_dir(directory.path()).expect("not locked yet");
         let LockedFile(file) = lock.0.downcast_ref::<LockedFile>().expect("a locked file");
         let _inherited = file.try_clone().expect("a copy");

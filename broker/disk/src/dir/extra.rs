@@ -120,7 +120,8 @@ impl ExtraDirectory {
     ) -> Result<(), DirectoryError> {
         let Ok((directory, _)) = &mut self.opened else { return Ok(()) };
         directory.write_registration(cluster, epoch)?;
-        let (path, id) = (recorded_path(&self.path), Some(directory.meta().directory));
+        let path = recorded_path(&self.path);
+        let id = Some(directory.meta().directory);
         self.remembered = Some(Remembered { path, id, epoch });
         Ok(())
     }
