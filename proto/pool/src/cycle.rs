@@ -29,7 +29,8 @@ pub(crate) fn find_cycle(functions: &BTreeMap<&str, &Spec>, name: &str) -> Optio
         readers.entry(&spec.input).or_default().push(function);
     }
     // A breadth-first search, which records the function from which it first reached each other one.
-    let (mut writers, mut queue) = (BTreeMap::new(), VecDeque::from([name]));
+    let mut writers = BTreeMap::new();
+    let mut queue = VecDeque::from([name]);
     while let Some(writer) = queue.pop_front() {
         for topic in functions.get(writer)?.written_topics() {
             for reader in readers.remove(topic).unwrap_or_default() {

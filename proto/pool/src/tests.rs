@@ -115,7 +115,9 @@ fn logs_are_bounded_and_numbered() {
 
 #[test]
 fn cycles_include_dead_letter_topics() {
-    let (first, second, side) = (spec("f", "a", "b"), spec("g", "b", "c"), spec("side", "b", "d"));
+    let first = spec("f", "a", "b");
+    let second = spec("g", "b", "c");
+    let side = spec("side", "b", "d");
     let mut retry = spec("retry", "g-dead-letters", "a");
     let cycle = |second: &Spec, retry: &Spec, name| {
         let functions = BTreeMap::from([("f", &first), ("g", second), ("side", &side), ("retry", retry)]);

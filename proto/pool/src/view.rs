@@ -156,12 +156,14 @@ impl Pool {
                 return Some(view);
             }
         };
-        let (live_workers, mut unreadable) = (self.live_workers(now_ms), None);
+        let live_workers = self.live_workers(now_ms);
+        let mut unreadable = None;
         for (id, Report { status, timestamp_ms }) in self.reports.get(name).into_iter().flatten() {
             let live = live_workers.contains(&id.as_str());
             match status {
                 Ok(status) if status.incarnation == definition.incarnation => {
-                    let (id, status) = (id.clone(), status.clone());
+                    let id = id.clone();
+                    let status = status.clone();
                     view.workers.push(WorkerView { id, live, reported_ms: *timestamp_ms, status });
                 }
                 Err(reason) if live => unreadable = Some(reason),
