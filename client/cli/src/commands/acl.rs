@@ -131,12 +131,14 @@ impl FilterArgs {
         for pattern in each_or_any(self.resources.patterns()) {
             for operation in each_or_any(self.operation.clone()) {
                 let mut filter = AclFilter::default();
-                (filter.principal, filter.host) = (self.principal.clone(), self.host.clone());
-                (filter.operation, filter.permission) = (operation, self.permission);
+                filter.principal = self.principal.clone();
+                filter.host = self.host.clone();
+                filter.operation = operation;
+                filter.permission = self.permission;
                 filter.pattern_type = self.resources.prefixed.then_some(PatternType::Prefixed);
                 if let Some(pattern) = &pattern {
-                    (filter.resource_type, filter.name) =
-                        (Some(pattern.resource_type), Some(pattern.name.clone()));
+                    filter.resource_type = Some(pattern.resource_type);
+                    filter.name = Some(pattern.name.clone());
                     filter.includes_covering = includes_covering && !self.resources.prefixed;
                     filter.pattern_type = (!filter.includes_covering).then_some(pattern.pattern_type);
                 }
@@ -158,12 +160,14 @@ pub(crate) fn principal(text: &str) -> Result<String, String> {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &AclCommand, session: &Session) -> Result<(), Failure> {
-    let (admin, output) = (session.client.admin(), session.output);
+    let admin = session.client.admin();
+    let output = session.output;
     match command {
         AclCommand::Allow(args) => create(args, Permission::Allow, session).await,
         AclCommand::Deny(args) => create(args, Permission::Deny, session).await,
         AclCommand::List(args) => {
-            let (mut found, mut mode) = (BTreeSet::new(), AclMode::Enforce);
+            let mut found = BTreeSet::new();
+            let mut mode = AclMode::Enforce;
             for filter in args.filters(true) {
                 let AclList { acls, mode: current, .. } = admin.list_acls(filter).await?;
                 found.extend(acls);
@@ -182,7 +186,8 @@ pub(crate) async fn run(command: &AclCommand, session: &Session) -> Result<(), F
                 .advise("see which ACLs that selects with: cairn acl list"))
         }
         AclCommand::Delete { args, force } => {
-            let (mut deleted, mut notes) = (Vec::new(), BTreeSet::new());
+            let mut deleted = Vec::new();
+            let mut notes = BTreeSet::new();
             for filter in args.filters(false) {
                 let outcome = admin.change_access(AccessChange::DeleteAcls(&filter), *force).await?;
                 deleted.extend(outcome.deleted);

@@ -266,9 +266,11 @@ fn subject(step: &Step) -> String {
 
 /// Makes the changes in order, and stops at the first failure. Returns the broker's notes.
 async fn execute(plan: &Plan, session: &Session) -> Result<BTreeSet<String>, Failure> {
-    let ([grants, changes, deletions], mut made) = (plan.stages(), 0);
+    let [grants, changes, deletions] = plan.stages();
+    let mut made = 0;
     let mut notes = execute_steps(grants, plan, &mut made, session).await?;
-    let (registry, mut registered) = (session.client.schemas(), BTreeMap::new());
+    let registry = session.client.schemas();
+    let mut registered = BTreeMap::new();
     for step in &plan.schemas.steps {
         let result = step.execute(&registry, &mut registered).await;
         result.map_err(|error| stopped(&format!("schema {}", step.difference.name), &error.into(), made))?;
@@ -292,7 +294,8 @@ async fn execute_steps(
     made: &mut u64,
     session: &Session,
 ) -> Result<BTreeSet<String>, Failure> {
-    let (admin, mut notes) = (session.client.admin(), BTreeSet::new());
+    let admin = session.client.admin();
+    let mut notes = BTreeSet::new();
     for step in steps {
         let is_confirmed =
             step.differences.iter().any(|difference| plan.data_loss.contains(&difference.name));

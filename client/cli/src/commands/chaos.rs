@@ -98,7 +98,8 @@ impl Run<'_> {
         }
         let topic = injector.configure_topic(workload::topic(&self.options));
         let replicas = client.admin().create_topic(topic).await?.replication_factor;
-        let (recorder, clock) = (Recorder::default(), Stopwatch::start());
+        let recorder = Recorder::default();
+        let clock = Stopwatch::start();
         let workload = Workload::start(client, self.options.clone(), &recorder).await?;
         let cold_reader = &ColdReader { client, topic: &self.options.topic, recorder: &recorder };
         let experiment =
@@ -139,7 +140,8 @@ impl Run<'_> {
         injector: &mut Injector,
         measurements: &mut Vec<Measurement>,
     ) -> Result<(), Failure> {
-        let (output, clock) = (Output::new(self.global.output), Stopwatch::start());
+        let output = Output::new(self.global.output);
+        let clock = Stopwatch::start();
         output.print_note(&format!("seed {}", self.seed));
         for step in schedule {
             Box::pin(experiment.run(injector, step, measurements)).await?;

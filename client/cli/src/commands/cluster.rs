@@ -116,7 +116,8 @@ pub(crate) async fn run(command: &ClusterCommand, session: &Session) -> Result<(
 async fn status(session: &Session) -> Result<(), Failure> {
     let admin = session.client.admin();
     let (status, snapshot) = tokio::join!(admin.cluster_status_and_level(), doctor::collect(&session.global));
-    let ((status, level), findings) = (status?, doctor::diagnose(&snapshot));
+    let (status, level) = status?;
+    let findings = doctor::diagnose(&snapshot);
     let mut value = status_json(&status);
     if let Some(fields) = value.as_object_mut() {
         fields.insert("feature_level".into(), feature_level::json(&level));
@@ -327,7 +328,8 @@ mod tests {
     use cairn_client::DirectoryStatus;
 
     fn degraded(partition: u32) -> DegradedPartition {
-        let (reason, advice) = ("broker 2 is away".into(), "Start broker 2.".into());
+        let reason = "broker 2 is away".into();
+        let advice = "Start broker 2.".into();
         DegradedPartition { topic: "orders".into(), partition, reason, advice }
     }
 
@@ -437,7 +439,8 @@ mod tests {
         let value = status_json(&sample());
         assert_eq!(value["brokers"][0]["state"], "leaving");
         let mut broker = sample().brokers.remove(0);
-        (broker.shutting_down, broker.draining) = (false, true);
+        broker.shutting_down = false;
+        broker.draining = true;
         assert_eq!(state(&broker, &sample()), "draining");
         broker.replicas = 0;
         assert_eq!(state(&broker, &sample()), "drained");

@@ -192,7 +192,8 @@ impl Printer {
     }
 
     async fn print_run(&mut self, run: RecordRun) -> Result<(), Failure> {
-        let (partition, next_offset) = ((Arc::clone(run.topic()), run.partition_number()), run.next_offset());
+        let partition = (Arc::clone(run.topic()), run.partition_number());
+        let next_offset = run.next_offset();
         let end = self.limit.end_of(&partition);
         for record in run {
             let record = record?;

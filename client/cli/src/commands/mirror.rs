@@ -40,7 +40,8 @@ pub(crate) async fn run(args: MirrorArgs, line: &mut CommonOptions, output: Outp
 
 /// Copies until SIGINT or SIGTERM, or until the end with `--exit-at-end`.
 async fn copy(args: &MirrorArgs, clusters: &Clusters, output: Output) -> Result<(), Failure> {
-    let (options, status) = (args.options()?, Status::default());
+    let options = args.options()?;
+    let status = Status::default();
     let mut terminate = signal(SignalKind::terminate())
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
     warnings::show(output);

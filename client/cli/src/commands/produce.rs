@@ -279,7 +279,8 @@ fn report(
     if let Some(offsets) = tally.offsets {
         return offsets.failure.map_or(Ok(()), Err);
     }
-    let (seconds, acknowledges) = (elapsed.as_secs_f64(), args.sending.acks != AcksOption::None);
+    let seconds = elapsed.as_secs_f64();
+    let acknowledges = args.sending.acks != AcksOption::None;
     let value = serde_json::json!({
         "topic": args.topic,
         "records": tally.records(),

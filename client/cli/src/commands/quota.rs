@@ -76,10 +76,8 @@ impl EntityArgs {
 
 pub(crate) fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
     let (name, value) = crate::support::values::key_value(text)?;
-    let (key, value) = (
-        name.parse::<QuotaKey>().map_err(|unknown| unknown.to_string())?,
-        value.trim().trim_end_matches("/s"),
-    );
+    let key = name.parse::<QuotaKey>().map_err(|unknown| unknown.to_string())?;
+    let value = value.trim().trim_end_matches("/s");
     let number = match key {
         QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => {
             cairn_values::size(value).map_err(|error| error.to_string())?.to_string()
@@ -91,7 +89,8 @@ pub(crate) fn quota(text: &str) -> Result<(QuotaKey, f64), String> {
 
 /// Runs the subcommand.
 pub(crate) async fn run(command: &QuotaCommand, session: &Session) -> Result<(), Failure> {
-    let (admin, output) = (session.client.admin(), session.output);
+    let admin = session.client.admin();
+    let output = session.output;
     match command {
         QuotaCommand::Set { entity, values } => {
             let entity = entity.entity()?;
@@ -103,7 +102,8 @@ pub(crate) async fn run(command: &QuotaCommand, session: &Session) -> Result<(),
             })
         }
         QuotaCommand::Delete { entity, keys } => {
-            let (entity, keys) = (entity.entity()?, if keys.is_empty() { QuotaKey::ALL } else { keys });
+            let entity = entity.entity()?;
+            let keys = if keys.is_empty() { QuotaKey::ALL } else { keys };
             admin.alter_quotas(&entity, &[], keys).await?;
             let names: Vec<&str> = keys.iter().map(|key| key.name()).collect();
             output.print(&json!({ "entity": entity_json(&entity), "removed": names }), || {
@@ -111,10 +111,9 @@ pub(crate) async fn run(command: &QuotaCommand, session: &Session) -> Result<(),
             })
         }
         QuotaCommand::List => {
-            let (mut table, mut rows) = (
-                Table::new(&[("ENTITY", Align::Left), ("QUOTA", Align::Left), ("VALUE", Align::Right)]),
-                Vec::new(),
-            );
+            let mut table =
+                Table::new(&[("ENTITY", Align::Left), ("QUOTA", Align::Left), ("VALUE", Align::Right)]);
+            let mut rows = Vec::new();
             for quota in admin.list_quotas().await? {
                 rows.push(json!({ "entity": entity_json(&quota.entity), "values": quota.values }));
                 quota

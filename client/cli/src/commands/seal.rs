@@ -71,7 +71,8 @@ pub(crate) async fn run(
 
 /// Returns a session, and the task that listens for its Ctrl-C.
 async fn connect(options: &mut CommonOptions) -> Result<(Session, JoinSet<()>), Failure> {
-    let (global, mut tasks) = (connection(options)?, JoinSet::new());
+    let global = connection(options)?;
+    let mut tasks = JoinSet::new();
     warnings::show(Output::new(global.output));
     Ok((Session::connect(global, Interrupt::listen(&mut tasks)).await?, tasks))
 }

@@ -75,7 +75,8 @@ pub(crate) fn run(command: &SecurityCommand, output: Output) -> Result<(), Failu
         clients: client.clone(),
     };
     let directory = write(directory, &plan)?;
-    let (root, count) = (directory.display(), plan.hosts.len());
+    let root = directory.display();
+    let count = plan.hosts.len();
     let copy = if *shared {
         "broker-1/     copy to every broker".to_owned()
     } else {

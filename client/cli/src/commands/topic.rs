@@ -319,7 +319,8 @@ async fn alter(args: &AlterArgs, session: &Session) -> Result<(), Failure> {
 }
 
 async fn delete_records(args: &DeleteRecordsArgs, session: &Session) -> Result<(), Failure> {
-    let (name, partition) = (&args.name, args.partition);
+    let name = &args.name;
+    let partition = args.partition;
     let before = (args.before >= 0).then_some(args.before);
     let deletions = Vec::from_iter(Deletion::of_records(name, Some(partition), before, session).await);
     if args.dry_run {

@@ -65,10 +65,9 @@ pub(crate) async fn run(command: &UserCommand, session: &Session) -> Result<(), 
             })
         }
         UserCommand::List => {
-            let (mut table, mut rows) = (
-                Table::new(&[("USER", Align::Left), ("MECHANISMS", Align::Left), ("", Align::Left)]),
-                Vec::new(),
-            );
+            let mut table =
+                Table::new(&[("USER", Align::Left), ("MECHANISMS", Align::Left), ("", Align::Left)]);
+            let mut rows = Vec::new();
             for user in session.client.admin().list_users().await? {
                 rows.push(json!({ "user": user.name, "mechanisms": user.mechanisms, "super_user": user.is_super_user }));
                 table.row([
@@ -83,7 +82,8 @@ pub(crate) async fn run(command: &UserCommand, session: &Session) -> Result<(), 
 }
 
 async fn set_password(args: &PasswordArgs, is_new: bool, session: &Session) -> Result<(), Failure> {
-    let (PasswordArgs { name, from_file }, admin) = (args, session.client.admin());
+    let PasswordArgs { name, from_file } = args;
+    let admin = session.client.admin();
     let password = from_file.as_deref().map_or_else(|| Ok(cairn_security::random_text()), read_secret)?;
     let change = if is_new { AccessChange::CreateUser } else { AccessChange::SetPassword };
     let outcome = admin.change_access(change(name, &password), false).await?;

@@ -15,7 +15,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns a callback that shows progress until it is dropped.
 pub(crate) fn show_progress(output: Output) -> impl FnMut(BackupProgress) {
-    let (bar, mut printed) = (Progress::steps(), Instant::now());
+    let bar = Progress::steps();
+    let mut printed = Instant::now();
     move |BackupProgress { step, done, total, .. }| {
         if printed.elapsed() >= LINE_INTERVAL {
             output.print_progress(&format!("{done} of {total} {step}"));

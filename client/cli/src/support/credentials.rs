@@ -66,11 +66,12 @@ impl CredentialArgs {
         self.tls |= fallback.tls;
         self.ca_file = self.ca_file.take().or(fallback.ca_file);
         if self.cert_file.is_none() {
-            (self.cert_file, self.key_file) =
-                (fallback.cert_file, self.key_file.take().or(fallback.key_file));
+            self.cert_file = fallback.cert_file;
+            self.key_file = self.key_file.take().or(fallback.key_file);
         }
         if self.username.is_none() && self.token_file.is_none() {
-            (self.username, self.token_file) = (fallback.username.clone(), fallback.token_file);
+            self.username = fallback.username.clone();
+            self.token_file = fallback.token_file;
         }
         if self.username == fallback.username && variable(PASSWORD_VARIABLE).is_none() {
             self.password_file = self.password_file.take().or(fallback.password_file);

@@ -9,7 +9,8 @@ use serde_json::Value;
 
 /// Prints one line. In text form, a warning goes to standard error.
 pub(crate) fn print(output: Output, mut event: Value, is_warning: bool, text: &str) {
-    let (now, text) = (now_ms(), printable(text));
+    let now = now_ms();
+    let text = printable(text);
     if is_warning && !output.is_json() {
         return output.print_note(&format!("{} warning: {text}", format_timestamp(now)));
     }

@@ -210,7 +210,8 @@ mod tests {
     ) -> RecordFields<'static, impl Iterator<Item = (Bytes, Option<Bytes>)> + Clone> {
         let headers =
             headers.iter().map(|(key, value)| (Bytes::from_static(key), value.map(Bytes::from_static)));
-        let (key, value) = (Some(&b"k"[..]), Some(&b"va\0\xfel"[..]));
+        let key = Some(&b"k"[..]);
+        let value = Some(&b"va\0\xfel"[..]);
         RecordFields { topic: "orders", partition: 3, offset: 42, timestamp_ms: 1_000, key, value, headers }
     }
 

@@ -169,7 +169,8 @@ mod tests {
             removing: vec![3],
             isr: vec![],
         };
-        let (first, second) = (ongoing(0), ongoing(1));
+        let first = ongoing(0);
+        let second = ongoing(1);
         let led = PartitionDescription { leader: Some(3), ..found(0, &[3, 1]) };
         let leaderless = PartitionDescription { problems: vec!["no leader".into()], ..found(1, &[3, 1]) };
         let current = [led, leaderless];

@@ -72,7 +72,8 @@ impl FunctionEntry {
             (value != default).then_some(value)
         }
         let default = Spec::new(name, String::new(), Vec::new(), Code::Jq(Jq::default()));
-        let (limits, default_limits) = (spec.limits, default.limits);
+        let limits = spec.limits;
+        let default_limits = default.limits;
         let size = |bytes: u64| Value::from(with_exact_unit("bytes", &bytes.to_string()));
         let time = |time_ms: u64| Value::from(format!("{time_ms}ms"));
         let jq = match &spec.code {

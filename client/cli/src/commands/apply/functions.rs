@@ -68,7 +68,8 @@ pub(super) async fn plan(
     pools.extend(entries.is_empty().then_some(DEFAULT_POOL));
     let mut plan = FunctionPlan::default();
     for pool in pools {
-        let (current, mut deployments) = (read_definitions(client, pool).await?, Vec::new());
+        let current = read_definitions(client, pool).await?;
+        let mut deployments = Vec::new();
         for entry in entries.iter().filter(|entry| entry.pool() == pool) {
             let loaded = Box::pin(deployment(entry, directory, &current, client)).await;
             deployments.push(loaded.map_err(|failure| Failure {
@@ -196,7 +197,8 @@ fn difference(Deployment { pool, name, spec, .. }: &Deployment, old: Option<Defi
     let fields = |spec: &Spec| FunctionEntry::of(pool, name, spec).fields();
     let (action, from) =
         old.map_or((Action::Create, BTreeMap::new()), |old| (Action::Update, fields(&old.spec)));
-    let (to, mut difference) = (fields(spec), Difference::new(action, "function", label(pool, name)));
+    let to = fields(spec);
+    let mut difference = Difference::new(action, "function", label(pool, name));
     for key in from.keys().chain(to.keys()).collect::<BTreeSet<_>>() {
         difference.field(key, from.get(key), to.get(key));
     }
@@ -205,7 +207,8 @@ fn difference(Deployment { pool, name, spec, .. }: &Deployment, old: Option<Defi
 
 /// Returns an entry for each function of every pool. Fails on an unreadable definition, which the result would lack.
 pub(super) async fn export(client: &Client) -> Result<Vec<FunctionEntry>, Failure> {
-    let (topics, mut entries) = (client.admin().list_topics().await?, Vec::new());
+    let topics = client.admin().list_topics().await?;
+    let mut entries = Vec::new();
     for pool in topics.iter().filter_map(|topic| cairn_pool::pool_of_topic(&topic.name)) {
         for (name, stored) in read_definitions(client, pool).await?.definitions {
             let unreadable =
@@ -227,7 +230,8 @@ mod tests {
     }
 
     fn planned(declared: &str, current: &str, prune: bool) -> (Vec<String>, Vec<String>) {
-        let (mut state, mut plan) = (Pool::default(), FunctionPlan::default());
+        let mut state = Pool::default();
+        let mut plan = FunctionPlan::default();
         state.definitions =
             deployments(current).iter().map(|old| (old.name.clone(), Ok(planned_definition(old)))).collect();
         plan.add_pool(DEFAULT_POOL, state, deployments(declared), prune);

@@ -188,7 +188,8 @@ fn expand(entry: AclEntry) -> Result<Vec<Acl>, String> {
         prefixed,
     }
     .patterns();
-    let (principal, host) = (acl::principal(&principal)?, host.as_deref().unwrap_or("*"));
+    let principal = acl::principal(&principal)?;
+    let host = host.as_deref().unwrap_or("*");
     let mut acls = Vec::new();
     for (permission, names) in [(Permission::Allow, allow), (Permission::Deny, deny)] {
         for name in names {

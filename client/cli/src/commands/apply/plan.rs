@@ -175,8 +175,8 @@ impl Planner<'_> {
     }
 
     fn create_topic(&mut self, name: &str, declared: &Topic) {
-        let (mut topic, mut difference) =
-            (NewTopic::named(name), Difference::new(Action::Create, "topic", name));
+        let mut topic = NewTopic::named(name);
+        let mut difference = Difference::new(Action::Create, "topic", name);
         if let Some(partitions) = declared.partitions {
             topic = topic.partitions(partitions);
         }
@@ -199,8 +199,8 @@ impl Planner<'_> {
             let arguments = operand_with(name, &format!("--replication-factor {wanted}"));
             self.plan.problems.push(format!("topic {name}: its replication factor is {factor}; first run: cairn topic reassign {arguments}"));
         }
-        let (mut alteration, mut difference) =
-            (TopicAlteration::of(name), Difference::new(Action::Update, "topic", name));
+        let mut alteration = TopicAlteration::of(name);
+        let mut difference = Difference::new(Action::Update, "topic", name);
         if let Some(partitions) = declared.partitions.filter(|_| declared.partitions != current.partitions) {
             alteration = alteration.partitions(partitions);
             difference.field("partitions", current.partitions, declared.partitions);
@@ -286,8 +286,9 @@ impl Planner<'_> {
                 (false, false) => Action::Update,
                 (false, true) => Action::Delete,
             };
-            let (mut set, mut remove, mut difference) =
-                (Vec::new(), Vec::new(), Difference::new(action, "quota", entity));
+            let mut set = Vec::new();
+            let mut remove = Vec::new();
+            let mut difference = Difference::new(action, "quota", entity);
             for (key, value) in wanted.iter().filter(|(key, value)| stored.get(*key) != Some(*value)) {
                 set.push((*key, *value));
                 difference.field(key.name(), stored.get(key), Some(value));

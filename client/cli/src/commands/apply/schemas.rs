@@ -87,7 +87,8 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Adds the entry's step, if it needs one. Returns its problems.
     async fn subject(&mut self, entry: &SchemaEntry, schema: Schema) -> Result<Vec<String>, SchemaError> {
-        let (subject, schema) = (&entry.subject, self.add_references(entry, schema).await?);
+        let subject = &entry.subject;
+        let schema = self.add_references(entry, schema).await?;
         let parsed = self.resolver.parse(&schema);
         let found =
             match parsed.is_ok() && schema.references.iter().all(|reference| reference.version.is_some()) {

@@ -30,7 +30,8 @@ pub(crate) struct ConsumeBenchArgs {
 
 /// Runs the benchmark.
 pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Report, Failure> {
-    let (topic, records) = (&args.load.topic, args.load.records);
+    let topic = &args.load.topic;
+    let records = args.load.records;
     let partitions = session.describe(topic, None).await?.summary.partitions;
     let connections = u32::try_from(args.connections.connections).unwrap_or(u32::MAX);
     if connections > partitions {
@@ -38,7 +39,8 @@ pub(super) async fn run(args: &ConsumeBenchArgs, session: &Session) -> Result<Re
             format!("--connections {connections} exceeds the partition count of '{topic}' ({partitions})");
         return Err(Failure::usage(message).advise(format!("use at most --connections {partitions}")));
     }
-    let (mut clients, mut consumers) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut consumers = Vec::new();
     for index in 0..connections {
         let client = if index == 0 { session.client.clone() } else { session.another_client().await? };
         let assigned = (index..partitions).step_by(usize::try_from(connections).unwrap_or(usize::MAX));
@@ -137,7 +139,8 @@ async fn read_all(
         let started = stopwatch.elapsed();
         let run = consumer.next_batch().await.ok_or(ConsumeError::Closed)??;
         stats.latencies.record(stopwatch.elapsed().saturating_sub(started));
-        let (partition, next_offset) = (run.partition_number(), run.next_offset());
+        let partition = run.partition_number();
+        let next_offset = run.next_offset();
         let count = stats.count(run)?;
         target.read.fetch_add(count, Ordering::Relaxed);
         progress.advance(count);

@@ -40,13 +40,15 @@ pub(crate) struct EndToEndBenchArgs {
 
 /// Runs the benchmark.
 pub(super) async fn run(args: &EndToEndBenchArgs, session: &Session) -> Result<Report, Failure> {
-    let (topic, records) = (&args.load.topic, args.load.records);
+    let topic = &args.load.topic;
+    let records = args.load.records;
     session.describe(topic, None).await?;
     let reader = session.another_client().await?;
     let consumer = reader.consumer().assign_all(topic).from(StartAt::End).build().await?;
     let sending = SendingArgs { acks: AcksOption::All, compression: CompressionOption::None };
     let producer = sending.producer(&session.client, BatchingArgs::default()).await?;
-    let (run_number, stopwatch) = (rand::random(), Stopwatch::start());
+    let run_number = rand::random();
+    let stopwatch = Stopwatch::start();
     let value_bytes = usize::try_from(RECORD_BYTES_DEFAULT).unwrap_or(usize::MAX);
     let sender = Sender {
         producer,

@@ -46,12 +46,14 @@ pub(crate) struct ProduceBenchArgs {
 /// Runs the benchmark.
 pub(super) async fn run(args: &ProduceBenchArgs, session: &Session) -> Result<Report, Failure> {
     session.describe(&args.load.topic, None).await?;
-    let (records, connections) = (args.load.records, args.connections.connections);
+    let records = args.load.records;
+    let connections = args.connections.connections;
     let rate = args.rate.rate;
     let value_bytes = usize::try_from(args.record_size).unwrap_or(usize::MAX);
     let payloads = Payloads::new(value_bytes, rand::random());
     let progress = Arc::new(Progress::records(records));
-    let (mut clients, mut senders) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut senders = Vec::new();
     for index in 0..connections {
         let client = if index == 0 { session.client.clone() } else { session.another_client().await? };
         senders.push(Sender {

@@ -86,7 +86,8 @@ mod tests {
 
     #[tokio::test]
     async fn ticker_waits_until_due_and_its_thread_exits_on_drop() {
-        let (stopwatch, ticker) = (Stopwatch::start(), Ticker::start());
+        let stopwatch = Stopwatch::start();
+        let ticker = Ticker::start();
         ticker.wait_until(stopwatch, Duration::from_millis(5)).await;
         assert!(stopwatch.elapsed() >= Duration::from_millis(5));
         let weak = Arc::downgrade(&ticker.0);

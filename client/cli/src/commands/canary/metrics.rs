@@ -53,8 +53,10 @@ fn result_labels(broker: Option<u32>, succeeded: bool) -> Labels {
 impl Metrics {
     pub(super) fn new() -> Self {
         let histograms = || Histograms::new_with_constructor(|| Histogram::new(BUCKETS));
-        let (produce, end_to_end) = (histograms(), histograms());
-        let (probes, leads) = (Family::<Labels, Counter>::default(), Family::<Labels, Gauge>::default());
+        let produce = histograms();
+        let end_to_end = histograms();
+        let probes = Family::<Labels, Counter>::default();
+        let leads = Family::<Labels, Gauge>::default();
         let mut registry = Registry::with_prefix("cairn_canary");
         registry.register("probes", "Finished probes of a broker's partition, by result", probes.clone());
         let help = "Time from sending a successful probe to its acknowledgement";

@@ -41,7 +41,8 @@ impl ColdReader<'_> {
     /// Makes the brokers delete their copy of some records in every partition, and returns those. The records are uploaded during
     /// this call, so no earlier read has cached them.
     pub(super) async fn prepare(&self) -> Result<Ranges, Failure> {
-        let (admin, alteration) = (self.client.admin(), || TopicAlteration::of(self.topic));
+        let admin = self.client.admin();
+        let alteration = || TopicAlteration::of(self.topic);
         let before = self.partitions().await?;
         admin.alter_topic(alteration().config(LOCAL_RETENTION, "1000").config(SEGMENT_AGE, "1000")).await?;
         loop {
@@ -62,7 +63,8 @@ impl ColdReader<'_> {
 
     /// Reads the ranges, however long that takes. Fails on any error, because a fault of the store must only delay a consumer.
     pub(super) async fn read(&self, ranges: &Ranges) -> Result<(), Failure> {
-        let (mut builder, mut readings) = (self.client.consumer(), BTreeMap::new());
+        let mut builder = self.client.consumer();
+        let mut readings = BTreeMap::new();
         for (partition, range) in ranges {
             builder = builder.assign_at(self.topic, *partition, range.start, None);
             readings.insert(*partition, Reading::begin(READER, *partition, range.start));
@@ -86,7 +88,8 @@ impl ColdReader<'_> {
     pub(super) async fn wait_for_uploads(&self) -> Result<(), Failure> {
         let before = self.partitions().await?;
         loop {
-            let (status, now) = (self.client.admin().tier_status().await?, self.partitions().await?);
+            let status = self.client.admin().tier_status().await?;
+            let now = self.partitions().await?;
             // A corrupt download stays in the status until that broker reads the object again.
             let works = |condition| matches!(condition, StoreCondition::Ok | StoreCondition::Corrupt);
             if status.brokers.iter().all(|broker| works(broker.condition))

@@ -78,7 +78,8 @@ impl Experiment<'_> {
 
         self.workload.take_max_ack_latency();
         let before = self.workload.report();
-        let (mut findings, clock) = (Vec::new(), Stopwatch::start());
+        let mut findings = Vec::new();
+        let clock = Stopwatch::start();
         let recovery = tokio::select! {
             recovery = experiment.disturb(injector, &step, &status, cold) => recovery,
             never = watch_doctor(&global, &known, clock, &mut findings) => match never {},
@@ -133,7 +134,8 @@ impl Experiment<'_> {
         step: &Step,
         ranges: &Ranges,
     ) -> Result<Duration, Failure> {
-        let (mut read, held) = (Box::pin(self.cold_reader.read(ranges)), sleep(step.hold));
+        let mut read = Box::pin(self.cold_reader.read(ranges));
+        let held = sleep(step.hold);
         let (early, ()) = tokio::join!(timeout(step.hold, &mut read), held);
         let clock = Stopwatch::start();
         injector.heal().await?;
@@ -186,7 +188,8 @@ impl Experiment<'_> {
         clock: Stopwatch,
         watch: Duration,
     ) -> Result<Duration, Failure> {
-        let (mut healthy_since, limit) = (None, self.args.recovery_timeout.0);
+        let mut healthy_since = None;
+        let limit = self.args.recovery_timeout.0;
         loop {
             self.check_pause()?;
             match self.problem(injector).await? {

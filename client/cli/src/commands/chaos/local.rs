@@ -76,14 +76,16 @@ impl LocalCluster {
             flags.extend(["--remote-store", store.url(), "--remote-store-credentials", credentials]);
             flags.extend(UPLOAD_FLAGS);
         }
-        let (mut network, mut brokers) = (Network::new(ports, BROKERS), Vec::new());
+        let mut network = Network::new(ports, BROKERS);
+        let mut brokers = Vec::new();
         for number in 1..=BROKERS {
             let start = || Broker::start(&program, &ports, number, data.path(), &flags);
             brokers.push(network.attach(number, || start().map(|mut broker| (broker.process.id(), broker)))?);
         }
         let cluster =
             Self { brokers, network, ports, output, may_corrupt, store, active: None, segment: None, data };
-        let (addresses, path) = (cluster.addresses().join(","), cluster.data.path().display());
+        let addresses = cluster.addresses().join(",");
+        let path = cluster.data.path().display();
         output.print_note(&format!("starting brokers at {addresses}, with data and logs in {path}"));
         Ok(cluster)
     }

@@ -23,7 +23,9 @@ pub(crate) fn run(args: &DeclareLostArgs, output: Output) -> Result<(), Failure>
         DiskError, DiskErrorKind, OsDisk,
         dir::{DirectoryRecord, META_FILE, PARTITIONS_DIRECTORY},
     };
-    let (disk, first, lost) = (OsDisk::shared(), &args.data_dir, args.directory.display());
+    let disk = OsDisk::shared();
+    let first = &args.data_dir;
+    let lost = args.directory.display();
     let failure = |error: DiskError| match error.kind {
         DiskErrorKind::Locked => Failure::failed(format!("a broker is using '{}'", first.display()))
             .advise("stop the broker first"),

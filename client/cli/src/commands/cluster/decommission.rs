@@ -51,7 +51,9 @@ fn next_step(status: &ClusterStatus, broker: &BrokerStatus) -> Step {
 
 /// Decommissions the broker and prints the result.
 pub(super) async fn run(broker: u32, if_exists: bool, session: &Session) -> Result<(), Failure> {
-    let (admin, mut failures, mut is_known) = (session.client.admin(), 0, false);
+    let admin = session.client.admin();
+    let mut failures = 0;
+    let mut is_known = false;
     let report = |line: String| session.output.print_note(&line);
     loop {
         let status = with_retries(session, async |admin| admin.cluster_status().await).await?;
@@ -122,7 +124,8 @@ async fn check_enough_brokers(broker: u32, status: &ClusterStatus, session: &Ses
         let needed =
             held.map(|partition| partition.replicas.len().saturating_sub(partition.removing.len())).max();
         if let Some(needed) = needed.filter(|needed| *needed > others) {
-            let (name, remain) = (&topic.name, table::counted(others as u64, "broker"));
+            let name = &topic.name;
+            let remain = table::counted(others as u64, "broker");
             let failure = Failure::failed(format!(
                 "topic {name} has {needed} replicas, but only {remain} would remain"
             ));
@@ -139,7 +142,8 @@ fn check_enough_voters(status: &ClusterStatus, broker: &BrokerStatus) -> Result<
         Step::RemoveVoter => status.quorum.voters.len().saturating_sub(1),
         Step::Drain | Step::Remove => return Ok(()),
     };
-    let (id, fenced) = (broker.broker_id, voters::fenced(&status.brokers));
+    let id = broker.broker_id;
+    let fenced = voters::fenced(&status.brokers);
     let down = status
         .quorum
         .voters

@@ -34,7 +34,8 @@ pub(crate) struct HealthArgs {
 
 impl HealthArgs {
     fn problems(&self, status: &ClusterStatus) -> Vec<Problem> {
-        let (mut found, joined) = (problems(status), status.brokers.len());
+        let mut found = problems(status);
+        let joined = status.brokers.len();
         if let Some(expected) = self.min_brokers.filter(|expected| joined < *expected) {
             let message =
                 format!("only {joined} of {expected} brokers joined: start the others, and check their logs");
@@ -54,7 +55,8 @@ struct Problem {
 
 /// Checks the cluster that `global` names, prints the result, and fails unless the cluster is healthy.
 pub(crate) async fn run(args: &HealthArgs, global: &GlobalArgs, output: Output) -> Result<(), Failure> {
-    let (clock, wait) = (Stopwatch::start(), args.wait.map_or(Duration::ZERO, |span| span.0));
+    let clock = Stopwatch::start();
+    let wait = args.wait.map_or(Duration::ZERO, |span| span.0);
     let progress = args.wait.map(|span| Progress::duration(span.0));
     let mut last_summary = String::new();
     let result = loop {
@@ -89,7 +91,8 @@ pub(crate) async fn check(global: &GlobalArgs) -> Result<ClusterStatus, Failure>
         Ok(status?)
     };
     tokio::time::timeout(CHECK_TIMEOUT, status).await.unwrap_or_else(|_elapsed| {
-        let (addresses, seconds) = (global.broker.join(", "), CHECK_TIMEOUT.as_secs());
+        let addresses = global.broker.join(", ");
+        let seconds = CHECK_TIMEOUT.as_secs();
         let message = format!("no broker responded within {seconds} s at {addresses}");
         Err(cairn_client::AdminError::Unreachable(message).into())
     })

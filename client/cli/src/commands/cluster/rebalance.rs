@@ -34,7 +34,8 @@ pub(crate) struct RebalanceArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), Failure> {
-    let (admin, output) = (session.client.admin(), session.output);
+    let admin = session.client.admin();
+    let output = session.output;
     if args.dry_run {
         let plan = admin.plan_rebalance().await?;
         if let Some(reason) = &plan.paused {
@@ -69,7 +70,8 @@ pub(super) async fn run(args: &RebalanceArgs, session: &Session) -> Result<(), F
 
 /// Waits until the rebalance that was requested at metadata index `started` has ended.
 async fn wait(started: u64, session: &Session) -> Result<BalancerStatus, Failure> {
-    let (bar, mut last_line) = (Progress::moves(), String::new());
+    let bar = Progress::moves();
+    let mut last_line = String::new();
     loop {
         let status = with_retries(session, async |admin| admin.balancer_status().await).await?;
         if status.metadata_index >= started && !status.rebalancing {
@@ -131,7 +133,8 @@ fn plan_text(plan: &RebalancePlan) -> String {
     if let Some(more @ 1..) = plan.move_count.checked_sub(MOVES_SHOWN_MAX as u64) {
         let _ = writeln!(text, "and {more} more");
     }
-    let (count, bytes) = (table::counted(plan.move_count, "move"), table::bytes(plan.copy_bytes));
+    let count = table::counted(plan.move_count, "move");
+    let bytes = table::bytes(plan.copy_bytes);
     format!("{text}\n{brokers}\n{count} would copy {bytes}; nothing was changed\n")
 }
 

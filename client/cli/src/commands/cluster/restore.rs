@@ -34,7 +34,8 @@ pub(crate) struct RestoreArgs {
 pub(super) async fn run(args: &RestoreArgs, session: &Session) -> Result<(), Failure> {
     let Some(source) = &args.from else { return list(session).await };
     let mut options = RestoreOptions::default();
-    (options.dry_run, options.accept_data_loss) = (args.dry_run, args.accept_data_loss);
+    options.dry_run = args.dry_run;
+    options.accept_data_loss = args.accept_data_loss;
     options.keep_expired = args.keep_expired;
     let restored =
         session.client.admin().restore_cluster(source, options, show_progress(session.output)).await;
@@ -105,8 +106,8 @@ fn report_json(report: &RestoreReport) -> Value {
 fn expiry_lines(report: &RestoreReport) -> impl Iterator<Item = String> {
     let lines =
         report.expired.iter().map(|ExpiredTopic { topic, retention_ms, all_records, kept, .. }| {
-            let (which, limit) =
-                (if *all_records { "all" } else { "some" }, duration(retention_ms.unsigned_abs()));
+            let which = if *all_records { "all" } else { "some" };
+            let limit = duration(retention_ms.unsigned_abs());
             let (level, result) = match kept {
                 true => ("note", "the topic gets retention.ms=-1 until you change it"),
                 false => ("warning", "they expire as soon as they are restored"),

@@ -222,7 +222,8 @@ pub(crate) async fn wait_until_ready(
 ) -> Result<(), Failure> {
     let clock = Stopwatch::start();
     let addresses: Vec<String> = brokers.iter().map(|broker| ports.grpc(broker.number)).collect();
-    let (mut client, mut all_serve) = (None, false);
+    let mut client = None;
+    let mut all_serve = false;
     while clock.elapsed() < READY_TIMEOUT {
         for broker in brokers.iter_mut() {
             if let Some(exit) = broker.process.poll_exit()? {
@@ -292,8 +293,11 @@ fn ready_text(
     let count = table::counted(brokers.len() as u64, "broker");
     let mut text = format!("a cluster of {count} is ready\n");
     for broker in brokers.iter_mut() {
-        let (number, pid) = (broker.number, broker.process.id().map_or("-".into(), |pid| pid.to_string()));
-        let (grpc, kafka, http) = (ports.grpc(number), ports.kafka(number), ports.http(number));
+        let number = broker.number;
+        let pid = broker.process.id().map_or("-".into(), |pid| pid.to_string());
+        let grpc = ports.grpc(number);
+        let kafka = ports.kafka(number);
+        let http = ports.http(number);
         // Writing into a String cannot fail.
         let _ = writeln!(text, "  broker {number}  grpc {grpc}  kafka {kafka}  http {http}  pid {pid}");
     }

@@ -25,7 +25,8 @@ impl<'a> GroupEnd<'a> {
         selection: &Selection,
         isolation: Isolation,
     ) -> Result<Self, Failure> {
-        let (admin, mut ends) = (session.client.admin(), BTreeMap::new());
+        let admin = session.client.admin();
+        let mut ends = BTreeMap::new();
         for (topic, partitions) in selection {
             // The high watermarks come first, so that new records cannot look like an open transaction.
             let high_watermarks = admin.list_offsets(topic, partitions, OffsetAt::Latest).await?;
@@ -68,7 +69,8 @@ impl<'a> GroupEnd<'a> {
         let is_reached = group.summary.state == "Stable"
             && member.partitions.iter().all(|(topic, number)| is_read(&(topic.as_str().into(), *number)));
         if is_reached && group.members.len() > 1 {
-            let (own, all) = (member.partitions.len(), self.ends.len());
+            let own = member.partitions.len();
+            let all = self.ends.len();
             self.session.output.print_note(&format!(
                 "note: read {own} of {all} partitions; other members of the group have the rest"
             ));

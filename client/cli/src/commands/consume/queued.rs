@@ -164,7 +164,8 @@ impl Acks {
 
     fn record(&mut self, result: Result<(), AckError>) {
         if let Err(error) = result {
-            (self.failed, self.last_error) = (self.failed + 1, Some(error));
+            self.failed = self.failed + 1;
+            self.last_error = Some(error);
         }
     }
 

@@ -156,7 +156,8 @@ impl Collector {
     /// Collects through the first new connection that works. A load balancer may have passed the earlier one to a dead broker. The
     /// attempts overlap, so that a real outage costs only one more timeout.
     async fn retry(&mut self, addresses: &[String]) {
-        let (mut attempts, limit) = (FuturesUnordered::new(), self.timeout);
+        let mut attempts = FuturesUnordered::new();
+        let limit = self.timeout;
         for address in addresses {
             for number in 0..RETRIES {
                 let Ok(channel) = self.security.channel(address, "cairn-cli") else { break };
@@ -189,13 +190,15 @@ impl Collector {
     }
 
     fn query_through(&mut self, address: &str, channel: Channel) {
-        let (for_health, health) = (address.to_owned(), health(channel.clone(), self.timeout));
+        let for_health = address.to_owned();
+        let health = health(channel.clone(), self.timeout);
         self.pending.push(health.map(|found| Response::Health(for_health, Box::new(found))).boxed());
-        let (for_status, for_report) = (address.to_owned(), address.to_owned());
+        let for_status = address.to_owned();
+        let for_report = address.to_owned();
         let status = explained_status(address.to_owned(), channel.clone(), self.timeout);
         self.pending.push(status.map(|result| Response::Status(for_status, result)).boxed());
-        let (for_transactions, transactions) =
-            (address.to_owned(), transactions(channel.clone(), self.timeout));
+        let for_transactions = address.to_owned();
+        let transactions = transactions(channel.clone(), self.timeout);
         self.pending.push(transactions.map(|found| Response::Transactions(for_transactions, found)).boxed());
         let report = report(channel, self.timeout, self.include_metrics);
         self.pending.push(report.map(|result| Response::Report(for_report, result)).boxed());
@@ -206,8 +209,10 @@ impl Collector {
         if address.is_empty() || !self.contacted.insert(format!("kafka {address}")) {
             return;
         }
-        let (target, address) = (address.to_owned(), address.to_owned());
-        let (limit, uses_tls) = (self.timeout, self.uses_tls);
+        let target = address.to_owned();
+        let address = address.to_owned();
+        let limit = self.timeout;
+        let uses_tls = self.uses_tls;
         let examine = async move {
             let connect = async { TcpStream::connect(target).await.map_err(|error| error.to_string()) };
             let stream = limited(limit, connect).await?;
@@ -222,7 +227,8 @@ impl Collector {
             Response::Status(address, Ok(status)) => self.record_status(address, *status),
             Response::Report(address, Some((report, clock))) => {
                 if let Some(broker) = self.responder(address, &report.cluster_id, report.broker_id) {
-                    (broker.report, broker.clock) = (Some(*report), clock);
+                    broker.report = Some(*report);
+                    broker.clock = clock;
                 }
             }
             Response::Status(address, Err(error)) | Response::KafkaConnect(address, Err(error)) => {
@@ -241,7 +247,8 @@ impl Collector {
         // Only the responding broker's entry has a version. A broker that has no metadata yet sends no entries.
         if let Some(own) = status.brokers.iter().find(|broker| !broker.version.is_empty()) {
             let Some(broker) = self.responder(address, &status.cluster_id, own.broker_id) else { return };
-            (broker.status, broker.is_waiting) = (Some(own.clone()), status.is_waiting);
+            broker.status = Some(own.clone());
+            broker.is_waiting = status.is_waiting;
             let is_restore = |problem: &&String| problem.starts_with(cairn_proto::tiering::PENDING_RESTORE);
             broker.pending_restore = status.problems.iter().find(is_restore).cloned();
             if !status.is_waiting {
@@ -336,7 +343,8 @@ async fn transactions(channel: Channel, limit: Duration) -> Transactions {
 async fn clock_offset(mut client: DiagnosticsClient<Channel>) -> Option<ClockOffset> {
     let mut readings = Vec::new();
     for _ in 0..CLOCK_READINGS {
-        let (stopwatch, sent_ms) = (Stopwatch::start(), now_ms());
+        let stopwatch = Stopwatch::start();
+        let sent_ms = now_ms();
         let wall_ms = client.read_clock(ReadClockRequest {}).await.ok()?.into_inner().wall_ms;
         let error_ms = i64::try_from(stopwatch.elapsed().as_millis()).ok()? / 2 + 1;
         readings.push(ClockOffset { offset_ms: wall_ms.saturating_sub(sent_ms + error_ms), error_ms });

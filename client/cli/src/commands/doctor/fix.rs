@@ -34,7 +34,8 @@ pub(super) async fn run(
             return Ok(Vec::new());
         }
     };
-    let (session, mut done) = (Session::connect(global, interrupt).await?, Vec::new());
+    let session = Session::connect(global, interrupt).await?;
+    let mut done = Vec::new();
     let fixes = keep_fitting(fixes, &session).await?;
     if !is_confirmed && !fixes.is_empty() {
         confirm(fixes.iter().map(Fix::command).collect()).await?;

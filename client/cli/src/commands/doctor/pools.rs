@@ -14,8 +14,9 @@ const CONCURRENT_POOLS: usize = 4;
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) async fn collect(snapshot: &mut Snapshot, security: &Security, limit: Duration) {
-    let (names, now_ms, deadline) =
-        (snapshot.pools_to_read(), snapshot.broker_time_ms(), Instant::now() + limit);
+    let names = snapshot.pools_to_read();
+    let now_ms = snapshot.broker_time_ms();
+    let deadline = Instant::now() + limit;
     // Any broker forwards a read to the leader. An isolated one has older metadata.
     let age = |id| Some(snapshot.brokers.get(id)?.report.as_ref()?.metadata_index);
     let Some((address, _)) = snapshot.responders.iter().max_by_key(|(_, id)| age(*id)) else { return };

@@ -96,7 +96,8 @@ pub(crate) fn position_note(deployment: &Deployment, deployed: &Deployed) -> Opt
 pub(super) async fn run(args: &DeployArgs, session: &Session) -> Result<(), Failure> {
     let deployment = args.deployment(args.code.load()?)?;
     let deployed = Box::pin(deployment.deploy(&session.client, values::now_ms())).await?;
-    let (name, pool) = (&args.name, &args.pool);
+    let name = &args.name;
+    let pool = &args.pool;
     let workers = pool.count_workers_after(&deployed, session).await;
     let mut notes = BTreeSet::from_iter(pool.no_worker_note(workers));
     notes.extend(position_note(&deployment, &deployed));

@@ -97,7 +97,8 @@ fn text(pool: &str, view: &FunctionView, summary: &Summary<'_>, lags: &[GroupLag
 fn spec_fields(spec: &Spec) -> Fields {
     let mut fields = vec![("from", spec.input.clone()), ("to", spec.outputs.join(", "))];
     let Limits { fuel, output_bytes, memory_bytes, .. } = spec.limits;
-    let (output, memory) = (table::bytes(output_bytes), table::bytes(memory_bytes));
+    let output = table::bytes(output_bytes);
+    let memory = table::bytes(memory_bytes);
     let mut limits =
         format!("{:?} and {output} of output per record, {memory} of memory", spec.limits.timeout());
     match &spec.code {
@@ -132,7 +133,8 @@ fn status_fields(view: &FunctionView) -> Fields {
         fields.push(("last error", format!("{}{error}", time.unwrap_or_default())));
     }
     if let Some(loss) = &view.last_loss {
-        let (time, range) = (format_timestamp(loss.timestamp_ms), format!("{} to {}", loss.from, loss.to));
+        let time = format_timestamp(loss.timestamp_ms);
+        let range = format!("{} to {}", loss.from, loss.to);
         fields
             .push(("last loss", format!("{time} partition {}, offsets {range} (exclusive)", loss.partition)));
     }
@@ -157,7 +159,8 @@ fn worker_table(view: &FunctionView) -> Table {
         ("OUT", Align::Right),
     ]);
     for worker in &view.workers {
-        let (status, state) = (&worker.status, worker_state(view, worker));
+        let status = &worker.status;
+        let state = worker_state(view, worker);
         let partitions = or_dash(worker.live.then_some(status.partitions.len()));
         let [input, output] = [status.counters.input, status.counters.output].map(|count| count.to_string());
         table.row([worker.id.clone(), state.to_owned(), partitions, input, output]);

@@ -73,8 +73,8 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
 }
 
 pub(super) async fn run(pool: &PoolArg, session: &Session) -> Result<(), Failure> {
-    let (state, admin) =
-        (cairn_function::read_pool(&session.client, &pool.pool).await?, session.client.admin());
+    let state = cairn_function::read_pool(&session.client, &pool.pool).await?;
+    let admin = session.client.admin();
     let now_ms = values::now_ms();
     let views = state.functions(now_ms);
     let lookups: Vec<_> = views.iter().map(|view| lags(&admin, &pool.pool, view)).collect();

@@ -18,7 +18,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut state = read_definitions(&session.client, &pool.pool).await?;
     let mut reader = StatusReader::open(&session.client, &pool.pool, &mut state).await?;
-    let (mut next_sequences, mut incarnation) = (BTreeMap::new(), None);
+    let mut next_sequences = BTreeMap::new();
+    let mut incarnation = None;
     let mut deadline = Instant::now() + DEFINITION_INTERVAL;
     loop {
         let view =

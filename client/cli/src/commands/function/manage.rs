@@ -49,7 +49,8 @@ pub(crate) async fn delete_with_group(
     Box::pin(cairn_function::delete(&session.client, pool, name)).await?;
     let deleted = Box::pin(cairn_function::delete_group(&session.client, pool, name)).await;
     Ok(deleted.err().map(|error| {
-        let (reason, group) = (Failure::from(error).message, cairn_pool::group(pool, name));
+        let reason = Failure::from(error).message;
+        let group = cairn_pool::group(pool, name);
         format!("the function's group remains ({reason}); delete it with: cairn group delete {group}")
     }))
 }

@@ -53,7 +53,8 @@ impl TestArgs {
     fn spec(&self) -> Result<Spec, Failure> {
         let loaded = self.code.load()?;
         let mut declared = cairn_pool::Spec::new("test", self.from.clone(), self.to.clone(), loaded.code);
-        (declared.env, declared.limits) = (loaded.env, loaded.limits);
+        declared.env = loaded.env;
+        declared.limits = loaded.limits;
         declared.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
         Ok(Spec::of("test", &declared, loaded.module))
     }
@@ -64,7 +65,8 @@ pub(crate) async fn run(
     registry: Option<SchemaRegistry>,
     output: Output,
 ) -> Result<(), Failure> {
-    let (spec, connects) = (args.spec()?, registry.is_some());
+    let spec = args.spec()?;
+    let connects = registry.is_some();
     let is_jq = matches!(spec.code, Code::Jq(_));
     let mut sandbox = Sandbox::start(spec, Launcher::current(), registry).await.map_err(failure)?;
     let mut report =
@@ -74,9 +76,12 @@ pub(crate) async fn run(
     if io::stdin().is_terminal() {
         output.print_note("type one record on each line; Ctrl-D ends the input");
     }
-    let (mut blocks, mut line_number, mut records) = (read_input(), 0, 0u64);
+    let mut blocks = read_input();
+    let mut line_number = 0;
+    let mut records = 0u64;
     while let Some(block) = blocks.recv().await {
-        let (mut numbers, mut invalid) = (Vec::new(), None);
+        let mut numbers = Vec::new();
+        let mut invalid = None;
         let lines = Lines::new(block.map_err(|error| invalid_line(line_number + 1, error))?, LINE_BYTES_MAX);
         for line in lines {
             line_number += 1;

@@ -61,7 +61,8 @@ pub(crate) async fn run(args: &WorkerArgs, global: &GlobalArgs, interrupt: Inter
         client = Box::pin(connect(global, output)) => client?,
         () = &mut stop => return Ok(()),
     };
-    let (pool, id) = (args.pool.pool.clone(), worker_id(args.name.as_deref()));
+    let pool = args.pool.pool.clone();
+    let id = worker_id(args.name.as_deref());
     let message = format!("worker {id} runs the functions of pool {pool}");
     print(output, json!({ "event": "ready", "worker": id, "pool": pool }), false, &message);
     let options = WorkerOptions {

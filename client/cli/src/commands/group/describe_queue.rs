@@ -49,7 +49,8 @@ fn text(queue: &QueueDescription) -> String {
     if queue.partitions.is_empty() {
         return text + "no member has fetched from a partition yet\n";
     }
-    let (dead, lost) = (total(queue, |partition| partition.dead), total(queue, |partition| partition.lost));
+    let dead = total(queue, |partition| partition.dead);
+    let lost = total(queue, |partition| partition.lost);
     text += &format!(
         "{}\n{} waiting, {} unfinished, {dead} dead\n",
         partitions(queue),

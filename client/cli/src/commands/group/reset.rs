@@ -101,7 +101,8 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Result<(), Failu
 /// Returns the committed offsets or a queue's start offsets, and whether the group is a queue. Fails if the group has members, so
 /// that a dry run fails in the same way as a real reset.
 async fn committed(args: &ResetArgs, session: &Session) -> Result<(Committed, bool), Failure> {
-    let (admin, mut committed) = (session.client.admin(), Committed::new());
+    let admin = session.client.admin();
+    let mut committed = Committed::new();
     let mut insert = |topic, partition, offset| committed.entry(topic).or_default().insert(partition, offset);
     let (members, is_queue) = match admin.describe_group(&args.name).await {
         Ok(group) => {
@@ -142,7 +143,8 @@ async fn look_up<'a>(
         let results = session.client.admin().list_offsets(topic, &partitions, at).await?;
         Ok::<Vec<Option<i64>>, Failure>(results.into_iter().map(|result| result.offset).collect())
     };
-    let (starts, ends) = (lookup(OffsetAt::Earliest).await?, lookup(OffsetAt::Latest).await?);
+    let starts = lookup(OffsetAt::Earliest).await?;
+    let ends = lookup(OffsetAt::Latest).await?;
     let found = match args.to {
         Target::Time(timestamp_ms) => lookup(OffsetAt::Timestamp(timestamp_ms)).await?,
         Target::End => {

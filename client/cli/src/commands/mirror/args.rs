@@ -231,7 +231,8 @@ pub(super) fn cluster(
     let given = line.global.clone();
     line.global.broker.clear();
     if let Some(name) = profile {
-        (line.profile, line.broker_source) = (Some(name.to_owned()), None);
+        line.profile = Some(name.to_owned());
+        line.broker_source = None;
         line.global.credentials = CredentialArgs::default();
         profile::apply(line)?;
     } else {

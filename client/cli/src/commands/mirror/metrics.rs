@@ -72,7 +72,8 @@ fn register_failures(registry: &mut Registry, snapshot: &Snapshot) {
         losses.get_or_create(&vec![("topic", topic.clone())]).inc_by(*count);
     }
     registry.register("topic_losses", "Reported losses of each topic", losses);
-    let (topics, groups) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    let topics = Family::<Labels, Gauge>::default();
+    let groups = Family::<Labels, Gauge>::default();
     for problem in &snapshot.problems {
         let (family, label) = if problem.activity == Activity::TranslateGroup {
             (&groups, "group")

@@ -114,8 +114,8 @@ pub(super) async fn append(
     }
     let (partition, end_offset) =
         delivered.last().map_or((0, expected_offset), |last| (last.partition, last.offset + 1));
-    let (count, seconds) =
-        (u64::try_from(delivered.len()).unwrap_or(u64::MAX), started.elapsed().as_secs_f64());
+    let count = u64::try_from(delivered.len()).unwrap_or(u64::MAX);
+    let seconds = started.elapsed().as_secs_f64();
     let value = serde_json::json!({
         "topic": args.topic,
         "records": count,

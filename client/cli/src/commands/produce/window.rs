@@ -61,7 +61,9 @@ mod tests {
     /// Sends 1,000 blocks over a link. Returns the longest wait for an acknowledgement, and the total time.
     fn simulate(per_block: Duration, round_trip: Duration) -> (Duration, Duration) {
         let mut window = Window::default();
-        let (mut now, mut link_free_at, mut longest) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        let mut now = Duration::ZERO;
+        let mut link_free_at = Duration::ZERO;
+        let mut longest = Duration::ZERO;
         let mut acknowledged_at = Vec::new();
         for line in 0..1000 {
             link_free_at = link_free_at.max(now) + per_block;
@@ -86,7 +88,8 @@ mod tests {
 
     #[test]
     fn fast_link_loses_only_a_few_round_trips() {
-        let (per_block, round_trip) = (Duration::from_micros(250), Duration::from_millis(10));
+        let per_block = Duration::from_micros(250);
+        let round_trip = Duration::from_millis(10);
         let (_, total) = simulate(per_block, round_trip);
         assert!(total < 1000 * per_block + 4 * round_trip, "{total:?}");
     }

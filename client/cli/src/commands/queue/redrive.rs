@@ -49,7 +49,8 @@ struct Redrive<'a> {
 }
 
 pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Failure> {
-    let (client, admin) = (&session.client, session.client.admin());
+    let client = &session.client;
+    let admin = session.client.admin();
     let queue = admin.describe_queue(&args.name).await?;
     let topic = queue.dead_letter_topic.ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("queue '{}' has no dead-letter topic", args.name))
@@ -65,11 +66,13 @@ pub(super) async fn run(args: &RedriveArgs, session: &Session) -> Result<(), Fai
     // Fix the ends first: a record that fails again must wait for the next run.
     let ends = admin.last_stable_offsets(&topic, &partitions).await?;
     let starts = admin.list_offsets(&topic, &partitions, OffsetAt::Earliest).await?;
-    let (producer, origins) = (client.producer().build().await?, queue.partitions);
+    let producer = client.producer().build().await?;
+    let origins = queue.partitions;
     let mut redrive =
         Redrive { args, client, producer, redriven: 0, missing: 0, origins, skipped: Vec::new() };
     for (start, end) in starts.iter().zip(&ends) {
-        let (partition, end) = (start.partition, end.offset.unwrap_or(0));
+        let partition = start.partition;
+        let end = end.offset.unwrap_or(0);
         let committed = committed.iter().find(|entry| entry.topic == topic && entry.partition == partition);
         let mut position = committed.map(|entry| entry.offset).max(start.offset).unwrap_or(0);
         let reader = client.consumer().assign(&topic, [partition]).from(StartAt::Offset(position));
@@ -214,7 +217,8 @@ impl Origin {
             String::from_utf8(letter.headers.last(&format!("{HEADER_PREFIX}{name}"))?.value?.into()).ok()
         };
         header("group").filter(|found| found == group)?;
-        let (partition, offset) = (header("partition")?.parse().ok()?, header("offset")?.parse().ok()?);
+        let partition = header("partition")?.parse().ok()?;
+        let offset = header("offset")?.parse().ok()?;
         Some(Self { topic: header("topic")?, partition, offset })
     }
 

@@ -53,7 +53,8 @@ impl ConfigArgs {
 }
 
 pub(super) async fn run(args: &ConfigArgs, session: &Session) -> Result<(), Failure> {
-    let (registry, subject) = (session.client.schemas(), args.subject.as_deref());
+    let registry = session.client.schemas();
+    let subject = args.subject.as_deref();
     let mut settings = registry.settings(subject).await?;
     for change in args.changes(&settings) {
         settings = registry.configure(subject, change).await?;

@@ -91,10 +91,14 @@ pub(crate) struct CheckArgs {
 }
 
 pub(super) async fn register(args: &RegisterArgs, session: &Session) -> Result<(), Failure> {
-    let (source, registry) = (&args.source, session.client.schemas());
-    let (subject, schema) = (&source.subject, source.read()?);
+    let source = &args.source;
+    let registry = session.client.schemas();
+    let subject = &source.subject;
+    let schema = source.read()?;
     let mut options = RegisterOptions::default();
-    (options.normalize, options.id, options.version) = (args.normalize, args.id, args.version);
+    options.normalize = args.normalize;
+    options.id = args.id;
+    options.version = args.version;
     let registered = registry.register_with(subject, &schema, options).await;
     // The rejection has all conflicts in one message. A check returns them separately.
     if registered.as_ref().is_err_and(|error| error.code() == Some(code::INCOMPATIBLE))
@@ -112,8 +116,10 @@ pub(super) async fn register(args: &RegisterArgs, session: &Session) -> Result<(
 }
 
 pub(super) async fn check(args: &CheckArgs, session: &Session) -> Result<(), Failure> {
-    let (source, registry) = (&args.source, session.client.schemas());
-    let (subject, schema) = (&source.subject, source.read()?);
+    let source = &args.source;
+    let registry = session.client.schemas();
+    let subject = &source.subject;
+    let schema = source.read()?;
     let conflicts =
         registry.check(subject, &schema, args.version).await.map_err(|error| source.failure(error))?;
     if !conflicts.is_empty() {

@@ -22,7 +22,8 @@ pub(crate) struct Args {
 
 pub(super) fn run(args: &Args, output: Output) -> Result<(), Failure> {
     let key = SigningKey::generate(&args.name).map_err(|error| Failure::usage(error.to_string()))?;
-    let (public_key, file) = (key.public_key().to_string(), args.key.display().to_string());
+    let public_key = key.public_key().to_string();
+    let file = args.key.display().to_string();
     let text = key.to_secret_text() + "\n";
     create_private(&args.key, &text).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {

@@ -63,7 +63,8 @@ pub(super) async fn run(args: &Args, global: &GlobalArgs, output: Output) -> Res
         .map_err(|error| Failure::failed(format!("cannot install a signal handler: {error}")))?;
     warnings::show(output);
     let mut tasks = JoinSet::new();
-    let (interrupt, (request_stop, mut stop)) = (Interrupt::listen(&mut tasks), watch::channel(false));
+    let interrupt = Interrupt::listen(&mut tasks);
+    let (request_stop, mut stop) = watch::channel(false);
     tasks.spawn(async move {
         tokio::select! {
             () = interrupt.pressed() => {}
@@ -71,7 +72,9 @@ pub(super) async fn run(args: &Args, global: &GlobalArgs, output: Output) -> Res
         }
         request_stop.send_replace(true);
     });
-    let (topic, dir, witnesses) = (args.topic.clone(), args.dir.clone(), args.witness.clone());
+    let topic = args.topic.clone();
+    let dir = args.dir.clone();
+    let witnesses = args.witness.clone();
     let options =
         SealerOptions { topic, dir, key, witnesses, interval: args.interval, until_end: args.until_end };
     let sealer = Sealer::open(options, move |event| print_event(output, &event))?;

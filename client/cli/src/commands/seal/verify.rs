@@ -85,7 +85,8 @@ fn render(report: &Report, policy: Policy) -> String {
     let not_sealed =
         report.partitions.iter().map(|partition| partition.not_sealed).fold(0, u64::saturating_add);
     let result = if report.passed { "passed" } else { "FAILED" };
-    let (records, not_sealed) = (counted(report.records, "record"), counted(not_sealed, "offset"));
+    let records = counted(report.records, "record");
+    let not_sealed = counted(not_sealed, "offset");
     lines.push(format!("{result}: {records} verified, {not_sealed} not sealed yet\n"));
     lines.join("\n")
 }
@@ -103,7 +104,8 @@ fn describe(report: &PartitionReport, policy: Policy) -> Vec<String> {
         let omitted =
             listed.fold(*total, |left, finding| left.saturating_sub(finding.to.abs_diff(finding.from)));
         if omitted > 0 {
-            let (label, omitted) = (label(kind.fails(policy)), counted(omitted, "more offset"));
+            let label = label(kind.fails(policy));
+            let omitted = counted(omitted, "more offset");
             lines.push(format!("{label} {omitted}: {} (raise --max-ranges to list them)", meaning(kind)));
         }
     }

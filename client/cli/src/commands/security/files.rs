@@ -43,8 +43,9 @@ pub(super) fn generate(plan: &Plan, root: &str, now: u64) -> Result<Files, Box<d
     let authority = |name| {
         Authority::new(&format!("Cairn {name} CA {:08x}", rand::random::<u32>()), validity(AUTHORITY_DAYS))
     };
-    let (clients, brokers, password) =
-        (authority("clients")?, authority("brokers")?, cairn_security::random_text());
+    let clients = authority("clients")?;
+    let brokers = authority("brokers")?;
+    let password = cairn_security::random_text();
     let users = [(ADMIN.to_owned(), scram::credentials(&password))].into();
     let bootstrap =
         Bootstrap { acl_mode: plan.acl_mode, super_users: [format!("User:{ADMIN}")].into(), users };
@@ -53,7 +54,8 @@ pub(super) fn generate(plan: &Plan, root: &str, now: u64) -> Result<Files, Box<d
     add_pair(&mut files, "authorities/clients", clients.pem());
     add_pair(&mut files, "authorities/brokers", brokers.pem());
     for (number, hosts) in (1..).zip(&plan.hosts) {
-        let (folder, mut names) = (format!("broker-{number}"), hosts.clone());
+        let folder = format!("broker-{number}");
+        let mut names = hosts.clone();
         names.extend(
             ["localhost", "127.0.0.1", "::1"]
                 .map(str::to_owned)
@@ -89,7 +91,8 @@ fn add_pair(files: &mut Files, stem: &str, issued: Issued) {
 }
 
 fn client_settings(plan: &Plan, root: &str, password: &str) -> Files {
-    let (ca, password_file) = (format!("{root}/clients/ca.pem"), format!("{root}/clients/{ADMIN}.password"));
+    let ca = format!("{root}/clients/ca.pem");
+    let password_file = format!("{root}/clients/{ADMIN}.password");
     let common = format!(
         "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n",
         plan.kafka.join(",")

@@ -26,8 +26,9 @@ pub(crate) struct Args {
 /// Adopts the objects and prints the result.
 pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let mut options = AdoptOptions::default();
-    (options.dry_run, options.force, options.accept_data_loss) =
-        (args.dry_run, args.force, args.accept_data_loss);
+    options.dry_run = args.dry_run;
+    options.force = args.force;
+    options.accept_data_loss = args.accept_data_loss;
     let report = session.client.admin().adopt_store(options, show_progress(session.output)).await?;
     let log = |log: &ReplacedLog| json!({ "topic": log.topic, "partition": log.partition, "end_offset": log.end_offset });
     let replaced: Vec<_> = report.replaced.iter().map(log).collect();

@@ -23,7 +23,8 @@ pub(crate) struct Args {
 /// Prints the result, and fails if an object is missing or corrupt.
 pub(super) async fn run(args: &Args, session: &Session) -> Result<(), Failure> {
     let mut options = VerifyOptions::default();
-    (options.topics, options.quick) = (args.topics.clone(), args.quick);
+    options.topics = args.topics.clone();
+    options.quick = args.quick;
     let report = session.client.admin().verify_store(options, show_progress(session.output)).await?;
     let value = json!({
         "partitions": report.partitions,

@@ -56,7 +56,8 @@ fn require_min_isr(topic: &TopicDescription) -> Result<(), Failure> {
     for found in &topic.partitions {
         let replicas = found.replicas.len().saturating_sub(found.adding.len());
         if found.isr.len() < min_isr.min(replicas) {
-            let (name, partition) = (&topic.summary.name, found.partition);
+            let name = &topic.summary.name;
+            let partition = found.partition;
             let message = format!("{name}/{partition} has too few in-sync replicas; nothing was changed");
             return Err(Failure::failed(message).advise("find the cause with: cairn doctor"));
         }

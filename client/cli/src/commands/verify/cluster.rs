@@ -63,7 +63,8 @@ async fn verify(
     session: &Session,
 ) -> Result<RunOutcome, Failure> {
     let recorder = Recorder::default();
-    let (clock, duration) = (Stopwatch::start(), args.duration.0);
+    let clock = Stopwatch::start();
+    let duration = args.duration.0;
     let workload = Workload::start(&session.client, options.clone(), &recorder).await?;
     {
         let progress = Progress::duration(duration);

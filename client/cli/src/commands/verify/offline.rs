@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn corrupt_metadata_snapshot_is_reported_without_offsets() {
         let directory = tempfile::tempdir().unwrap();
-        let (disk, metadata) = (OsDisk::shared(), directory.path().join(METADATA_DIRECTORY));
+        let disk = OsDisk::shared();
+        let metadata = directory.path().join(METADATA_DIRECTORY);
         disk.create_dir(&metadata).unwrap();
         replace_file(&*disk, &metadata, "snapshot", b"nonsense").unwrap();
         let report = verify_directory(&*disk, directory.path()).unwrap();

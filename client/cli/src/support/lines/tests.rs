@@ -78,7 +78,8 @@ fn lines_do_not_depend_on_read_boundaries() {
         let input: Vec<u8> = (0..length)
             .map(|_| if random.random_ratio(1, density) { b'\n' } else { random.random() })
             .collect();
-        let (step, read_bytes) = (random.random_range(1..200), random.random_range(1..500));
+        let step = random.random_range(1..200);
+        let read_bytes = random.random_range(1..500);
         let reader = ChunkedReader { rest: &input, step, interrupt: false };
         let (lines, error) = lines_of(reader, read_bytes, 4000);
         assert!(error.is_none(), "seed {seed}, round {round}");

@@ -111,7 +111,8 @@ async fn consume(client: &Client, group: &str, topics: &[&str]) -> Result<(), Fa
 }
 
 fn order() -> Record {
-    let (id, quantity) = (format!("order-{:08x}", rand::random::<u32>()), random_range(1..5_u32));
+    let id = format!("order-{:08x}", rand::random::<u32>());
+    let quantity = random_range(1..5_u32);
     let cents = quantity * random_range(500..9000_u32);
     json_record(
         ORDERS,
@@ -123,7 +124,8 @@ fn order() -> Record {
 /// Returns `None` for a record that is not an order, such as one that the user has produced.
 fn payment(order: &[u8]) -> Option<Record> {
     let order: Value = serde_json::from_slice(order).ok()?;
-    let (id, cents) = (order.get("id")?.as_str()?, order.get("cents")?);
+    let id = order.get("id")?.as_str()?;
+    let cents = order.get("cents")?;
     let status = if rand::random_ratio(1, 20) { "declined" } else { "paid" };
     Some(json_record(PAYMENTS, id, &json!({ "order": id, "cents": cents, "status": status })))
 }

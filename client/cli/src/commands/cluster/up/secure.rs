@@ -43,7 +43,8 @@ impl Secured {
                 &Plan { hosts, kafka, grpc, acl_mode: AclMode::Enforce, clients: Vec::new() },
             )?;
         }
-        let (ca, password) = (directory.join(CA_FILE), directory.join(PASSWORD_FILE));
+        let ca = directory.join(CA_FILE);
+        let password = directory.join(PASSWORD_FILE);
         let config = tls::client_config(&credentials::read(&ca)?)
             .map_err(|error| Failure::failed(format!("{}: {error}", ca.display())))?;
         let login = CredentialArgs {

@@ -56,7 +56,8 @@ impl RunOutcome {
     }
 
     pub(crate) fn json(&self) -> Value {
-        let (options, report) = (&self.options, &self.report);
+        let options = &self.options;
+        let report = &self.report;
         let kinds = self.by_name().into_iter().map(|(name, found)| {
             let first: Vec<_> = found.iter().take(EXAMPLES_PER_KIND).map(ToString::to_string).collect();
             json!({ "name": name, "count": found.len(), "first": first })
@@ -84,7 +85,8 @@ impl RunOutcome {
     }
 
     pub(crate) fn text(&self) -> String {
-        let (options, report) = (&self.options, &self.report);
+        let options = &self.options;
+        let report = &self.report;
         let mut text = format!(
             "ran for {} with {}, {} and {}\n",
             table::duration(millis(self.duration)),

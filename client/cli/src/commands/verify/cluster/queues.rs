@@ -53,7 +53,8 @@ async fn record(options: &QueueOptions, duration: Duration, session: &Session) -
         error => Failure::failed(format!("cannot create the queue: {error}")),
     })?;
     let workload = QueueWorkload::start(&session.client, options.clone()).await?;
-    let (clock, progress) = (Stopwatch::start(), Progress::duration(duration));
+    let clock = Stopwatch::start();
+    let progress = Progress::duration(duration);
     while clock.elapsed() < duration {
         tokio::time::sleep(POLL_INTERVAL).await;
         progress.elapsed(clock.elapsed(), counted(workload.confirmed(), "acknowledgement"));

@@ -60,7 +60,8 @@ async fn verify(
         session.client.admin().create_topic(topic).await?;
     }
     let recorder = TransactionRecorder::default();
-    let (clock, duration) = (Stopwatch::start(), args.duration.0);
+    let clock = Stopwatch::start();
+    let duration = args.duration.0;
     let workload = TransactionWorkload::start(&session.client, options.clone(), &recorder).await?;
     {
         let progress = Progress::duration(duration);
@@ -151,7 +152,8 @@ impl RunOutcome {
     }
 
     fn text(&self) -> String {
-        let (options, history) = (&self.options, &self.history);
+        let options = &self.options;
+        let history = &self.history;
         let [committed, aborted, unknown] =
             [Outcome::Committed, Outcome::Aborted, Outcome::Unknown].map(|outcome| history.count(outcome));
         let mut text = format!(
