@@ -99,7 +99,8 @@ struct CrashSampler<'a> {
 
 impl CrashSampler<'_> {
     fn keeps_change(&mut self, number: u64) -> bool {
-        let (policy, random) = (self.policy, &mut *self.random);
+        let policy = self.policy;
+        let random = &mut *self.random;
         *self.kept_changes.entry(number).or_insert_with(|| random.random_bool(policy.entries_kept))
     }
 
@@ -115,7 +116,8 @@ impl CrashSampler<'_> {
 
 fn reachable_files(directories: &[Directory]) -> BTreeSet<u64> {
     let mut files = BTreeSet::new();
-    let (mut seen, mut todo) = (BTreeSet::from([0]), vec![0]);
+    let mut seen = BTreeSet::from([0]);
+    let mut todo = vec![0];
     while let Some(directory) = todo.pop().and_then(|index: usize| directories.get(index)) {
         for node in directory.nodes() {
             match node {

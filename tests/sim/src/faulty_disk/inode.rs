@@ -57,7 +57,8 @@ impl Content {
 
     /// Zeroes the bytes past `length`. Returns the indexes of the changed pages.
     fn clear_tail(&mut self) -> Vec<usize> {
-        let (full_pages, rest) = (page_of(self.length), offset_in_page(self.length));
+        let full_pages = page_of(self.length);
+        let rest = offset_in_page(self.length);
         let mut changed = Vec::new();
         if rest > 0
             && let Some(page) = self.page(full_pages)
@@ -144,7 +145,8 @@ impl Inode {
         let mut done = 0;
         while done < count {
             let at = position + done as u64;
-            let (index, offset) = (page_of(at), offset_in_page(at));
+            let index = page_of(at);
+            let offset = offset_in_page(at);
             let chunk_len = (count - done).min(PAGE_BYTES - offset);
             let Some(target) = buffer.get_mut(done..done + chunk_len) else { break };
             match self.visible.pages.get(index) {
@@ -164,7 +166,8 @@ impl Inode {
         let mut done = 0;
         while done < bytes.len() {
             let at = position + done as u64;
-            let (index, offset) = (page_of(at), offset_in_page(at));
+            let index = page_of(at);
+            let offset = offset_in_page(at);
             let chunk_len = (bytes.len() - done).min(PAGE_BYTES - offset);
             if keeps() {
                 let mut page = self.visible.page(index).map_or([0; PAGE_BYTES], |page| *page);

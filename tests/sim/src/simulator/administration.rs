@@ -117,7 +117,8 @@ impl World {
     /// Creates the missing topics of the transactional workload. All use `fsync`, because a loss may tear a transaction.
     fn create_transactional_topics(&mut self) -> Result<()> {
         for (name, count) in transactions::TOPICS {
-            let (latest, is_internal) = (self.env.quorum.latest(), name.starts_with("__"));
+            let latest = self.env.quorum.latest();
+            let is_internal = name.starts_with("__");
             if latest.names.contains_key(name) {
                 continue;
             }
@@ -128,7 +129,9 @@ impl World {
             };
             let Some(mut command) = self.new_topic(&latest, fraction) else { break };
             if let Command::CreateTopic { name: new_name, partitions, configs, internal, .. } = &mut command {
-                (*new_name, *partitions, *internal) = (name.into(), count, is_internal);
+                *new_name = name.into();
+                *partitions = count;
+                *internal = is_internal;
                 configs.insert("durability".into(), "fsync".into());
                 if !is_internal && name != "input" {
                     tiering::configure_topic(configs, &mut self.env);
@@ -243,7 +246,8 @@ impl World {
                 let is_intact = !end.suspect && !record.suspects.contains(end.broker);
                 (is_intact, end.last_epoch, end.end)
             })?;
-            let (replica, partition_epoch) = (best.broker, record.partition_epoch);
+            let replica = best.broker;
+            let partition_epoch = record.partition_epoch;
             Some(Command::ElectUnclean { partition, partition_epoch, replica, accept_data_loss: true })
         })
     }
@@ -273,7 +277,9 @@ impl World {
                     3 => ("min.insync.replicas".to_string(), min_isr),
                     _ => ("durability".to_string(), durability.to_string()),
                 }]);
-                let (partitions, assignment, reset) = (None, Vec::new(), Vec::new());
+                let partitions = None;
+                let assignment = Vec::new();
+                let reset = Vec::new();
                 Command::AlterTopic { topic: id.topic, partitions, assignment, set, reset }
             }
         })

@@ -66,7 +66,8 @@ impl World {
         let random = &mut self.env.random;
         for _ in 0..random.random_range(1..=3_u8) {
             let Some((path, length)) = files.choose(random) else { return };
-            let (position, bit) = (random.random_range(0..*length), random.random_range(0..8));
+            let position = random.random_range(0..*length);
+            let bit = random.random_range(0..8);
             let flipped = machine.disk.flip_bit(path, position, bit);
             assert!(flipped.is_ok(), "{flipped:?}");
         }
@@ -83,7 +84,8 @@ impl World {
                 segments.entry(log).or_default().insert(base, (path, length));
             }
         }
-        let (latest, states) = (self.env.quorum.latest(), self.possible_states());
+        let latest = self.env.quorum.latest();
+        let states = self.possible_states();
         let mut found = Vec::new();
         for id in self.partitions() {
             let mut records = states.iter().filter_map(|state| state.partition(id));
@@ -142,7 +144,8 @@ impl World {
         for id in self.partitions() {
             let Some(mut view) = View::of(id, &self.machines, &mut self.env) else { continue };
             view.for_each_replica(|view, replica| {
-                let (start, end) = (replica.status.local_start, view.oracle.high_watermark);
+                let start = replica.status.local_start;
+                let end = view.oracle.high_watermark;
                 let found = replica.headers(start, end)?;
                 let found =
                     found.with_context(|| format!("I37: b{} has undetected corruption", replica.broker))?;

@@ -76,7 +76,8 @@ pub(super) struct ConditionalWriter {
 
 impl ConditionalWriter {
     pub(super) fn new(client: usize, partition: TopicPartition, env: &Env) -> Self {
-        let (session, total) = (Session::new(client, partition), env.settings.batches);
+        let session = Session::new(client, partition);
+        let total = env.settings.batches;
         Self { session, end: Offset::ZERO, started: 0, total, write: None, in_flight: None }
     }
 
@@ -121,7 +122,8 @@ impl ConditionalWriter {
             base_sequence: 0,
             ..BatchOptions::default()
         };
-        let (mut builder, append_id) = (BatchBuilder::new(options), format!("{id:?}"));
+        let mut builder = BatchBuilder::new(options);
+        let append_id = format!("{id:?}");
         let timestamp_ms = 1_700_000_000_000 + i64::try_from(env.now().as_millis())?;
         let is_compacted = env.oracle.partition(self.session.partition).is_compacted;
         let key = is_compacted.then_some([KEY].as_slice());
@@ -149,7 +151,8 @@ impl ConditionalWriter {
     }
 
     fn send(&mut self, request: Request, env: &mut Env) {
-        let (sent_at, committed) = (env.now(), env.oracle.partition(self.session.partition).high_watermark);
+        let sent_at = env.now();
+        let committed = env.oracle.partition(self.session.partition).high_watermark;
         self.in_flight =
             self.session.send(request, env).map(|number| InFlight { number, sent_at, committed });
     }

@@ -34,7 +34,8 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn new(client: usize, partition: TopicPartition, env: &Env) -> Self {
-        let (position, high_watermark_seen) = (Offset::ZERO, Offset::ZERO);
+        let position = Offset::ZERO;
+        let high_watermark_seen = Offset::ZERO;
         Self {
             session: Session::new(client, partition),
             position,

@@ -52,7 +52,8 @@ impl World {
         self.env.schedule_between(500, 5_000, Event::Fault);
         let target = BrokerId(self.env.random.random_range(1..=self.env.settings.brokers));
         let loses = is_healthy && self.env.random.random_bool(0.5) && self.may_lose(target, true);
-        let (crashes_all, unmounts) = (self.env.random.random_bool(0.6), self.env.random.random_bool(0.5));
+        let crashes_all = self.env.random.random_bool(0.6);
+        let unmounts = self.env.random.random_bool(0.5);
         for broker in (1..=self.env.settings.brokers).map(BrokerId) {
             if crashes_all || broker == target {
                 self.stop_for_disk_change(broker);
@@ -94,7 +95,8 @@ impl World {
         let is_complete =
             faults.has_all_replicas && faults.unmounted.iter().all(|(other, _)| *other != broker);
         if let Some(machine) = self.machines.get(&broker).filter(|_| is_complete) {
-            let (index, random) = (self.env.quorum.latest().index, &mut self.env.random);
+            let index = self.env.quorum.latest().index;
+            let random = &mut self.env.random;
             faults.backups.entry(broker).or_insert_with(|| (index, machine.disk.kill(random)));
         }
     }
@@ -118,7 +120,8 @@ impl World {
             return Ok(());
         }
         self.env.log(format_args!("fault: {path} of b{broker} is mounted: {is_mounted}"));
-        let (disk, away) = (self.disk_to_change(broker)?, format!("{path}.unmounted"));
+        let disk = self.disk_to_change(broker)?;
+        let away = format!("{path}.unmounted");
         if !is_mounted {
             return rename(&disk, path, &away);
         }
@@ -130,7 +133,8 @@ impl World {
     fn lose_directory(&mut self, broker: BrokerId) -> Result<()> {
         self.nemesis.directories.has_all_replicas = false;
         self.nemesis.directories.with_losses.insert(broker);
-        let (disk, latest) = (self.disk_to_change(broker)?, self.env.quorum.latest());
+        let disk = self.disk_to_change(broker)?;
+        let latest = self.env.quorum.latest();
         let epoch = latest.broker(broker).context("no such broker")?.epoch;
         let backup = self.nemesis.directories.backups.remove(&broker);
         let discard = |path: &str| rename(&disk, path, &format!("{path}.lost-{epoch}"));

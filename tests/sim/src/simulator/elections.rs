@@ -44,7 +44,8 @@ pub(super) fn call_backs(broker: BrokerId, env: &Env) -> CallBacks {
 /// Elects a new leader if the current one has had no majority for the election timeout.
 pub(super) fn hold_election(machines: &BTreeMap<BrokerId, Machine>, env: &mut Env) {
     env.schedule_between(CHECK_INTERVAL_MS / 2, CHECK_INTERVAL_MS, Event::Election);
-    let (now, voters) = (env.now(), machines.len());
+    let now = env.now();
+    let voters = machines.len();
     let running = running_voters(machines, now);
     env.quorum.running.clone_from(&running);
     if env.quorum.leader.is_some_and(|leader| has_majority(leader, &running, voters, env)) {
@@ -111,10 +112,12 @@ fn commit(command: &Command, proposer: BrokerId, env: &mut Env) -> ProposalResul
 /// Sends the commit index to all brokers. Also runs periodically, in case a message was lost.
 pub(super) fn publish(env: &mut Env) {
     let Some(leader) = env.quorum.leader else { return };
-    let (index, brokers) = (env.quorum.latest().index, env.settings.brokers);
+    let index = env.quorum.latest().index;
+    let brokers = env.settings.brokers;
     for broker in (1..=brokers).map(BrokerId) {
         // During a lasting fault, a broker that the leader cannot reach has time to follow the log through another voter.
-        let (leader, local) = (Endpoint::Broker(leader), Endpoint::Broker(broker));
+        let leader = Endpoint::Broker(leader);
+        let local = Endpoint::Broker(broker);
         let needs_relay = env.settings.lasting_fault.is_some() && !env.network.can_send(leader, local);
         let can_relay = |voter: &Endpoint| {
             needs_relay && env.network.can_connect(leader, *voter) && env.network.can_connect(local, *voter)

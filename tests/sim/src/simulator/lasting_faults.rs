@@ -59,9 +59,15 @@ impl Settings {
     pub(super) fn with_lasting_fault(mut self, fault: Option<LastingFault>) -> Self {
         if fault.is_some() {
             self.lasting_fault = fault;
-            (self.brokers, self.topics, self.producers, self.consumers) = (3, 3, 2, 0);
-            (self.batches, self.sync_ms_max, self.compacted_fraction) = (130, 3, 0.0);
-            (self.fault_phase, self.level_held_until) = (BEGIN + LENGTH, Duration::ZERO);
+            self.brokers = 3;
+            self.topics = 3;
+            self.producers = 2;
+            self.consumers = 0;
+            self.batches = 130;
+            self.sync_ms_max = 3;
+            self.compacted_fraction = 0.0;
+            self.fault_phase = BEGIN + LENGTH;
+            self.level_held_until = Duration::ZERO;
             self.replicas.lag_time = cairn_replication::ReplicasOptions::default().lag_time;
         }
         self
@@ -84,7 +90,8 @@ impl World {
             true => BrokerId(self.env.random.random_range(1..=3)),
             false => self.env.quorum.leader.context("the quorum has no leader")?,
         };
-        let (second, third) = (BrokerId(first.get() % 3 + 1), BrokerId((first.get() + 1) % 3 + 1));
+        let second = BrokerId(first.get() % 3 + 1);
+        let third = BrokerId((first.get() + 1) % 3 + 1);
         self.env.log(format_args!("lasting fault: {fault:?} at b{first}"));
         let [one, two, three] = [first, second, third].map(Endpoint::Broker);
         let network = &mut self.env.network;
@@ -124,7 +131,8 @@ impl World {
 
     fn check_progress(&mut self) -> Result<()> {
         let Some(outage) = &mut self.nemesis.outage else { return Ok(()) };
-        let (latest, now) = (self.env.quorum.latest(), self.env.now());
+        let latest = self.env.quorum.latest();
+        let now = self.env.now();
         for (broker, record) in &latest.brokers {
             ensure!(
                 !record.fenced || outage.affected.contains(broker),
@@ -156,7 +164,8 @@ impl World {
     /// A random fault: for some brokers, a broker's name leads nowhere or to another broker. Some clients reach the other too.
     pub(super) fn make_name_stale(&mut self, broker: BrokerId) {
         let env = &mut self.env;
-        let (name, brokers) = (Endpoint::Broker(broker), 1..=env.settings.brokers);
+        let name = Endpoint::Broker(broker);
+        let brokers = 1..=env.settings.brokers;
         let other = Endpoint::Broker(BrokerId(env.random.random_range(brokers.clone())));
         let target = (other != name && env.random.random_bool(0.7)).then_some(other);
         let clients = (0..self.clients.len()).filter(|_| target.is_some()).map(Endpoint::Client);

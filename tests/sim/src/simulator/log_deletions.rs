@@ -34,7 +34,8 @@ impl World {
                 check_dropped_replicas(*id, &before, &latest)?;
             }
             let Some((process, record)) = process.zip(latest.partition(*id)) else { continue };
-            let (ends, broker) = (&mut self.stored_logs.ends, process.id);
+            let ends = &mut self.stored_logs.ends;
+            let broker = process.id;
             if let Some(log) = process.replicas.stored_log(record.log) {
                 ends.insert((*id, broker), (process.incarnation, log.end()));
             } else if let Some((incarnation, end)) = ends.remove(&(*id, broker))

@@ -50,7 +50,9 @@ impl Machine {
         let disk = empty_disk(env.random.random());
         let clock = MachineClock::new(env.queue.time());
         let paused_until = Duration::ZERO;
-        let (process, pending_crash, is_disk_faulty) = (None, None, false);
+        let process = None;
+        let pending_crash = None;
+        let is_disk_faulty = false;
         Self {
             id,
             disk,
@@ -76,7 +78,8 @@ impl Machine {
             Ok(process) => {
                 self.process = Some(Box::new(process));
                 env.network.set_closed(Endpoint::Broker(self.id), false);
-                let (broker, incarnation) = (self.id, self.incarnation);
+                let broker = self.id;
+                let incarnation = self.incarnation;
                 env.schedule_after(Duration::ZERO, Event::Work { broker, incarnation, work: Work::Tick });
                 env.schedule_after(Duration::ZERO, Event::Work { broker, incarnation, work: Work::Maintain });
                 // The broker may already know of corruption.
@@ -172,7 +175,8 @@ impl Machine {
         let ids: Vec<_> = env.oracle.partitions.keys().copied().collect();
         for id in ids {
             let Some(log) = process.replicas.log(id) else { continue };
-            let (durable, reported_start) = (log.durable(), process.reported_start(id));
+            let durable = log.durable();
+            let reported_start = process.reported_start(id);
             if let Ok(Some(headers)) = headers_of(&log, log.start(), log.end()) {
                 env.oracle.snapshots.insert((self.id, id), LogSnapshot { durable, reported_start, headers });
             }

@@ -59,7 +59,9 @@ impl Conditions {
         });
         let mut probability =
             |max: f64| if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..max) };
-        let (loss, duplication, long_delay) = (probability(0.3), probability(0.2), probability(0.2));
+        let loss = probability(0.3);
+        let duplication = probability(0.2);
+        let long_delay = probability(0.2);
         Self { delay_max, loss, duplication, long_delay, breaks: probability(0.01), ..Self::HEALTHY }
     }
 }
@@ -209,7 +211,8 @@ impl Network {
         random: &mut ChaCha8Rng,
     ) -> SendOutcome {
         let Some(peer) = self.peer(id, from) else { return SendOutcome::Dropped };
-        let (can_send, delay) = (self.can_send(from, peer), self.delay(random));
+        let can_send = self.can_send(from, peer);
+        let delay = self.delay(random);
         let breaks = random.random_bool(self.conditions.breaks);
         let Some(connection) = self.connections.get_mut(&id) else { return SendOutcome::Dropped };
         if connection.is_broken {

@@ -51,8 +51,11 @@ pub(super) struct Script {
 impl Script {
     /// Adapts the settings to the script.
     pub(super) fn new(sequel: AfterRebuild, settings: &mut Settings) -> Self {
-        (settings.brokers, settings.topics, settings.batches) = (5, 3, 100);
-        (settings.producers, settings.consumers) = (2, 1);
+        settings.brokers = 5;
+        settings.topics = 3;
+        settings.batches = 100;
+        settings.producers = 2;
+        settings.consumers = 1;
         settings.rebuild_after = Some(Duration::from_millis(2_500));
         Self {
             sequel,
@@ -74,7 +77,8 @@ impl World {
     /// Starts the next stage if the current one has ended.
     pub(super) fn continue_script(&mut self) -> Result<()> {
         let mut script = self.script.take().context("no script")?;
-        let (now, latest) = (self.env.now(), self.env.quorum.latest());
+        let now = self.env.now();
+        let latest = self.env.quorum.latest();
         self.env.schedule_between(200, 400, Event::Fault);
         self.env.settings.fault_phase = now + FAULT_PHASE;
         ensure!(now < script.stage_started + STAGE_TIMEOUT, "{:?} does not end: {latest:?}", script.stage);
@@ -86,7 +90,8 @@ impl World {
         }
         if let Some(stage) = self.next_stage(&mut script, &latest)? {
             self.env.log(format_args!("script: {stage:?}, with b{}", script.victim));
-            (script.stage, script.stage_started) = (stage, now);
+            script.stage = stage;
+            script.stage_started = now;
         }
         self.script = Some(script);
         Ok(())
@@ -139,7 +144,8 @@ impl World {
         let has_topics = u32::try_from(image.topics.len()).ok()? >= self.env.settings.topics;
         let is_current = image.index == latest.index && image.feature_level == FeatureLevel::LATEST;
         (has_topics && is_current && self.env.oracle.acknowledgements > 0).then(|| {
-            (script.victim, script.stale) = (machine.id, image);
+            script.victim = machine.id;
+            script.stale = image;
             machine.crash(Crash::Kill, &mut self.env);
         })
     }

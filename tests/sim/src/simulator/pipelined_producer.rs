@@ -81,7 +81,8 @@ impl PipelinedProducer {
             self.restart(env);
         }
         while self.remaining_in_run > 0 && self.pending.len() < usize::try_from(IN_FLIGHT_MAX)? {
-            (self.remaining, self.remaining_in_run) = (self.remaining - 1, self.remaining_in_run - 1);
+            self.remaining = self.remaining - 1;
+            self.remaining_in_run = self.remaining_in_run - 1;
             let producer = (self.producer_id, 0, &mut self.next_sequence);
             let batch = make_batch(self.session.partition, producer, env)?;
             self.pending.push_back(Pending { batch, progress: Progress::Queued });
@@ -94,7 +95,8 @@ impl PipelinedProducer {
         for pending in
             self.pending.iter_mut().filter(|pending| pending.progress == Progress::Queued).take(count)
         {
-            let (partition, batch) = (self.session.partition, pending.batch.clone());
+            let partition = self.session.partition;
+            let batch = pending.batch.clone();
             let produce = Produce { partition, leader_epoch: None, acks: Acks::All, batch };
             if let Some(request) = self.session.send(Request::Produce(produce), env) {
                 pending.progress = Progress::InFlight { request, since: now };

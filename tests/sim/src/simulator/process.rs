@@ -89,7 +89,8 @@ pub(super) struct Process {
 impl Process {
     /// Runs the startup steps that precede any network traffic.
     pub(super) fn start(machine: &Machine, env: &mut Env) -> Result<Self> {
-        let (id, disk) = (machine.id, machine.disk.shared());
+        let id = machine.id;
+        let disk = machine.disk.shared();
         let disk = env.settings.disk_plant.map_or(disk.clone(), |plant| plant.wrap(disk));
         let (directory, extra) = open_data_directories(&disk, id, env)?;
         let disk_epoch = directory.broker_epoch()?;
@@ -220,7 +221,8 @@ impl Process {
                     self.schedule_commit(0, env);
                 }
                 let delay = next.clamp(Duration::from_millis(100), Duration::from_millis(500));
-                let (broker, incarnation) = (self.id, self.incarnation);
+                let broker = self.id;
+                let incarnation = self.incarnation;
                 env.schedule_after(delay, Event::Work { broker, incarnation, work });
             }
             Work::Tier(timer) => {
@@ -230,7 +232,8 @@ impl Process {
             }
             Work::Tick => {
                 self.tick(env);
-                let (broker, incarnation) = (self.id, self.incarnation);
+                let broker = self.id;
+                let incarnation = self.incarnation;
                 env.schedule_between(TICK_MS * 8 / 10, TICK_MS, Event::Work { broker, incarnation, work });
             }
         }
@@ -240,7 +243,8 @@ impl Process {
     fn schedule_commit(&mut self, min_ms: u64, env: &mut Env) {
         if !std::mem::replace(&mut self.commit_scheduled, true) {
             let max_ms = min_ms + self.sync_ms_max.min(env.settings.sync_ms_max);
-            let (broker, incarnation) = (self.id, self.incarnation);
+            let broker = self.id;
+            let incarnation = self.incarnation;
             env.schedule_between(min_ms, max_ms, Event::Work { broker, incarnation, work: Work::Commit });
         }
     }

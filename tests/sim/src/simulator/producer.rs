@@ -82,7 +82,8 @@ impl Producer {
         }
         for pending in self.pending.iter_mut().filter(|pending| pending.request.is_none()) {
             let leader_epoch = env.random.random_bool(0.5).then_some(self.session.epoch);
-            let (partition, acks) = (self.session.partition, self.acks);
+            let partition = self.session.partition;
+            let acks = self.acks;
             let produce = Produce { partition, leader_epoch, acks, batch: pending.batch.clone() };
             pending.request = self.session.send(Request::Produce(produce), env).map(|number| (number, now));
         }

@@ -55,7 +55,8 @@ impl Quorum {
 
     /// Replaces the log with a recovered state.
     pub(super) fn restart_from(&mut self, recovered: ClusterState) {
-        (self.images, self.leader) = (vec![Arc::new(recovered)], None);
+        self.images = vec![Arc::new(recovered)];
+        self.leader = None;
     }
 
     /// Commits a command.

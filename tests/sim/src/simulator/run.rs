@@ -113,7 +113,8 @@ pub fn simulate_all(
     failures_max: usize,
 ) -> Result<Report, Vec<Failure>> {
     let next = AtomicU64::new(seeds.start);
-    let (sum, failures) = (Mutex::new(Report::default()), Mutex::new(Vec::new()));
+    let sum = Mutex::new(Report::default());
+    let failures = Mutex::new(Vec::new());
     let work = || {
         while failures.lock().len() < failures_max {
             let seed = next.fetch_add(1, Ordering::Relaxed);

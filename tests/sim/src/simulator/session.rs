@@ -23,7 +23,8 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(client: usize, partition: TopicPartition) -> Self {
-        let (epoch, resume_at) = (LeaderEpoch(-1), Duration::ZERO);
+        let epoch = LeaderEpoch(-1);
+        let resume_at = Duration::ZERO;
         Self { client, partition, epoch, connection: None, next_request: 0, resume_at }
     }
 

@@ -46,7 +46,8 @@ impl World {
         self.env.schedule_between(20, 200, Event::Start(victim));
         if self.env.random.random_bool(0.7) {
             // The broker restarts, and the others see it before its leader does.
-            let (crashed, proposer) = (Endpoint::Broker(victim), Endpoint::Broker(*leader));
+            let crashed = Endpoint::Broker(victim);
+            let proposer = Endpoint::Broker(*leader);
             self.env.network.block(crashed, proposer);
             self.env.network.block(proposer, crashed);
         }

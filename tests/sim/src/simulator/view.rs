@@ -49,7 +49,8 @@ impl Replica {
 
 /// Returns a log's batch headers in `from..to`, or `None` if the log reports corruption.
 pub(super) fn headers_of(log: &Log, from: Offset, to: Offset) -> Result<Option<Vec<BatchHeader>>> {
-    let (mut headers, mut at) = (Vec::new(), from);
+    let mut headers = Vec::new();
+    let mut at = from;
     while at < to {
         let run = match log.read(at, to, 1 << 20, Residency::MayBlock) {
             Ok(run) => run,
@@ -87,7 +88,8 @@ impl<'a> View<'a> {
             replicas.extend(found.map(|(status, log)| Replica { broker, status, log, is_registered }));
         }
         let oracle = env.oracle.partitions.entry(id).or_default();
-        let (compared, snapshots) = (&mut env.oracle.compared, &mut env.oracle.snapshots);
+        let compared = &mut env.oracle.compared;
+        let snapshots = &mut env.oracle.snapshots;
         Some(Self { id, record, oracle, compared, snapshots, replicas })
     }
 }

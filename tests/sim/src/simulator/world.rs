@@ -212,7 +212,8 @@ impl World {
         event: Event,
         action: impl FnOnce(&mut super::process::Process, &mut Env),
     ) -> Option<BrokerId> {
-        let (machine, env) = (self.machines.get_mut(&broker)?, &mut self.env);
+        let machine = self.machines.get_mut(&broker)?;
+        let env = &mut self.env;
         if machine.paused_until > env.now() {
             env.queue.schedule_at(machine.paused_until, event);
             return None;

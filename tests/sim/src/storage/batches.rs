@@ -22,7 +22,9 @@ const CODECS: [Compression; 5] =
 pub(super) fn batch(random: &mut ChaCha8Rng, now_ms: i64, sequence: Option<Sequence>) -> Result<Batch> {
     let mut options = BatchOptions::default();
     if let Some(Sequence { producer_id, epoch, base }) = sequence {
-        (options.producer_id, options.producer_epoch, options.base_sequence) = (producer_id, epoch, base);
+        options.producer_id = producer_id;
+        options.producer_epoch = epoch;
+        options.base_sequence = base;
     }
     let bytes_max = *[40, 40, 200, 200, 700, 3_000].get(random.random_range(0..6_usize)).unwrap_or(&40);
     options.compression = *CODECS.choose(random).unwrap_or(&Compression::None);

@@ -38,7 +38,9 @@ pub(super) fn match_states(store: &Store, model: &Model) -> Result<BTreeMap<u64,
         };
         let found = history.allowed().flatten().find(|state| matches(state, &log, &observed));
         let mut state = found.cloned().ok_or_else(|| {
-            let (start, end, bytes) = (observed.start, observed.end, observed.bytes.len());
+            let start = observed.start;
+            let end = observed.end;
+            let bytes = observed.bytes.len();
             let allowed = describe(history.allowed());
             let newest = history.allowed().flatten().next();
             let reason =
@@ -62,13 +64,15 @@ pub(super) fn match_states(store: &Store, model: &Model) -> Result<BTreeMap<u64,
 }
 
 fn observe(log: &Log) -> Result<Observed> {
-    let (start, end) = (log.start(), log.end());
+    let start = log.start();
+    let end = log.end();
     Ok(Observed { start: start.get(), end: end.get(), bytes: read_all(log, start, end)? })
 }
 
 /// Reads all batches, starting with the one that contains `start`.
 pub(super) fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Bytes> {
-    let (mut offset, mut bytes) = (start, BytesMut::new());
+    let mut offset = start;
+    let mut bytes = BytesMut::new();
     while offset < end {
         let run =
             log.read(offset, end, 4_096, Residency::MayBlock).with_context(|| format!("offset {offset}"))?;

@@ -38,7 +38,9 @@ impl LogModel {
         }
         ensure!(self.may_be_compacted, "{} bytes where {} other ones are", observed.len(), uncompacted.len());
         let by_base: BTreeMap<i64, &Arc<ModelBatch>> = expected.map(|batch| (batch.base, batch)).collect();
-        let (mut last_base, mut bases, mut offsets) = (None, BTreeSet::new(), BTreeSet::new());
+        let mut last_base = None;
+        let mut bases = BTreeSet::new();
+        let mut offsets = BTreeSet::new();
         let mut rest = bytes::Bytes::copy_from_slice(observed);
         while let Some(batch) = Batch::split_first(&mut rest)? {
             let base = batch.header().base_offset;
@@ -113,7 +115,8 @@ fn surviving_offsets(original: &ModelBatch, observed: &Batch) -> Result<Vec<i64>
         return Ok(original_records(original)?.iter().map(|record| record.offset).collect());
     }
     ensure!(observed.crc_ok(), "its checksum is wrong");
-    let (old, new) = (BatchHeader::parse(&original.bytes)?, observed.header());
+    let old = BatchHeader::parse(&original.bytes)?;
+    let new = observed.header();
     let kept = |header: &BatchHeader| {
         (header.base_offset, header.next_offset(), header.leader_epoch, header.timestamp_type())
     };

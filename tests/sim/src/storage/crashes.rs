@@ -112,7 +112,8 @@ impl Observer for CrashInjector {
             let model = self.model.0.lock().after_power_cut();
             if let Err(error) = catch_panic(|| self.recover(&image, model, &mut random, 0)) {
                 let path = call.path.display();
-                let (number, operation) = (call.number, call.operation);
+                let number = call.number;
+                let operation = call.operation;
                 let location =
                     format!("cut at call {number} ({operation:?} {path}), sample {sample}, {crash_kind}");
                 self.findings.lock().violation = Some(error.context(location));
@@ -123,7 +124,9 @@ impl Observer for CrashInjector {
 
 impl CrashInjector {
     fn run_workload(&self, disk: &FaultyDisk, model: &SharedModel, trace: &mut Vec<String>) -> Result<()> {
-        let (test, faulty_disk, disk) = (&self.test, disk.clone(), self.planted(disk));
+        let test = &self.test;
+        let faulty_disk = disk.clone();
+        let disk = self.planted(disk);
         let settings = test.settings.clone();
         let mut run = Run::open(disk, store_path(), settings, test.seed, model.clone(), Tolerance::Nothing)?;
         run.faulty_disk = Some(faulty_disk);
@@ -154,7 +157,8 @@ impl CrashInjector {
         }
         let nested = (depth < DEPTH_MAX).then(|| Arc::new(Sampler::new(random.random())));
         image.set_observer(nested.clone().map(|sampler| sampler as Arc<dyn Observer>));
-        let (path, settings) = (store_path(), self.test.settings.clone());
+        let path = store_path();
+        let settings = self.test.settings.clone();
         let shared = SharedModel::default();
         *shared.0.lock() = model.clone();
         let run = Run::open(
@@ -239,7 +243,9 @@ impl Observer for Sampler {
         }
         if random.random_ratio(1, *seen) {
             let (image, crash_kind) = crash_image(disk, random);
-            let (number, operation, path) = (call.number, call.operation, call.path.display());
+            let number = call.number;
+            let operation = call.operation;
+            let path = call.path.display();
             let done = names.join(", ");
             let location = format!("call {number} ({operation:?} {path}), {crash_kind}, after {done}");
             *self.sampled.lock() = Some((image, location));

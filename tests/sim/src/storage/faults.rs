@@ -112,7 +112,8 @@ fn check_fenced(run: &mut Run) -> Result<()> {
     let live = run.model.0.lock().live_logs();
     for id in live {
         let Some(log) = run.store()?.log(LogId(id)) else { continue };
-        let (start, durable) = (log.start(), log.durable());
+        let start = log.start();
+        let durable = log.durable();
         ensure!(run.store()?.sync().is_err(), "a sync succeeded after a failure (I33)");
         let result = run.append_unchecked(&log)?;
         ensure!(matches!(result, Err(AppendError::Failed(_))), "log {id}: after a failure, {result:?} (I33)");
@@ -156,7 +157,8 @@ pub fn run_on_full_disk(seed: u64, settings: &Settings) -> Result<u64> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let disk = empty_disk(seed)?;
     let mut run = open(&disk, settings, seed, SharedModel::default(), Tolerance::Rejections)?;
-    let (before, full) = (settings.actions / 2, settings.actions / 2);
+    let before = settings.actions / 2;
+    let full = settings.actions / 2;
     run_actions(&mut run, before).context("with space")?;
     disk.set_capacity(Some(disk.used_bytes() + random.random_range(0..20_000)));
     run_actions(&mut run, full).context("on a full disk")?;

@@ -94,7 +94,8 @@ impl LogModel {
         if start <= self.start {
             return;
         }
-        (self.start, self.start_max) = (start, start);
+        self.start = start;
+        self.start_max = start;
         self.batches.retain(|batch| batch.end > start);
         let kept = self.epochs.iter().rposition(|(_, begin)| *begin <= start).unwrap_or(0);
         self.epochs.drain(..kept);
@@ -325,7 +326,8 @@ impl Model {
             floor: 0,
         };
         let logs = self.logs.iter().map(|(id, history)| (*id, from_floor(history))).collect();
-        let (damaged, producer_epoch_max) = (self.damaged, self.producer_epoch_max);
+        let damaged = self.damaged;
+        let producer_epoch_max = self.producer_epoch_max;
         Self { logs, damaged, producer_epoch_max, ..Self::default() }
     }
 

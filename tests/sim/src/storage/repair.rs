@@ -40,13 +40,15 @@ impl Run {
         let may_be_compacted = self.state(id)?.may_be_compacted;
         self.model.0.lock().damaged = Some(id);
         for _ in 0..self.random.random_range(1..4_u8) {
-            let (position, bit) = (self.random.random_range(0..length), self.random.random_range(0..8));
+            let position = self.random.random_range(0..length);
+            let bit = self.random.random_range(0..8);
             if !may_be_compacted || !is_base_offset(&faulty_disk.content(&path)?, position) {
                 faulty_disk.flip_bit(&path, position, bit)?;
             }
         }
         // Release the model's lock before using the disk, because disk calls notify the model.
-        let (store, model) = (self.store()?.clone(), self.model.0.lock().clone());
+        let store = self.store()?.clone();
+        let model = self.model.0.lock().clone();
         let repaired = repair(&store, id, &model, &mut self.random);
         match repaired {
             Ok(()) => {}

@@ -155,7 +155,8 @@ impl Run {
             Some(epoch) => *epoch,
             None => self.begin_epoch(id)?,
         };
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let stamped = self.stamped(&state, &sent, epoch, self.stamps_append_time(id));
         let expected = (stamped.base, stamped.end);
         self.model.0.lock().record_append(id, stamped);
@@ -182,7 +183,8 @@ impl Run {
 
     /// Resends batches that are already in the log. The store must return the original offset of each.
     fn resend_all(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         for producer_id in 1..4 {
             for original in state.retriable_batches(producer_id) {
                 let epoch =
@@ -208,7 +210,8 @@ impl Run {
     }
 
     fn out_of_order(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let Some(last) = state.retriable_batches(1).last().map(|batch| *batch.sent.header()) else {
             return Ok(());
         };
@@ -225,7 +228,8 @@ impl Run {
     }
 
     fn append_as_follower(&mut self, id: u64) -> Result<()> {
-        let (log, mut fetched) = (self.log(id)?, Vec::new());
+        let log = self.log(id)?;
+        let mut fetched = Vec::new();
         for _ in 0..self.random.random_range(1..4_u8) {
             let sent = batch(&mut self.random, self.clock.wall_ms(), None)?;
             self.next_leader_epoch += i32::from(self.random.random_bool(0.2));
@@ -248,7 +252,8 @@ impl Run {
     }
 
     fn truncate(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let back = if self.random.random_bool(0.8) { 6 } else { 60 };
         let mut end = (state.end - self.random.random_range(0..back)).max(state.start);
         if state.may_be_compacted {
@@ -273,7 +278,8 @@ impl Run {
     }
 
     fn advance_start(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let start = self.random.random_range(state.start..=state.end.min(state.start + 12));
         self.model.0.lock().record_update(id, |state| state.advance_start(start));
         let result = log.advance_start(Offset(start), DeletionCause::DeleteRecords);
@@ -281,7 +287,8 @@ impl Run {
     }
 
     fn apply_retention(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let high_watermark = self.commit(id, &log);
         let start_max = high_watermark.get().max(state.start);
         self.model.0.lock().record_update(id, |state| state.start_max = start_max);
@@ -368,7 +375,8 @@ impl Run {
     }
 
     fn read(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         if state.start == state.end {
             return Ok(());
         }
@@ -400,7 +408,8 @@ impl Run {
     }
 
     pub(super) fn compare(&mut self, id: u64) -> Result<()> {
-        let (log, state) = (self.log(id)?, self.state(id)?);
+        let log = self.log(id)?;
+        let state = self.state(id)?;
         let bytes = match read_all(&log, log.start(), log.end()) {
             Ok(bytes) => bytes,
             Err(error) => {

@@ -54,7 +54,8 @@ fn acknowledged_data_survives_a_power_failure_at_any_call() {
             scope.spawn(work);
         }
     });
-    let (sum, seconds) = (sum.into_inner(), started.elapsed().as_secs_f64());
+    let sum = sum.into_inner();
+    let seconds = started.elapsed().as_secs_f64();
     let seeds = next_seed.into_inner() - 1;
     println!("{sum:?} in {seconds:.1} s, last seed {seeds}");
 }

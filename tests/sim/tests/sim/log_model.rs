@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 /// `faulty_disk` is the faulty disk, if the test may corrupt it.
 fn run_workload(disk: SharedDisk, faulty_disk: Option<FaultyDisk>, path: PathBuf, seed: u64, actions: usize) {
-    let (model, settings) = (SharedModel::default(), Settings::default());
+    let model = SharedModel::default();
+    let settings = Settings::default();
     let mut run =
         Run::open(disk, path, settings, seed, model, Tolerance::Nothing).expect("an empty directory");
     run.faulty_disk = faulty_disk;

@@ -20,7 +20,8 @@ fn env_number(variable: &str) -> Option<u64> {
 /// `SIMULATION_SEED` repeats one seed and prints the full trace. `SIMULATION_SEEDS` sets the number of seeds and
 /// `SIMULATION_FIRST` the first one. `SIMULATION_FAILURES` continues until that many seeds have failed.
 fn run(scenario: Scenario, seeds: u64) -> Report {
-    let (started, replay_seed) = (Instant::now(), env_number("SIMULATION_SEED"));
+    let started = Instant::now();
+    let replay_seed = env_number("SIMULATION_SEED");
     let scenario = Scenario { full_trace: replay_seed.is_some(), ..scenario };
     let first = replay_seed.or_else(|| env_number("SIMULATION_FIRST")).unwrap_or(1);
     let count = if replay_seed.is_some() { 1 } else { env_number("SIMULATION_SEEDS").unwrap_or(seeds) };

@@ -14,7 +14,8 @@ impl Consumer {
         env.settings.tier.as_ref()?;
         let is_healed = env.tiering.healed_at.is_some();
         if is_healed && std::mem::take(&mut self.owes_reread) {
-            (self.position, self.last_epoch) = (Offset::ZERO, None);
+            self.position = Offset::ZERO;
+            self.last_epoch = None;
         }
         let choice = Some(env.random.random_range(0..40_u8)).filter(|choice| *choice < 5)?;
         let oracle = env.oracle.partition(self.session.partition);
@@ -25,7 +26,8 @@ impl Consumer {
             0..3 => {
                 // The position may be inside a batch, and a later deletion then puts the log start there.
                 let position = Offset(env.random.random_range(batch.base_offset..batch.next_offset()) + 1);
-                (self.position, self.last_epoch) = (position.min(self.position), Some(epoch));
+                self.position = position.min(self.position);
+                self.last_epoch = Some(epoch);
                 return None;
             }
             _ if oracle.is_compacted || oracle.has_transactions => return None,

@@ -11,8 +11,8 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         if !is_candidate || !replica.is_registered {
             return Ok(());
         }
-        let (replicated, committed) =
-            (replica.replicated_offset(record.durability_of(replica.broker)), view.oracle.high_watermark);
+        let replicated = replica.replicated_offset(record.durability_of(replica.broker));
+        let committed = view.oracle.high_watermark;
         // After an unclean election, the new leader may have to take the tiered prefix from the store.
         let is_tiered = record.loss_events.last().is_some_and(|loss| loss.replica == replica.broker)
             && view.oracle.tier.end() >= committed;

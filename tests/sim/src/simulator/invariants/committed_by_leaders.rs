@@ -6,7 +6,8 @@ use anyhow::{Result, bail};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
-        let (from, to) = (view.oracle.high_watermark, replica.status.high_watermark);
+        let from = view.oracle.high_watermark;
+        let to = replica.status.high_watermark;
         if !replica.status.leading || to <= from {
             return Ok(());
         }

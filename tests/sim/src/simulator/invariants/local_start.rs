@@ -5,8 +5,8 @@ use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
-        let (start, covered) =
-            (replica.status.local_start, view.oracle.tier.end().max(view.oracle.deleted_to()));
+        let start = replica.status.local_start;
+        let covered = view.oracle.tier.end().max(view.oracle.deleted_to());
         ensure!(
             start <= covered,
             "b{} has deleted offsets {covered} to {start}, which the store lacks",

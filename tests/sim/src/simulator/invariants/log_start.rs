@@ -7,7 +7,8 @@ use anyhow::{Result, ensure};
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
         let status = &replica.status;
-        let (start, allowed) = (status.log_start, view.oracle.delete_requested_to);
+        let start = status.log_start;
+        let allowed = view.oracle.delete_requested_to;
         // A follower may adopt a local start before it learns of the pointer. `local_start` checks that one.
         let is_local_only = view.oracle.has_store && !status.leading;
         ensure!(

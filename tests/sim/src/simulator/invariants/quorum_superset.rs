@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 
 pub(super) fn check(view: &mut View<'_>) -> Result<()> {
     view.for_each_replica(|view, replica| {
-        let (record, status) = (&view.record, &replica.status);
+        let record = &view.record;
+        let status = &replica.status;
         let is_current = record.leader == Some(replica.broker) && status.leader_epoch == record.leader_epoch;
         let minimum = usize::try_from(record.min_isr)?;
         if !status.leading || !is_current || record.isr.len() < minimum {

@@ -13,7 +13,8 @@ pub(super) fn check(view: &mut View<'_>) -> Result<()> {
         if view.record.unaligned.contains(replica.broker) {
             return Ok(());
         }
-        let (start, end) = (replica.log.start(), replica.log.end());
+        let start = replica.log.start();
+        let end = replica.log.end();
         // After a recorded loss, a follower recreates a log that has no record left to compare. A crash can empty a log
         // whose durable records were all deleted.
         let is_relied_on = view.record.isr.union(&view.record.elr).contains(replica.broker);

@@ -26,7 +26,8 @@ impl World {
         let machine = env.quorum.leader.and_then(|leader| self.machines.get_mut(&leader));
         let running = machine.filter(|machine| machine.paused_until <= env.now());
         let Some(process) = running.and_then(|machine| machine.process.as_mut()) else { return };
-        let (term, image) = (env.quorum.term, &*process.image);
+        let term = env.quorum.term;
+        let image = &*process.image;
         if script.balancer.term != term {
             script.balancer = Balancer { term, scheduler: Scheduler::default() };
         }

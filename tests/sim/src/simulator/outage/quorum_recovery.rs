@@ -60,7 +60,8 @@ impl World {
         let latest = self.env.quorum.latest();
         let mut others: Vec<BrokerId> = self.machines.keys().copied().filter(|id| *id != survivor).collect();
         others.shuffle(&mut self.env.random);
-        let (mut lost, mut intact) = (Vec::new(), Vec::new());
+        let mut lost = Vec::new();
+        let mut intact = Vec::new();
         for broker in others {
             let remains = |other: BrokerId| other != broker && !lost.contains(&other);
             if self.env.settings.unclean_election

@@ -97,7 +97,8 @@ impl Process {
             self.controller = None;
             return;
         }
-        let (term, now) = (env.quorum.term, self.clock.now());
+        let term = env.quorum.term;
+        let now = self.clock.now();
         self.controller.take_if(|controller| controller.term() != term);
         let controller = self
             .controller

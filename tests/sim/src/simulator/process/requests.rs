@@ -37,7 +37,8 @@ impl Process {
         };
         match (request, self.tier.as_ref().map(|tier| (tier, tier.service.clone()))) {
             (Request::Produce(request), _) => {
-                let (partition, acks) = (request.partition, request.acks);
+                let partition = request.partition;
+                let acks = request.acks;
                 let batch = batch_id(&request.batch);
                 let done = move |result: Result<Produced, _>| {
                     let acknowledged = result.as_ref().ok().filter(|_| acks == Acks::All);
@@ -48,7 +49,8 @@ impl Process {
                 self.schedule_commit(0, env);
             }
             (Request::ProduceAt(request, expected), _) => {
-                let (partition, batch) = (request.partition, batch_id(&request.batch));
+                let partition = request.partition;
+                let batch = batch_id(&request.batch);
                 let done = move |result: Result<Produced, _>| {
                     let ack = result
                         .as_ref()

@@ -104,7 +104,8 @@ impl Service {
                 self.acknowledge(&*self.state(partition)?, owner, leader_epoch, &acks).await
             }
             Request::Close(partition, owner) => {
-                let (state, now) = (self.state(partition)?, self.now());
+                let state = self.state(partition)?;
+                let now = self.now();
                 state.machine.borrow_mut().release_all(owner, now);
                 self.history.borrow_mut().on_closed(state.opening, owner, now.monotonic);
                 Some(Response::Done)
@@ -124,7 +125,8 @@ impl Service {
     }
 
     async fn fetch(&self, fetch: Fetch) -> Option<Response> {
-        let (Fetch { partition, owner, .. }, replicas) = (fetch, &self.parts.replicas);
+        let Fetch { partition, owner, .. } = fetch;
+        let replicas = &self.parts.replicas;
         let arrival = self.history.borrow_mut().next_position();
         let log_end = replicas.describe(partition).filter(|status| status.leading)?.log_end;
         if self.state(partition).is_none() {
@@ -137,7 +139,8 @@ impl Service {
         let Some(acquired) = self.until(fetch.wait, || self.acquire(&state, fetch).transpose()).await else {
             return Some(Response::Done);
         };
-        let (acquired, leader_epoch) = (acquired.ok()?, state.leader_epoch);
+        let acquired = acquired.ok()?;
+        let leader_epoch = state.leader_epoch;
         if acquired.needs_proof(log_end)
             && replicas.prove_leadership(partition, Some(leader_epoch)).await.is_err()
         {
@@ -154,13 +157,15 @@ impl Service {
             }
             return None;
         }
-        let (Acquired { batches, ranges }, token) = (acquired, state.opening.1);
+        let Acquired { batches, ranges } = acquired;
+        let token = state.opening.1;
         Some(Response::Delivered(Delivered { arrival, token, leader_epoch, batches, ranges }))
     }
 
     /// Reads until the machine has acquired records, or has none to offer.
     fn acquire(&self, state: &State, fetch: Fetch) -> Result<Option<Acquired>, FetchError> {
-        let (mut machine, now) = (state.machine.borrow_mut(), self.now());
+        let mut machine = state.machine.borrow_mut();
+        let now = self.now();
         if state.is_dropped.get() {
             return Err(FetchError::NotLeader);
         }
@@ -196,7 +201,8 @@ impl Service {
         bytes_max: usize,
         isolation: Isolation,
     ) -> Result<Read, FetchError> {
-        let (partition, leader_epoch) = (state.opening.0, Some(state.leader_epoch));
+        let partition = state.opening.0;
+        let leader_epoch = Some(state.leader_epoch);
         let request = ReadRequest {
             partition,
             offset,

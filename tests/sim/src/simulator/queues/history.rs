@@ -75,7 +75,8 @@ fn queue_of(queues: &mut BTreeMap<TopicPartition, Queue>, partition: TopicPartit
 /// Facts from the committed logs.
 impl History {
     pub(super) fn begin(&mut self, layout: Layout, image: &ClusterState) {
-        (self.layout, self.settings) = (Some(layout), image.share_settings(GROUP));
+        self.layout = Some(layout);
+        self.settings = image.share_settings(GROUP);
         for partition in layout.queues {
             self.queues.entry(partition).or_default().log.is_compacted = image
                 .topics
@@ -143,8 +144,8 @@ impl History {
                 .and_then(|value| String::from_utf8(value.to_vec()).ok())
                 .with_context(|| format!("lacks {name}"))
         };
-        let (topic, offset) =
-            (header("__dlq.errors.topic")?, Offset(header("__dlq.errors.offset")?.parse()?));
+        let topic = header("__dlq.errors.topic")?;
+        let offset = Offset(header("__dlq.errors.offset")?.parse()?);
         let named = JOBS.into_iter().zip(layout.queues).find(|(name, _)| *name == topic);
         let Queue { log, passes, .. } = queue_of(&mut self.queues, named.context("names no queue")?.1)?;
         let is_gone = offset < log.start || log.is_compactable(offset);
@@ -184,7 +185,8 @@ impl History {
         delivered: &Delivered,
     ) -> Result<BTreeSet<Offset>> {
         let queue = queue_of(&mut self.queues, partition)?;
-        let (mut batches, mut sent) = (delivered.batches.clone(), BTreeMap::new());
+        let mut batches = delivered.batches.clone();
+        let mut sent = BTreeMap::new();
         while let Some(batch) = Batch::split_first(&mut batches)? {
             sent.extend(records(&batch)?.into_iter().map(|record| (Offset(record.offset), record.value)));
         }

@@ -89,7 +89,8 @@ impl World {
             });
         }
         for client in 3..self.env.random.random_range(5..=7) {
-            let (history, id) = (Rc::clone(&history), format!("worker-{client}"));
+            let history = Rc::clone(&history);
+            let id = format!("worker-{client}");
             self.spawn(client, &Rc::default(), |port| Box::pin(worker::run(port, layout, history, id)));
         }
         Ok(())

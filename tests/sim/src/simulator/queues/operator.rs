@@ -37,7 +37,9 @@ impl World {
             }
             let Some(mut command) = self.new_topic(&latest, compacted_fraction) else { break };
             if let Command::CreateTopic { name: new_name, partitions, configs, internal, .. } = &mut command {
-                (*new_name, *partitions, *internal) = (name.into(), count, name.starts_with("__"));
+                *new_name = name.into();
+                *partitions = count;
+                *internal = name.starts_with("__");
                 configs.insert("durability".into(), "fsync".into());
                 if name == DEAD_LETTERS {
                     configs.insert(topic_config::DEAD_LETTERS_ENABLE.into(), "true".into());
@@ -88,7 +90,8 @@ pub(super) async fn run_resets(port: Port, layout: Layout, history: SharedHistor
         if port.history().is_ending() {
             return Ok(());
         }
-        let (partition, deadline) = (layout.any_queue(&port), port.now() + RESET_TIMEOUT);
+        let partition = layout.any_queue(&port);
+        let deadline = port.now() + RESET_TIMEOUT;
         let end = history.borrow_mut().log_end(partition)?.get().cast_unsigned();
         let offset = port.chance(0.7).then(|| Offset(port.pick(0..end + 1).cast_signed()));
         history.borrow_mut().wants_empty_group = true;

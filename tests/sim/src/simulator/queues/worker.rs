@@ -30,7 +30,11 @@ struct Worker {
 
 /// Runs one worker until the simulation ends.
 pub(super) async fn run(port: Port, layout: Layout, history: SharedHistory, member_id: String) -> Result<()> {
-    let (epoch, heartbeat_at, assigned, session, owner) = (0, Duration::ZERO, Vec::new(), 0, Owner::DETACHED);
+    let epoch = 0;
+    let heartbeat_at = Duration::ZERO;
+    let assigned = Vec::new();
+    let session = 0;
+    let owner = Owner::DETACHED;
     let mut worker =
         Worker { port, layout, history, member_id, epoch, heartbeat_at, assigned, session, owner };
     loop {
@@ -92,7 +96,8 @@ impl Worker {
     async fn pause_for_reset(&mut self) {
         if self.history.borrow().wants_empty_group {
             self.send_heartbeat(-1).await;
-            (self.epoch, self.heartbeat_at) = (0, Duration::ZERO);
+            self.epoch = 0;
+            self.heartbeat_at = Duration::ZERO;
         }
         while self.history.borrow().wants_empty_group {
             self.port.sleep_ms(20..100).await;
@@ -170,7 +175,8 @@ impl Worker {
                 _ => acks.push(Ack { first: offset, last: offset, kind, delivery_count }),
             }
         }
-        let (owner, leader_epoch) = (self.owner, names_delivery.then_some(delivered.leader_epoch));
+        let owner = self.owner;
+        let leader_epoch = names_delivery.then_some(delivered.leader_epoch);
         match (Request::Acknowledge { partition, owner, leader_epoch, acks }).send(&self.port).await {
             Response::Confirmed(confirmed) => self.history.borrow_mut().on_confirmed(partition, &confirmed),
             _ => Ok(()),

@@ -56,7 +56,8 @@ pub(in crate::simulator) struct BrokerTier {
 impl BrokerTier {
     /// Returns `None` in a run without tiering.
     pub(in crate::simulator) fn new(machine: &Machine, replicas: &Replicas, env: &mut Env) -> Option<Self> {
-        let (mut options, host) = (env.settings.tier.clone()?, Arc::new(SimulatedHost::default()));
+        let mut options = env.settings.tier.clone()?;
+        let host = Arc::new(SimulatedHost::default());
         if let Some(plant) = env.settings.tier_plant {
             plant(&mut options);
         }
@@ -87,7 +88,8 @@ impl BrokerTier {
     /// Polls the tasks until none is ready.
     pub(in crate::simulator) fn run(&mut self, image: &Arc<ClusterState>, is_controller: bool) {
         let mut state = self.service.host.0.lock();
-        (state.image, state.is_controller) = (Arc::clone(image), is_controller);
+        state.image = Arc::clone(image);
+        state.is_controller = is_controller;
         drop(state);
         let mut polls = 0;
         while self.woken.0.swap(false, Ordering::Relaxed) {
@@ -114,7 +116,8 @@ impl BrokerTier {
     pub(in crate::simulator) fn flush(&mut self, env: &mut Env) -> Vec<(u64, Command)> {
         let mut state = self.service.host.0.lock();
         env.tiering.coverage = env.tiering.coverage.plus(std::mem::take(&mut state.coverage));
-        let (calls, mut commands) = (std::mem::take(&mut state.calls), Vec::new());
+        let calls = std::mem::take(&mut state.calls);
+        let mut commands = Vec::new();
         drop(state);
         for call in calls {
             self.last_number += 1;

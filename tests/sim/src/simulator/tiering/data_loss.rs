@@ -30,8 +30,9 @@ pub(in crate::simulator) enum DataLoss {
 impl World {
     /// Starts the next stage if the current one has ended.
     pub(in crate::simulator) fn continue_data_loss(&mut self) -> Result<()> {
-        let (stage, now, latest) =
-            (self.data_loss.context("no script")?, self.env.now(), self.env.quorum.latest());
+        let stage = self.data_loss.context("no script")?;
+        let now = self.env.now();
+        let latest = self.env.quorum.latest();
         ensure!(now < DEADLINE, "{stage:?} does not end: {latest:?}");
         self.env.schedule_between(200, 400, Event::Fault);
         self.env.settings.fault_phase = now + FAULT_PHASE;
@@ -103,7 +104,8 @@ fn others(broker: BrokerId) -> [BrokerId; 2] {
 
 /// Removes from the expected state the records that neither the elected log nor the tiered prefix has.
 pub(in crate::simulator) fn apply_loss(view: &mut View<'_>, elected: &Replica) -> Result<()> {
-    let (oracle, status) = (&mut *view.oracle, &elected.status);
+    let oracle = &mut *view.oracle;
+    let status = &elected.status;
     let found = elected.headers(status.local_start, status.log_end)?.unwrap_or_default();
     let uncommitted = found.iter().find(|header| {
         oracle

@@ -60,7 +60,8 @@ impl World {
         let random = &mut self.env.random;
         let broker = Some(BrokerId(random.random_range(1..=self.env.settings.brokers)))
             .filter(|_| random.random_bool(0.2));
-        let (fault, fraction) = (*FAULTS.choose(random)?, *[0.1, 0.3, 1.0].choose(random)?);
+        let fault = *FAULTS.choose(random)?;
+        let fraction = *[0.1, 0.3, 1.0].choose(random)?;
         random.random_bool(0.6).then_some(Condition { fault, fraction, broker })
     }
 

@@ -16,7 +16,8 @@ impl World {
         if self.env.settings.tier.is_none() {
             return Ok(true);
         }
-        let (now, latest) = (self.env.now(), self.env.quorum.latest());
+        let now = self.env.now();
+        let latest = self.env.quorum.latest();
         let waited = now - *self.env.tiering.idle_since.get_or_insert(now);
         match self.unfinished_tier_work(&latest)? {
             Some(work) if waited > SETTLED_WITHIN => {
@@ -90,7 +91,8 @@ impl World {
 
     /// The controller stops searching a dropped prefix after a time. If an upload arrives even later, it only reports it.
     fn may_remain(&self, name: &ObjectName, stored: &Stored, latest: &ClusterState) -> bool {
-        let (topic, env) = (name.partition.topic, &self.env);
+        let topic = name.partition.topic;
+        let env = &self.env;
         let Some((oracle, options)) =
             env.oracle.partitions.get(&name.partition).zip(env.settings.tier.as_ref())
         else {

@@ -19,8 +19,8 @@ impl World {
         if let Some(broker) =
             affected.and_then(|broker| self.machines.get(&broker)?.process.as_ref()?.tier.as_ref())
         {
-            let (peak, budget) =
-                (broker.service.tier.reader().stats().cache_bytes_peak, options.read.cache_bytes);
+            let peak = broker.service.tier.reader().stats().cache_bytes_peak;
+            let budget = options.read.cache_bytes;
             ensure!(peak <= budget as u64, "R5: a cache has used {peak} bytes, and its budget is {budget}");
         }
         for (name, bytes) in std::mem::take(&mut env.tiering.bucket.unchecked) {
@@ -90,8 +90,8 @@ pub(super) fn has_orphaned_manifest(bucket: &Bucket) -> bool {
 
 impl<'a> Contents<'a> {
     pub(super) fn load(bucket: &'a Bucket, partition: TopicPartition, id: ObjectId) -> Result<Self> {
-        let (manifest, mut entries) =
-            (Manifest::decode(&get(bucket, partition, Kind::Manifest, id)?)?, Vec::new());
+        let manifest = Manifest::decode(&get(bucket, partition, Kind::Manifest, id)?)?;
+        let mut entries = Vec::new();
         for page in &manifest.pages {
             let objects = Page::decode(&get(bucket, partition, Kind::Page, page.id)?)?.objects;
             entries.extend(objects.into_iter().filter(|object| object.end > manifest.start));
@@ -117,7 +117,8 @@ impl<'a> Contents<'a> {
     /// Checks a log object, and what a `read_committed` consumer would get from it.
     pub(super) fn check_object(&self, entry: &Entry, oracle: &PartitionOracle) -> Result<Index> {
         let get = |kind| get(self.bucket, self.manifest.partition, kind, entry.id);
-        let (batches, index) = (get(Kind::Log)?, Index::decode(&get(Kind::Index)?)?);
+        let batches = get(Kind::Log)?;
+        let index = Index::decode(&get(Kind::Index)?)?;
         let context = || format!("R2: {} is committed", self.name(Kind::Log, entry.id));
         // An entry may use only a part of a damaged object.
         ensure!(
@@ -159,7 +160,8 @@ impl<'a> Contents<'a> {
 
 /// Checks that a pointer's manifest covers its offsets with objects that exist, and records which objects those are.
 pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, env: &mut Env) -> Result<()> {
-    let (oracle, coverage) = (env.oracle.partition(id), &mut env.tiering.coverage);
+    let oracle = env.oracle.partition(id);
+    let coverage = &mut env.tiering.coverage;
     let known = std::mem::take(&mut oracle.tier.used);
     let Some((pointer, manifest)) = pointer.and_then(|pointer| Some((pointer, pointer.manifest?))) else {
         return Ok(());
@@ -169,7 +171,8 @@ pub(super) fn check_commit(id: TopicPartition, pointer: Option<&TierPointer>, en
         Err(_) if pointer.is_empty() => return Ok(()),
         loaded => loaded?,
     };
-    let (mut covered, mut added) = (pointer.start, 0);
+    let mut covered = pointer.start;
+    let mut added = 0;
     for entry in contents.entries.iter().filter(|entry| entry.end > pointer.start) {
         ensure!(entry.start <= covered, "R1: the manifest lacks offsets {covered} to {}", entry.start);
         covered = entry.end;

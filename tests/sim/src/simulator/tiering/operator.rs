@@ -23,7 +23,8 @@ pub(in crate::simulator) fn configure_topic(configs: &mut BTreeMap<String, Strin
     if env.settings.tier.is_none() {
         return;
     }
-    let (is_compacted, random) = (configs.contains_key("cleanup.policy"), &mut env.random);
+    let is_compacted = configs.contains_key("cleanup.policy");
+    let random = &mut env.random;
     let is_enabled = env.quorum.latest().feature_level.allows(Feature::Tiering);
     let mut set = |name: &str, value: &dyn ToString| configs.insert(name.into(), value.to_string());
     set(ENABLE, &is_enabled);
@@ -109,8 +110,8 @@ impl World {
         let may_reassign = self.lossy_count() == 0 && self.nemesis.bit_rot.is_none();
         let Env { random, settings, .. } = &mut self.env;
         let partition = *partitions_of(latest).choose(random)?;
-        let (topic, record) =
-            (latest.topic(partition.topic).filter(|topic| !topic.internal)?, latest.partition(partition)?);
+        let topic = latest.topic(partition.topic).filter(|topic| !topic.internal)?;
+        let record = latest.partition(partition)?;
         let is_set = |name| topic.configs.get(name).is_some_and(|value| value == "true");
         // The operator creates the last topic again, under the same name.
         let is_last = topic.name == format!("topic-{}", settings.topics - 1);

@@ -65,7 +65,8 @@ impl World {
         }
         let before = std::mem::replace(&mut env.tiering.checked, Arc::clone(after));
         for id in partitions_of(&before).into_iter().chain(partitions_of(after)).collect::<BTreeSet<_>>() {
-            let (old, new) = (before.tier_pointer(id), after.tier_pointer(id));
+            let old = before.tier_pointer(id);
+            let new = after.tier_pointer(id);
             if old != new {
                 env.log(format_args!(
                     "the pointer of {id} is {:?}",
@@ -87,9 +88,12 @@ fn check_partition(
     env: &mut Env,
 ) -> Result<()> {
     let kind_in = |image: &ClusterState| image.tier_kind(image.topic(id.topic)?);
-    let (old, new, now) = (before.tier_pointer(id), after.tier_pointer(id), env.now());
+    let old = before.tier_pointer(id);
+    let new = after.tier_pointer(id);
+    let now = env.now();
     let is_by_leader = is_proposed_by_leader(id, before, env);
-    let (oracle, coverage) = (env.oracle.partition(id), &mut env.tiering.coverage);
+    let oracle = env.oracle.partition(id);
+    let coverage = &mut env.tiering.coverage;
     *oracle.tier.is_always_tiered.get_or_insert(true) &= kind_in(after) == Some(TierKind::Tier);
     let gains_replica = before
         .partition(id)
@@ -113,7 +117,8 @@ fn check_partition(
         }
         oracle.delete_requested_to = oracle.delete_requested_to.max(oracle.tier.end());
         oracle.tier.dropped_at = kind_in(before).map(|_| now).or(oracle.tier.dropped_at);
-        (oracle.tier.prefix, oracle.tier.used) = (None, BTreeSet::new());
+        oracle.tier.prefix = None;
+        oracle.tier.used = BTreeSet::new();
         return Ok(());
     }
     if old != new {
@@ -185,6 +190,7 @@ fn check_start(id: TopicPartition, start: Offset, image: &ClusterState, env: &mu
         "R1: it drops records that are {age_ms} ms old and keeps {later_bytes} bytes, under {policy:?}"
     );
     env.tiering.coverage.record(if is_requested { Path::DeleteRecords } else { Path::Retention }, true);
-    (oracle.tier.start_max, oracle.delete_requested_to) = (start, oracle.delete_requested_to.max(start));
+    oracle.tier.start_max = start;
+    oracle.delete_requested_to = oracle.delete_requested_to.max(start);
     Ok(())
 }

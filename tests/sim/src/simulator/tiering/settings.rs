@@ -11,7 +11,9 @@ impl Settings {
     pub(in crate::simulator) fn enable_tiering(&mut self, scenario: &Scenario, random: &mut ChaCha8Rng) {
         self.tier = Some(options(random));
         self.tier_plant = scenario.plants.tier;
-        (self.producers, self.consumers, self.batches) = (2, 1, random.random_range(30..=50));
+        self.producers = 2;
+        self.consumers = 1;
+        self.batches = random.random_range(30..=50);
         if self.transactions {
             self.sync_ms_max = 20;
         } else {
@@ -26,11 +28,13 @@ impl Settings {
             self.prepare_switches();
         }
         if scenario.after_rebuild.is_some() || scenario.unclean_election {
-            (self.level_held_until, self.batches) = (Duration::ZERO, 60);
+            self.level_held_until = Duration::ZERO;
+            self.batches = 60;
         }
         if scenario.unclean_election && scenario.after_rebuild.is_some() {
             // The survivor must have a replica of every partition.
-            (self.topics, self.compacted_fraction) = (1, 0.0);
+            self.topics = 1;
+            self.compacted_fraction = 0.0;
         } else if scenario.unclean_election {
             self.brokers = 3;
         }
@@ -47,12 +51,15 @@ fn options(random: &mut ChaCha8Rng) -> TierOptions {
     options.commit_partitions_max = random.random_range(1..=3);
     options.upload_bytes_per_second = random.random_bool(0.2).then_some(30_000);
     options.commit_interval = ms(random.random_range(100..1_000));
-    (options.retry_min, options.retry_max) = (ms(100), ms(600));
-    (options.probe_interval, options.backup_interval) = (ms(1_000), ms(1_500));
+    options.retry_min = ms(100);
+    options.retry_max = ms(600);
+    options.probe_interval = ms(1_000);
+    options.backup_interval = ms(1_500);
     options.claim_interval = ms(600);
     // Safety must not depend on this delay.
     options.deletion_delay = ms(random.random_range(0..1_000));
-    (options.sweep_interval, options.empty_prefix_gap) = (ms(1_500), ms(2_000));
+    options.sweep_interval = ms(1_500);
+    options.empty_prefix_gap = ms(2_000);
     options.diverged_backup_hold = ms(2_000);
     options.check_interval = ms(6_000);
     options.recheck_max = ms(1_500);

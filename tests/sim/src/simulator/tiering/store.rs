@@ -128,7 +128,8 @@ pub(super) fn send(
     responder: Responder,
     env: &mut Env,
 ) {
-    let ((broker, incarnation), bucket) = (caller, &mut env.tiering.bucket);
+    let (broker, incarnation) = caller;
+    let bucket = &mut env.tiering.bucket;
     if let Operation::Put(name, bytes) | Operation::Create(name, bytes) = &operation {
         bucket.unchecked.extend(ObjectName::parse(name).map(|name| (name, bytes.clone())));
     }

@@ -86,8 +86,9 @@ impl Coordinators {
             retention: Duration::from_secs(86_400),
         };
         let (coordinator, worker, outgoing) = TransactionCoordinator::new(&parts);
-        let (groups, transactions, replicas) =
-            (Coordinator::new(parts.clone()), (coordinator, worker), replicas.clone());
+        let groups = Coordinator::new(parts.clone());
+        let transactions = (coordinator, worker);
+        let replicas = replicas.clone();
         let (calls, serving, outbox, committing) = Default::default();
         Self {
             id: (machine.id, machine.incarnation),
@@ -133,8 +134,8 @@ impl Coordinators {
             }
             Packet::Call { incarnation, number, call } => {
                 env.history.borrow_mut().on_call(&call);
-                let (receiver, history) =
-                    (self.transactions.0.serve([call.clone()]).pop(), Rc::clone(&env.history));
+                let receiver = self.transactions.0.serve([call.clone()]).pop();
+                let history = Rc::clone(&env.history);
                 let result = async move {
                     receiver?.await.ok().inspect(|result| history.borrow_mut().on_result(&call, result))
                 };
@@ -163,15 +164,18 @@ impl Coordinators {
     }
 
     fn serve(&self, request: Request, env: &mut Env) -> Pin<Box<dyn Future<Output = Response>>> {
-        let (groups, transactions, replicas) =
-            (self.groups.0.clone(), self.transactions.0.clone(), self.replicas.clone());
-        let (tier, queues) = (self.tier.clone(), Rc::clone(&self.queues.service));
+        let groups = self.groups.0.clone();
+        let transactions = self.transactions.0.clone();
+        let replicas = self.replicas.clone();
+        let tier = self.tier.clone();
+        let queues = Rc::clone(&self.queues.service);
         let allocated = ProducerId(env.history.borrow_mut().next_number().cast_signed());
         let holders = match &request {
             Request::Commit { group: GROUP, offsets, .. } => env.history.borrow().holders(offsets),
             _ => Vec::new(),
         };
-        let (committing, history) = (Rc::clone(&self.committing), Rc::clone(&env.history));
+        let committing = Rc::clone(&self.committing);
+        let history = Rc::clone(&env.history);
         Box::pin(async move {
             match request {
                 Request::Transaction(id, request) => {

@@ -77,7 +77,8 @@ pub(in crate::simulator) struct History {
 
 impl History {
     pub(super) fn set_time(&mut self, now: Duration, is_ending: bool) {
-        (self.now, self.is_ending) = (now, is_ending);
+        self.now = now;
+        self.is_ending = is_ending;
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -109,7 +110,9 @@ impl History {
     }
 
     pub(super) fn begin(&mut self, (id, first): (&str, Identity), content: Content) -> u64 {
-        let (serial, instance, acknowledged) = (self.next_number(), (id.to_string(), first), Vec::new());
+        let serial = self.next_number();
+        let instance = (id.to_string(), first);
+        let acknowledged = Vec::new();
         self.transactions.insert(
             serial,
             Transaction {
@@ -174,10 +177,12 @@ impl History {
     }
 
     pub(super) fn request_commit(&mut self, serial: u64) -> Result<()> {
-        let (number, (id, first)) = (self.next_number(), self.transaction(serial)?.instance.clone());
+        let number = self.next_number();
+        let (id, first) = self.transaction(serial)?.instance.clone();
         let is_fenced = self.newest.get(&id).is_some_and(|newest| *newest > first);
         let transaction = self.transaction(serial)?;
-        (transaction.commit_requested, transaction.is_fenced) = (Some(number), is_fenced);
+        transaction.commit_requested = Some(number);
+        transaction.is_fenced = is_fenced;
         Ok(())
     }
 
@@ -206,8 +211,8 @@ impl History {
     /// cycle.
     pub(super) fn on_read(&mut self, reader: u64, writer: u64) -> Result<()> {
         self.on_outcome(writer, true, "a read_committed fetch").context("T3")?;
-        let (written, read) =
-            (self.transaction(writer)?.commit_requested, self.transaction(reader)?.commit_requested);
+        let written = self.transaction(writer)?.commit_requested;
+        let read = self.transaction(reader)?.commit_requested;
         ensure!(
             read.is_none_or(|read| Some(read) > written),
             "T4: transaction {reader} depends on the later {writer}"

@@ -72,15 +72,19 @@ impl Member {
     /// Reads these partitions from now on. The session is known to be alive as of `sent`.
     fn hold(&self, port: &Port, partitions: &BTreeSet<u32>, sent: Duration) -> Result<()> {
         // Half of the timeout, because the coordinator's clock may run fast.
-        let (until, is_eager) = (sent + SESSION_TIMEOUT / 2, self.protocol.get() == Protocol::Classic);
+        let until = sent + SESSION_TIMEOUT / 2;
+        let is_eager = self.protocol.get() == Protocol::Classic;
         port.history().hold((self.client, &self.identity.borrow().member_id, is_eager), partitions, until)
     }
 
     async fn run_consumer(&self, port: &Port, layout: Layout) -> Result<()> {
         let member_id = self.identity.borrow().member_id.clone();
-        let (mut epoch, mut assigned, mut held) = (0, BTreeSet::new(), BTreeSet::new());
+        let mut epoch = 0;
+        let mut assigned = BTreeSet::new();
+        let mut held = BTreeSet::new();
         // The owned partitions that the coordinator has acknowledged, and when the last successful heartbeat was sent.
-        let (mut reported, mut alive_at) = (None::<BTreeSet<u32>>, None::<Duration>);
+        let mut reported = None::<BTreeSet<u32>>;
+        let mut alive_at = None::<Duration>;
         while !Self::crashes(port) {
             let owned = held
                 .iter()
@@ -97,7 +101,9 @@ impl Member {
             let sent = port.now();
             match port.call(Request::ConsumerHeartbeat(heartbeat), true, CALL_TIMEOUT).await {
                 Some(Response::ConsumerHeartbeat(Ok(update))) => {
-                    (epoch, reported, alive_at) = (update.epoch, Some(held.clone()), Some(sent));
+                    epoch = update.epoch;
+                    reported = Some(held.clone());
+                    alive_at = Some(sent);
                     self.identity.borrow_mut().generation = epoch;
                     if let Some(partitions) = update.assigned {
                         assigned = partitions.iter().map(|partition| partition.partition.get()).collect();
@@ -137,9 +143,12 @@ impl Member {
             rebalance_timeout: REBALANCE_TIMEOUT,
             topics: [INPUT.to_string()].into(),
         };
-        let (mut epoch, mut held) = (0, BTreeSet::new());
+        let mut epoch = 0;
+        let mut held = BTreeSet::new();
         while !Self::crashes(port) {
-            let (member_id, profile, wait) = (member_id.clone(), profile.clone(), Duration::from_millis(300));
+            let member_id = member_id.clone();
+            let profile = profile.clone();
+            let wait = Duration::from_millis(300);
             let heartbeat =
                 NativeHeartbeat { waiter: Waiter(0), member_id, epoch, known_epoch: epoch, profile, wait };
             let sent = port.now();
@@ -148,7 +157,8 @@ impl Member {
                     if let Some(assigned) = update.assigned {
                         held = assigned.iter().map(|(_, partition)| partition.partition.get()).collect();
                     }
-                    (epoch, self.identity.borrow_mut().generation) = (update.epoch, update.epoch);
+                    epoch = update.epoch;
+                    self.identity.borrow_mut().generation = update.epoch;
                     self.hold(port, &held, sent)?;
                 }
                 Some(Response::NativeHeartbeat(Err(error))) if is_removal(&error) => return Ok(()),
@@ -162,7 +172,8 @@ impl Member {
         let mut held = None;
         let mut member_id = String::new();
         while !Self::crashes(port) {
-            let (sent, member) = (port.now(), self.identity.borrow().clone());
+            let sent = port.now();
+            let member = self.identity.borrow().clone();
             let result = match &held {
                 Some(held) => match port.call(Request::ClassicHeartbeat(member), true, CALL_TIMEOUT).await {
                     Some(Response::ClassicHeartbeat(result)) => result.map(|()| Some(BTreeSet::clone(held))),
@@ -216,10 +227,12 @@ impl Member {
             Some(Response::Joined(joined)) => joined?,
             _ => return Ok(None),
         };
-        let (member_id, generation) = (joined.member_id.clone(), joined.generation);
+        let member_id = joined.member_id.clone();
+        let generation = joined.generation;
         *self.identity.borrow_mut() =
             MemberRef { member_id: member_id.clone(), instance_id: None, generation };
-        let (waiter, assignments) = (Waiter(0), assign(&joined));
+        let waiter = Waiter(0);
+        let assignments = assign(&joined);
         let request = SyncRequest {
             waiter,
             member_id,

@@ -122,7 +122,8 @@ impl World {
             // Two processors may share an id, like a zombie and its replacement.
             let id =
                 format!("id-{}", if !is_steady && self.env.random.random_bool(0.3) { 0 } else { client });
-            let (member, image) = (Member::new(client, protocol), Rc::default());
+            let member = Member::new(client, protocol);
+            let image = Rc::default();
             self.spawn(client, &image, |port| Box::pin(member.clone().run(port, layout)));
             self.spawn(client, &image, |port| {
                 Box::pin(processor::run(port, layout, (id, member), is_steady))
@@ -139,7 +140,8 @@ impl World {
     ) {
         let port =
             Port::new(ChaCha8Rng::seed_from_u64(self.env.random.random()), Rc::clone(&self.env.history));
-        let (future, image) = (Some(start(port.clone())), Rc::clone(image));
+        let future = Some(start(port.clone()));
+        let image = Rc::clone(image);
         self.env.schedule_between(0, 100, Event::Task(self.transactional.tasks.len(), None));
         self.transactional.tasks.push(Task { client, port, future, image });
     }
@@ -198,7 +200,8 @@ impl World {
         {
             *task.image.borrow_mut() = Arc::clone(&newer.image);
         }
-        let (from, mut to) = (Endpoint::Client(task.client), request.receiver(&task.image.borrow()));
+        let from = Endpoint::Client(task.client);
+        let mut to = request.receiver(&task.image.borrow());
         // A real client forgets the newer leader when it reconnects, and may return to a broker that is cut off.
         let deposed = running
             .iter()

@@ -49,7 +49,9 @@ pub(super) fn read_committed(
     mut batches: Bytes,
     aborted: &[AbortedTransaction],
 ) -> Result<Vec<(Offset, u64)>> {
-    let (mut aborted, mut aborting, mut delivered) = (aborted.iter().peekable(), BTreeSet::new(), Vec::new());
+    let mut aborted = aborted.iter().peekable();
+    let mut aborting = BTreeSet::new();
+    let mut delivered = Vec::new();
     while let Some(batch) = Batch::split_first(&mut batches)? {
         let header = batch.header();
         while let Some(begun) = aborted.next_if(|aborted| aborted.first_offset.get() <= header.last_offset())
@@ -97,7 +99,8 @@ impl Model {
 
     /// Adds the next committed batch.
     fn add(&mut self, partition: TopicPartition, batch: &Batch, history: &mut History) -> Result<()> {
-        let (header, base) = (batch.header(), Offset(batch.header().base_offset));
+        let header = batch.header();
+        let base = Offset(batch.header().base_offset);
         if let Some(marker) = batch.marker() {
             self.marked.insert(header.producer_id, marker.number);
             let ended = self.open.remove(&header.producer_id).map(|(_, records)| records).unwrap_or_default();
@@ -129,11 +132,13 @@ impl Model {
 
     /// T5. A replica whose log was compacted or starts late may know less of a transaction, which has then been decided.
     fn check_stable_offset(&self, replica: &Replica, is_compacted: bool) -> Result<()> {
-        let (start, high_watermark) = (replica.status.local_start, replica.status.high_watermark);
+        let start = replica.status.local_start;
+        let high_watermark = replica.status.high_watermark;
         let Some(expected) = self.stable.get(&high_watermark).map(|stable| start.max(*stable)) else {
             return Ok(());
         };
-        let (found, broker) = (replica.log.stable_offset(high_watermark), replica.broker);
+        let found = replica.log.stable_offset(high_watermark);
+        let broker = replica.broker;
         let is_exact =
             !is_compacted && start == Offset::ZERO && replica.log.stored_high_watermark() <= high_watermark;
         let limit = if is_exact {
@@ -153,9 +158,12 @@ impl Model {
 
     /// T6: a replica's `read_committed` view has the committed records, or after compaction each key's last one.
     fn check_view(&self, replica: &Replica, is_compacted: bool) -> Result<()> {
-        let (log, broker, start) = (&replica.log, replica.broker, replica.status.local_start);
-        let (bound, mut at, mut found) =
-            (log.stable_offset(replica.status.high_watermark.min(self.end)), start, BTreeSet::new());
+        let log = &replica.log;
+        let broker = replica.broker;
+        let start = replica.status.local_start;
+        let bound = log.stable_offset(replica.status.high_watermark.min(self.end));
+        let mut at = start;
+        let mut found = BTreeSet::new();
         while at < bound {
             let read = log.read(at, bound, 700, Residency::MayBlock).and_then(|run| {
                 Ok((log.aborted(at..run.next_offset, log.aborted_version(), Residency::MayBlock)?, run))
@@ -193,7 +201,9 @@ pub(in crate::simulator) fn check_partition(
     history: &mut History,
     is_final: bool,
 ) -> Result<Vec<Batch>> {
-    let (is_compacted, model, mut committed) = (view.oracle.is_compacted, &mut view.oracle.model, Vec::new());
+    let is_compacted = view.oracle.is_compacted;
+    let model = &mut view.oracle.model;
+    let mut committed = Vec::new();
     for replica in view.replicas.iter().filter(|replica| replica.status.leading) {
         while model.end < replica.status.high_watermark {
             let mut batches = replica

@@ -66,7 +66,8 @@ pub(super) async fn run(
             port.call(init, is_version_1, 2 * CALL_TIMEOUT).await
         {
             port.history().on_init(&id, identity);
-            let (sequences, read_to) = (BTreeMap::new(), Offset::ZERO);
+            let sequences = BTreeMap::new();
+            let read_to = Offset::ZERO;
             let mut instance = Instance {
                 port: &port,
                 layout,
@@ -91,7 +92,8 @@ pub(super) async fn run(
 impl Instance<'_> {
     /// Runs one transaction. Returns whether this instance lives on.
     async fn transact(&mut self, member: &Member, timeout: Duration) -> Result<bool> {
-        let (port, consumer) = (self.port, member.identity.borrow().clone());
+        let port = self.port;
+        let consumer = member.identity.borrow().clone();
         let choice = port.pick(0..64);
         let Some(input) = port.history().held_by(member.client, choice) else { return Ok(true) };
         let key = (INPUT.to_string(), input.cast_signed());
@@ -262,8 +264,8 @@ impl Instance<'_> {
         if self.register(self.layout.offsets).await? != Next::Commit {
             return Ok(Next::Crash);
         }
-        let (member_id, producer) =
-            (member.member_id.clone(), Some((self.id.to_string(), self.identity, !self.is_version_1)));
+        let member_id = member.member_id.clone();
+        let producer = Some((self.id.to_string(), self.identity, !self.is_version_1));
         self.repeat(Request::Commit { group, member, producer, offsets }, |response| match response {
             Response::Committed(Ok(holders)) => {
                 ensure!(
@@ -283,10 +285,8 @@ impl Instance<'_> {
 
     /// Commits offset 1 in the transaction, then offset 2 outside it. The later record must win.
     async fn compete_with_plain_commit(&self, serial: u64) -> Result<Next> {
-        let (partition, member) = (
-            i32::try_from(serial)?,
-            MemberRef { member_id: String::new(), instance_id: None, generation: -1 },
-        );
+        let partition = i32::try_from(serial)?;
+        let member = MemberRef { member_id: String::new(), instance_id: None, generation: -1 };
         let next = self.commit_offsets(SIDE_GROUP, member.clone(), self.offsets(partition, 1)).await?;
         let plain = Request::Commit {
             group: SIDE_GROUP,
@@ -325,7 +325,8 @@ impl Instance<'_> {
                 Some(Response::Transaction(Ok(next))) => {
                     self.port.history().on_outcome(serial, commits, "its producer")?;
                     if next != self.identity {
-                        (self.identity, self.sequences) = (next, BTreeMap::new());
+                        self.identity = next;
+                        self.sequences = BTreeMap::new();
                     }
                     return Ok(true);
                 }

@@ -229,8 +229,9 @@ impl Port {
     ) -> Option<Response> {
         {
             let mut state = self.state.borrow_mut();
-            (state.number, state.sent, state.is_awaiting_response) =
-                (state.number + 1, Some((request, is_direct)), true);
+            state.number = state.number + 1;
+            state.sent = Some((request, is_direct));
+            state.is_awaiting_response = true;
         }
         self.wait(timeout).await;
         let mut state = self.state.borrow_mut();

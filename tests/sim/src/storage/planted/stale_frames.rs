@@ -33,11 +33,13 @@ mod frame {
 pub(super) fn restamp_stale_frames(file: &mut [u8]) {
     let generation = read_field(file, head::GENERATION);
     let block = usize::try_from(read_field(file, head::BLOCK_BYTES)).unwrap_or(0);
-    let (mut sequence, mut chain) = (read_field(file, head::FIRST_SEQUENCE), read_field(file, head::CHAIN));
+    let mut sequence = read_field(file, head::FIRST_SEQUENCE);
+    let mut chain = read_field(file, head::CHAIN);
     if generation == 0 || block == 0 {
         return;
     }
-    let (mut position, mut in_group) = (HEADER_BYTES.next_multiple_of(block), false);
+    let mut position = HEADER_BYTES.next_multiple_of(block);
+    let mut in_group = false;
     while let Some(frame) = valid_frame(file, position) {
         let flags = frame.get(FLAGS).copied().unwrap_or(0);
         let frame_generation = read_field(frame, frame::GENERATION);

@@ -88,7 +88,8 @@ fn stopped_broker() -> Result<FaultyDisk> {
 fn generation_after_start(disk: &FaultyDisk) -> Result<Generation> {
     let metadata = open_metadata(disk)?;
     let committed = metadata.propose_blocking(Command::AllocateProducerIds { count: 1 })?;
-    let (image, generation) = (metadata.image(), Generation::of(committed.index.get()));
+    let image = metadata.image();
+    let generation = Generation::of(committed.index.get());
     ensure!(image.topic_by_name("t").is_some() && Generation::of(image.next_log.get()) == generation);
     let term = metadata.quorum().borrow().term;
     ensure!((term > 1_000_000) == (generation > Generation(0)), "term {term} in generation {generation}");

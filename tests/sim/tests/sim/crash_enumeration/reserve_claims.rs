@@ -86,7 +86,8 @@ fn decisions_leave_half_of_the_reserve_for_a_restart() -> Result<()> {
     let (store, log) = full_log(&disk)?;
     let before = log.size_bytes();
     while log.append_decision(&batch(1_000)?, EPOCH).is_ok() {}
-    let (used, end) = (log.size_bytes() - before, log.end());
+    let used = log.size_bytes() - before;
+    let end = log.end();
     assert!(used.abs_diff(RESERVE_BYTES / 2) <= 8 << 10, "{used} bytes");
     store.sync()?;
     drop((log, store));

@@ -121,7 +121,8 @@ fn rename_leaves_the_old_or_the_new_file() {
         let crashed = disk.crash(ANY, &mut random);
         seen.insert((pages(&crashed, "/a"), pages(&crashed, "/b")));
     }
-    let (old, new) = ((Some(vec![1]), Some(vec![2])), (Some(vec![2]), None));
+    let old = (Some(vec![1]), Some(vec![2]));
+    let new = (Some(vec![2]), None);
     assert_eq!(seen, BTreeSet::from([old, new]));
 }
 

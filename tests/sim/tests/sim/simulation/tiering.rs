@@ -24,7 +24,8 @@ fn recovery() -> Scenario {
 
 /// Runs `seeds` seeds, and then more until each of `paths` has been taken.
 fn run_through(scenario: Scenario, seeds: u64, paths: &[Path]) {
-    let (mut report, mut further) = (run(scenario, seeds), seeds + 1..SEEDS_MAX);
+    let mut report = run(scenario, seeds);
+    let mut further = seeds + 1..SEEDS_MAX;
     let mut missing = [paths, &[Path::Deletion]].concat();
     loop {
         missing.retain(|path| report.tiering.count(*path) == 0);

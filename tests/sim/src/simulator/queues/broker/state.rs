@@ -59,7 +59,8 @@ impl State {
 pub(super) async fn run(service: Rc<Service>, partition: TopicPartition) {
     let Some(state) = service.open(partition).await.map(Rc::new) else { return };
     service.states.borrow_mut().insert(partition, Rc::clone(&state));
-    let (timers, writes) = (pin!(service.run_timers(&state)), pin!(service.run_writes(&state)));
+    let timers = pin!(service.run_timers(&state));
+    let writes = pin!(service.run_writes(&state));
     select(timers, select(pin!(service.run_dead_letters(&state)), writes)).await;
     state.is_dropped.set(true);
     service.states.borrow_mut().remove(&partition);
@@ -78,8 +79,9 @@ impl Service {
         if let Some(epoch) = opened.snapshot.leader_epoch {
             end = end.min(lookup(OffsetQuery::EpochEnd(epoch))?);
         }
-        let (log, now, planted) =
-            (lookup(OffsetQuery::Earliest)?..end, self.now(), self.parts.groups.planted);
+        let log = lookup(OffsetQuery::Earliest)?..end;
+        let now = self.now();
+        let planted = self.parts.groups.planted;
         let machine = Delivery::open(&opened.snapshot, leader_epoch, log, self.settings(), planted, now);
         self.history.borrow_mut().on_opened(partition, &opened, now);
         Some(State {
@@ -127,7 +129,8 @@ impl Service {
     /// Ends locks and delays. Returns when the state is idle, or this broker knows that its leader epoch is over.
     async fn run_timers(&self, state: &State) {
         let step = || {
-            let (mut machine, now) = (state.machine.borrow_mut(), self.now());
+            let mut machine = state.machine.borrow_mut();
+            let now = self.now();
             if machine.next_deadline().is_some_and(|deadline| deadline <= now.monotonic) {
                 machine.expire(now);
             }
@@ -141,7 +144,8 @@ impl Service {
 
     /// Sends one write at a time. Returns when the token is void, or the coordinator stays unavailable.
     async fn run_writes(&self, state: &State) {
-        let ((partition, token), mut failing_since) = (state.opening, None);
+        let (partition, token) = state.opening;
+        let mut failing_since = None;
         while let Some(Write { sequence, snapshot }) =
             self.until(Duration::MAX, || state.machine.borrow_mut().take_write()).await
         {
@@ -191,7 +195,8 @@ impl Service {
             }
             read => (Some(read.ok()?), letters),
         };
-        let (image, queue) = (Arc::clone(&self.parts.images.borrow()), state.opening.0);
+        let image = Arc::clone(&self.parts.images.borrow());
+        let queue = state.opening.0;
         let origin =
             Origin { group: GROUP, topic: &image.topics.get(&queue.topic)?.name, partition: queue.partition };
         let (batch, count) =

@@ -124,7 +124,8 @@ impl Pass {
         settings: &ShareSettings,
         counts: &mut QueueCounts,
     ) -> Result<()> {
-        let (previous, next) = (std::mem::replace(&mut self.stored, next), &*self.stored);
+        let previous = std::mem::replace(&mut self.stored, next);
+        let next = &*self.stored;
         ensure!(
             next.start() >= previous.start() && next.dead >= previous.dead && next.lost >= previous.lost,
             "Q4: the stored state falls from {previous:?} to {next:?}"
@@ -140,7 +141,8 @@ impl Pass {
             if !has_ended || is_finished(&previous, offset) {
                 continue;
             }
-            let (fate, kind) = (self.fates.entry(offset).or_default(), log.entry(offset)?.kind);
+            let fate = self.fates.entry(offset).or_default();
+            let kind = log.entry(offset)?.kind;
             let is_dead = fate.may_be_dead && (fate.has_dead_letter || settings.dead_letter_topic.is_none());
             if is_archiving(next, offset) {
                 ensure!(fate.may_be_dead, "Q3: {offset} is archiving, but was not rejected or at its limit");
