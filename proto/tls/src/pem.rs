@@ -71,7 +71,8 @@ fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     let mut pieces = text.split(BEGIN);
     let preamble = pieces.next().unwrap_or_default();
     check_between_blocks(preamble, 1)?;
-    let (mut blocks, mut line) = (Vec::new(), 1 + line_ends(preamble));
+    let mut blocks = Vec::new();
+    let mut line = 1 + line_ends(preamble);
     for piece in pieces {
         let invalid = move |problem| PemError::Block { line, problem };
         let (label, rest) = piece.split_once(DASHES).ok_or(invalid(DAMAGED_BOUNDARY))?;
