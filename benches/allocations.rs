@@ -53,7 +53,8 @@ impl ProduceStream {
     async fn allocations(&mut self, batch: &Bytes) -> anyhow::Result<f64> {
         let region = Region::new(ALLOCATOR);
         for request_id in 0..REQUESTS {
-            let (topic_id, batch) = (self.topic_id.clone(), batch.clone());
+            let topic_id = self.topic_id.clone();
+            let batch = batch.clone();
             let request_id = request_id as u64;
             self.requests
                 .send(v1::ProduceRequest {
@@ -89,11 +90,12 @@ async fn measure() -> anyhow::Result<()> {
     let created = AdminClient::new(channel.clone()).create_topic(create).await?.into_inner();
     ensure!(created.error() == v1::ErrorCode::None, "{}", created.message);
     let mut produce = ProduceStream::open(channel, created.topic_id).await?;
-    let (single_record, thousand_records) = (batch(1)?, batch(1000)?);
+    let single_record = batch(1)?;
+    let thousand_records = batch(1000)?;
     produce.allocations(&single_record).await?;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let (small, large) =
-        (produce.allocations(&single_record).await?, produce.allocations(&thousand_records).await?);
+    let small = produce.allocations(&single_record).await?;
+    let large = produce.allocations(&thousand_records).await?;
     println!(
         "allocations a produce request, client's and broker's together: {small:.1} with 1 record, {large:.1} with 1,000"
     );

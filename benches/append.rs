@@ -45,7 +45,8 @@ struct MaintenanceThread {
 impl MaintenanceThread {
     fn start(store: &Store) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (store, stopped) = (store.clone(), Arc::clone(&stop));
+        let store = store.clone();
+        let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 store.maintain();

@@ -117,7 +117,10 @@ async fn measure(fault: Fault, runs: usize) -> Result<String> {
     let mut cluster = start_three_brokers(&fixture)?;
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named(TOPIC).replication_factor(3)).await?;
-    let (mut waits, mut normal, mut during, mut errors) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let mut waits = Vec::new();
+    let mut normal = Vec::new();
+    let mut during = Vec::new();
+    let mut errors = 0;
     for _ in 0..runs {
         let leader = wait_for_full_isr(&client, fault).await?;
         let probe = Probe::start(&client, TOPIC).await?;

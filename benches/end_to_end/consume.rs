@@ -13,7 +13,8 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let broker = machine.broker(&directory.path().join("data")).start()?;
     create_topic(&broker, "consume", 16)?;
     cairn(&broker, &["bench", "produce", "consume", "--records", &records])?;
-    let (mut rates, mut cpu_seconds) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut cpu_seconds = Vec::new();
     for _ in 0..5 {
         let before = ProcessUsage::of(broker.id())?;
         let report = cairn(&broker, &["bench", "consume", "consume", "--records", &records])?;

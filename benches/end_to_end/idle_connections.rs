@@ -43,7 +43,9 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     KafkaConnection::open(broker.kafka_address()).await?.create_topic(TOPIC, 1).await?;
     let per_connection = usize::try_from(machine.amount(10_000))? / ACTIVE;
     measure_latencies(&broker, per_connection).await?;
-    let (mut baseline, mut with_idle, mut costs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut baseline = Vec::new();
+    let mut with_idle = Vec::new();
+    let mut costs = Vec::new();
     for _ in 0..ROUNDS {
         baseline.extend(measure_latencies(&broker, per_connection).await?);
         let before = ProcessUsage::of(broker.id())?.resident_bytes;
@@ -70,7 +72,8 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
 
 /// Opens connections and sends an `ApiVersions` request on each, as every client does first.
 async fn open(broker: &BrokerProcess, count: u64) -> anyhow::Result<Vec<KafkaConnection>> {
-    let (mut opening, mut idle) = (JoinSet::new(), Vec::new());
+    let mut opening = JoinSet::new();
+    let mut idle = Vec::new();
     for _ in 0..count {
         let address = broker.kafka_address().to_owned();
         opening.spawn(async move {

@@ -30,7 +30,9 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", broker.grpc_address()))?;
     let mut health = HealthClient::new(channel.connect().await?);
     let mut file = PrewrittenFile::new(directory.path(), 64 << 20)?;
-    let (mut sends, mut calls, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut sends = Vec::new();
+    let mut calls = Vec::new();
+    let mut writes = Vec::new();
     let value = bytes::Bytes::from(vec![7_u8; 1024]);
     for _ in 0..rounds {
         writes.extend(file.synced_block_times(per_round)?);
@@ -46,7 +48,8 @@ async fn measure(machine: &Machine) -> anyhow::Result<Vec<String>> {
         }
     }
     producer.close(Duration::from_secs(5)).await?;
-    let (write, call) = (percentile_us(&mut writes, 0.5), percentile_us(&mut calls, 0.5));
+    let write = percentile_us(&mut writes, 0.5);
+    let call = percentile_us(&mut calls, 0.5);
     Ok(vec![
         row(
             ("one record at a time, p50", percentile_us(&mut sends, 0.5)),

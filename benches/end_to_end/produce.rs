@@ -34,8 +34,11 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
     // Enough data to wrap a 1 GiB journal ring three times.
     let records = machine.amount(3 << 20);
     let bytes = records * 1024;
-    let (mut raw, mut half, mut discarded, mut measured, mut cpu_seconds) =
-        (vec![], vec![], vec![], vec![], vec![]);
+    let mut raw = vec![];
+    let mut half = vec![];
+    let mut discarded = vec![];
+    let mut measured = vec![];
+    let mut cpu_seconds = vec![];
     let scratch = machine.directory()?;
     let mut file = PrewrittenFile::new(scratch.path(), 1 << 30)?;
     for _ in 0..ROUNDS {
@@ -46,7 +49,9 @@ pub(crate) fn run(machine: &Machine) -> anyhow::Result<Vec<String>> {
         half.push(file.synced_groups(256 << 10, 2 * bytes)? / 2.0 / MIB);
         discarded.push(measure(machine, records, Some("discard-journal"))?.0);
     }
-    let (raw, half, discarded) = (median(&raw), median(&half), median(&discarded));
+    let raw = median(&raw);
+    let half = median(&half);
+    let discarded = median(&discarded);
     let limits = [
         (raw, "a raw loop of synced groups"),
         (half, "half its sustained rate"),

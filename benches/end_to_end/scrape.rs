@@ -29,7 +29,8 @@ fn measure(address: &str, path: &str, case: &str) -> anyhow::Result<String> {
     let series = response.lines().filter(|line| line.starts_with("cairn_")).count();
     ensure!(response.contains("cairn_topic_size_bytes{topic=\"topic-0\"}"), "the scrape is incomplete");
     let seconds = (0..SCRAPES).map(|_| Ok(scrape(address, path)?.1)).collect::<anyhow::Result<Vec<f64>>>()?;
-    let (seconds, megabytes) = (median(&seconds), response.len() as f64 / 1e6);
+    let seconds = median(&seconds);
+    let megabytes = response.len() as f64 / 1e6;
     Ok(format!("{path}, {case}: {seconds:.3} s, {series} series, {megabytes:.1} MB; to reach: < 1 s"))
 }
 
