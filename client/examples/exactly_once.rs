@@ -51,7 +51,8 @@ pub(crate) async fn run(client: &Client, input: &str, output: &str, instance: &s
 
 /// Collects the input of one transaction. Returns `None` once the client is closed.
 async fn next_batch(consumer: &mut GroupConsumer) -> Result<Option<Vec<ConsumedRecord>>, Error> {
-    let (mut batch, mut deadline) = (Vec::new(), Instant::now());
+    let mut batch = Vec::new();
+    let mut deadline = Instant::now();
     while batch.len() < BATCH_RECORDS {
         let event = if batch.is_empty() {
             consumer.next_event().await

@@ -13,7 +13,9 @@ pub(crate) async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(
     let consumer = client.consumer().assign(topic, [0]).from(StartAt::Beginning);
     let mut consumer = consumer.isolation(Isolation::ReadCommitted).build().await?;
     let mut end = consumer.high_watermark(topic, 0).unwrap_or(0);
-    let (mut sold, mut sales, mut conflicts) = (0, 0, 0);
+    let mut sold = 0;
+    let mut sales = 0;
+    let mut conflicts = 0;
     loop {
         // The position passes transaction markers, so it can be higher than the last record's offset plus one.
         let position = consumer.position(topic, 0).unwrap_or(0);
@@ -30,8 +32,14 @@ pub(crate) async fn sell(client: &Client, topic: &str, seller: &str) -> Result<(
         }
         let sale = Record::to(topic).partition(0).value(format!("ticket {} sold by {seller}", sold + 1));
         match client.append_at(position, [sale]).send().await {
-            Ok(_) => (sales, end) = (sales + 1, position + 1),
-            Err(AppendError::Conflict { end_offset, .. }) => (conflicts, end) = (conflicts + 1, end_offset),
+            Ok(_) => {
+                sales = sales + 1;
+                end = position + 1;
+            }
+            Err(AppendError::Conflict { end_offset, .. }) => {
+                conflicts = conflicts + 1;
+                end = end_offset;
+            }
             Err(error) => return Err(error.into()),
         }
     }

@@ -11,7 +11,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let address = arguments.next().unwrap_or_else(|| "127.0.0.1:9095".to_owned());
     let usage = "usage: queue ADDRESS TOPIC GROUP [MESSAGES]";
-    let (topic, group) = (arguments.next().ok_or(usage)?, arguments.next().ok_or(usage)?);
+    let topic = arguments.next().ok_or(usage)?;
+    let group = arguments.next().ok_or(usage)?;
     let count: u64 = arguments.next().map_or(Ok(u64::MAX), |count| count.parse())?;
     let client = Client::connect(address).await?;
     // Without this setting, a new queue skips the records that already exist.

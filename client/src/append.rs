@@ -116,7 +116,8 @@ impl Append {
     pub async fn send(&mut self) -> Result<Vec<Delivered>, AppendError> {
         let (topic, request) = self.request()?;
         let deadline = clock::after(self.timeout);
-        let (mut backoff, mut attempts) = (Backoff::retrying(), 0);
+        let mut backoff = Backoff::retrying();
+        let mut attempts = 0;
         let setback = loop {
             // Set first, because the caller may drop this future.
             let was_written = std::mem::replace(&mut self.may_be_written, true);
@@ -183,11 +184,13 @@ impl Append {
         attempts: usize,
         time_left: Duration,
     ) -> Result<Vec<v1::SendResult>, Setback> {
-        let (core, topic) = (&self.client.core, request.topic.as_str());
+        let core = &self.client.core;
+        let topic = request.topic.as_str();
         let partition = request.records.first().and_then(|record| record.partition).unwrap_or(0);
         self.check_route(topic, partition, time_left).await?;
         let leader_in = |table: &RoutingTable| table.topic(topic)?.partition(partition)?.leader;
-        let (mut tables, table) = (core.routing.subscribe(), core.routing.table());
+        let mut tables = core.routing.subscribe();
+        let table = core.routing.table();
         let leader = leader_in(&table);
         let direct = leader.filter(|_| attempts.is_multiple_of(2)).and_then(|leader| table.address(leader));
         let address = direct

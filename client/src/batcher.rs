@@ -89,7 +89,8 @@ impl Batcher {
         open: impl FnOnce() -> (u64, Instant),
     ) -> Result<BatchPosition, ProduceError> {
         let headers = record.headers.iter().map(|(key, value)| (&**key, value.as_deref()));
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let bytes_max = limits.batch_bytes.min(limits.message_bytes_max);
         if let Some(batch) = &self.open {
             let fits = batch.builder.bytes_with(timestamp_ms, key, value, headers.clone());

@@ -78,7 +78,8 @@ impl Core {
     /// Returns the addresses to try, in order: the last one that responded, the bootstrap addresses, and the addresses from
     /// the cluster metadata. Those that have stalled follow, and those of brokers reported as down come last.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        let (table, preferred) = (self.routing.table(), self.responsiveness.last_responsive());
+        let table = self.routing.table();
+        let preferred = self.responsiveness.last_responsive();
         let discovered = table.addresses().map(|address| address.to_string());
         let mut addresses: Vec<String> = Vec::new();
         for address in preferred.iter().chain(&self.options.addresses).cloned().chain(discovered) {

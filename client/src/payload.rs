@@ -64,7 +64,8 @@ impl ConsumedRecord {
 
     fn decode_error(&self, part: &str, reason: String) -> PayloadError {
         let Self { topic, partition, offset, .. } = self;
-        let (topic, part) = (Arc::clone(topic), part.to_owned());
+        let topic = Arc::clone(topic);
+        let part = part.to_owned();
         PayloadError::Decode { topic, partition: *partition, offset: *offset, part, reason }
     }
 }

@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn borrowed_data_is_copied() {
-        let (text, number) = (String::from("a"), 98_u8.to_be_bytes());
+        let text = String::from("a");
+        let number = 98_u8.to_be_bytes();
         let record = Record::to("t").key_copy(&text).value_copy(&number[..]).header_copy("h", text.as_str());
         drop(text);
         assert_eq!(record, Record::to("t").key("a").value(vec![98]).header("h", "a"));
@@ -156,7 +157,8 @@ mod tests {
         fn address(value: impl Into<Bytes>) -> Option<*const u8> {
             Record::to("t").value(value).value.map(|value| value.as_ptr())
         }
-        let (literal, text) = ("a", String::from("a"));
+        let literal = "a";
+        let text = String::from("a");
         let before = [Some(literal.as_ptr()), Some(text.as_ptr())];
         assert_eq!([address(literal), address(text)], before);
     }

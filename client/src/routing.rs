@@ -205,7 +205,8 @@ impl Routing {
         self.observe_index(image.metadata_index);
         if all_topics {
             let mut spec = self.spec.lock();
-            (spec.all_topics, spec.names) = (true, BTreeSet::new());
+            spec.all_topics = true;
+            spec.names = BTreeSet::new();
         }
         self.publish(|table| {
             table.apply(image, Some(version));

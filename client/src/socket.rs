@@ -171,12 +171,15 @@ pub(crate) struct Socket {
 
 impl Socket {
     fn new(stream: TcpStream, address: Arc<str>, timeout: Duration) -> Self {
-        let (timer, received_at) = (Box::pin(sleep(timeout / 2)), clock::now());
+        let timer = Box::pin(sleep(timeout / 2));
+        let received_at = clock::now();
         Self { stream, address, timeout, timer, received_at, in_second_half: false, unread_bytes: 0 }
     }
 
     fn received(&mut self, unread_bytes: u64) {
-        (self.received_at, self.in_second_half, self.unread_bytes) = (clock::now(), false, unread_bytes);
+        self.received_at = clock::now();
+        self.in_second_half = false;
+        self.unread_bytes = unread_bytes;
     }
 
     /// Replaces a pending result with an error once the broker has been silent for too long.
@@ -195,7 +198,8 @@ impl Socket {
                 tracing::warn!("closing a connection to {}: {reason}", self.address);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
             }
-            let (now, half) = (clock::now(), self.timeout / 2);
+            let now = clock::now();
+            let half = self.timeout / 2;
             self.in_second_half = self.received_at + half <= now;
             let start = if self.in_second_half { now } else { self.received_at };
             self.timer.as_mut().reset((start + half).into());

@@ -103,7 +103,8 @@ impl Admin {
         };
         let reply = self.request(true, request).await?;
         check_code("", reply.error, reply.message)?;
-        let (quorum, observers) = (reply.quorum.unwrap_or_default(), reply.observers);
+        let quorum = reply.quorum.unwrap_or_default();
+        let observers = reply.observers;
         Ok(QuorumDescription { observers, metadata_index: reply.metadata_index, ..convert::quorum(quorum) })
     }
 

@@ -176,10 +176,12 @@ fn proposed(change: Change) -> Result<v1::GroupOrOtherChange, AdminError> {
 
 fn exact_filter(acl: Acl) -> AclFilter {
     let mut filter = AclFilter::default();
-    (filter.principal, filter.host) = (Some(acl.principal), Some(acl.host));
-    (filter.operation, filter.permission) = (Some(acl.operation), Some(acl.permission));
-    (filter.resource_type, filter.pattern_type) =
-        (Some(acl.pattern.resource_type), Some(acl.pattern.pattern_type));
+    filter.principal = Some(acl.principal);
+    filter.host = Some(acl.host);
+    filter.operation = Some(acl.operation);
+    filter.permission = Some(acl.permission);
+    filter.resource_type = Some(acl.pattern.resource_type);
+    filter.pattern_type = Some(acl.pattern.pattern_type);
     filter.name = Some(acl.pattern.name);
     filter
 }

@@ -224,7 +224,8 @@ impl Admin {
         let offsets: Vec<OffsetToCommit> = offsets.into_iter().map(to_commit).collect();
         let response: CommitOffsetsResponse = self
             .call_coordinator(name, |mut client| {
-                let (group, offsets) = (name.to_owned(), offsets.clone());
+                let group = name.to_owned();
+                let offsets = offsets.clone();
                 let request = CommitOffsetsRequest { group, offsets, ..CommitOffsetsRequest::default() };
                 async move { client.commit_offsets(request).await }
             })

@@ -127,7 +127,10 @@ impl Admin {
                     let age_ms = now_ms.saturating_sub(*time_ms).max(0).unsigned_abs();
                     lag.behind = Some(Duration::from_millis(age_ms));
                 }
-                Some(Peeked::NoRecord) => (lag.records, lag.behind) = (Some(0), Some(Duration::ZERO)),
+                Some(Peeked::NoRecord) => {
+                    lag.records = Some(0);
+                    lag.behind = Some(Duration::ZERO);
+                }
                 _ => {}
             }
         }

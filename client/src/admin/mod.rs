@@ -257,7 +257,8 @@ impl Admin {
             && let Ok(route) = self.handle.core.route(name).await
             && route.partition(partition).is_none()
         {
-            let (topic, partitions) = (name.to_owned(), route.partition_count());
+            let topic = name.to_owned();
+            let partitions = route.partition_count();
             return Err(AdminError::UnknownPartition { topic, partition, partitions });
         }
         check_code(name, reply.error, reply.message)?;

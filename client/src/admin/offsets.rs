@@ -77,7 +77,8 @@ pub(crate) async fn offsets_with_timeout(
     loop {
         let route = core.route_to(topic, last).await.map_err(OffsetsError::Route)?;
         let mut results = Vec::with_capacity(queries.len());
-        let (mut failure, mut is_stale) = (None, false);
+        let mut failure = None;
+        let mut is_stale = false;
         for result in query_offsets(core, &route, queries).await {
             results.push(match result {
                 Ok(result) => Some(result),

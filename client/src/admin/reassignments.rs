@@ -116,7 +116,8 @@ impl Admin {
                 Placement::Automatic => (Vec::new(), false),
                 Placement::AsBefore => (Vec::new(), true),
             };
-            let (topic, partition) = (target.topic.clone(), target.partition);
+            let topic = target.topic.clone();
+            let partition = target.partition;
             Ok(v1::Reassignment { topic, partition, replicas, cancel })
         };
         let request = AlterReassignmentsRequest {

@@ -60,7 +60,8 @@ impl SchemaRegistry {
         options: RegisterOptions,
     ) -> Result<Registration, SchemaError> {
         let RegisterOptions { normalize, id, version } = options;
-        let (subject, schema) = (subject.into(), Some(schema.to_wire()));
+        let subject = subject.into();
+        let schema = Some(schema.to_wire());
         let request = v1::RegisterSchemaRequest { subject, schema, normalize, id, version };
         let reply =
             self.call(false, request, |client, request| Box::pin(client.register_schema(request))).await?;
@@ -70,7 +71,8 @@ impl SchemaRegistry {
 
     /// Returns the subject's version that has this schema, if there is one.
     pub async fn find(&self, subject: &str, schema: &Schema) -> Result<Option<SchemaVersion>, SchemaError> {
-        let (subject, schema) = (subject.into(), Some(schema.to_wire()));
+        let subject = subject.into();
+        let schema = Some(schema.to_wire());
         let request = v1::FindSchemaRequest { subject, schema, ..Default::default() };
         match self.call(true, request, |client, request| Box::pin(client.find_schema(request))).await {
             Err(error) if error.is_not_found() => Ok(None),
@@ -85,7 +87,8 @@ impl SchemaRegistry {
         schema: &Schema,
         version: Option<i32>,
     ) -> Result<Vec<String>, SchemaError> {
-        let (subject, schema) = (subject.into(), Some(schema.to_wire()));
+        let subject = subject.into();
+        let schema = Some(schema.to_wire());
         let request = v1::CheckSchemaRequest { subject, schema, version, ..Default::default() };
         Ok(self
             .call(true, request, |client, request| Box::pin(client.check_schema(request)))
@@ -103,7 +106,8 @@ impl SchemaRegistry {
 
     /// Returns a version of a subject. `None` selects the latest.
     pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<SchemaVersion, SchemaError> {
-        let (subject, version) = (subject.into(), version.unwrap_or(LATEST));
+        let subject = subject.into();
+        let version = version.unwrap_or(LATEST);
         let request = v1::GetSchemaVersionRequest { subject, version, ..Default::default() };
         let reply =
             self.call(true, request, |client, request| Box::pin(client.get_schema_version(request))).await?;
@@ -198,7 +202,8 @@ impl SchemaRegistry {
         request: R,
         method: Method<R, T>,
     ) -> Result<T, SchemaError> {
-        let (core, skipped) = (&self.admin.handle.core, &OnceLock::new());
+        let core = &self.admin.handle.core;
+        let skipped = &OnceLock::new();
         let call = core.request_any(is_read, |channel| {
             let mut client = SchemasClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let request = request.clone();

@@ -210,7 +210,8 @@ impl Admin {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (core, address) = (&self.handle.core, &broker.grpc_address);
+        let core = &self.handle.core;
+        let address = &broker.grpc_address;
         let timeout =
             if broker.fenced { FENCED_TIMEOUT } else { LIVE_TIMEOUT }.min(core.options.request_timeout);
         let result = match core.connections.channel_to(broker.broker_id, address) {
@@ -274,8 +275,9 @@ mod tests {
     #[test]
     fn merge_keeps_the_earliest_copy_of_shared_events_and_all_local_ones() {
         let mut seen = Seen::default();
-        let (shared, first, second) =
-            (event(2, 10, "metadata_index"), event(1, 20, "group"), event(2, 20, "group"));
+        let shared = event(2, 10, "metadata_index");
+        let first = event(1, 20, "group");
+        let second = event(2, 20, "group");
         let all = vec![event(1, 11, "metadata_index"), first.clone(), shared.clone(), second.clone()];
         assert_eq!(seen.merge(all), [shared, first.clone(), second]);
         // A restarted broker sends its events again.

@@ -22,7 +22,8 @@ impl Admin {
         let brokers = self.known_brokers().await?;
         let calls: Vec<_> =
             brokers.iter().map(|broker| self.call_known_broker(broker, backup_report)).collect();
-        let (mut reports, mut errors) = (Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut errors = Vec::new();
         for (broker_id, response) in join_all(calls).await {
             match response {
                 Ok(report) => reports.push((broker_id, report)),

@@ -28,7 +28,8 @@ impl Fixture {
     }
 
     fn append(&mut self, value: &'static [u8]) -> Result<BatchPosition, ProduceError> {
-        let (now, opened) = (self.now, &mut self.opened);
+        let now = self.now;
+        let opened = &mut self.opened;
         self.batcher.append(&Record::to("t").value(value), 5, 10, &self.limits, || {
             *opened += 1;
             (*opened, now)

@@ -169,7 +169,8 @@ impl ConsumerBuilder {
         };
         let admin = Admin::new(Arc::clone(&self.client));
         let timeout = self.client.core.options.request_timeout;
-        let (interval, presumed_at) = (QUORUM_CHECK_INTERVAL.min(timeout / 4), clock::after(timeout / 2));
+        let interval = QUORUM_CHECK_INTERVAL.min(timeout / 4);
+        let presumed_at = clock::after(timeout / 2);
         loop {
             tokio::time::sleep(interval).await;
             let has_quorum = match admin.sync_routes(topic).await {
@@ -226,7 +227,8 @@ async fn resume_at(
     }
     let route = core.route_to(topic, Some(partition)).await.map_err(|error| route_error(topic, error))?;
     if route.partition(partition).is_none() {
-        let (topic, partitions) = (topic.to_owned(), route.partition_count());
+        let topic = topic.to_owned();
+        let partitions = route.partition_count();
         return Err(ConsumeError::UnknownPartition { topic, partition, partitions });
     }
     let assigned = AssignedPartition::new(&route, partition, offset, LogEnd::UNKNOWN);

@@ -179,7 +179,9 @@ impl Consumer {
                 continue;
             };
             let next = run.next();
-            let (index, position, end) = (run.index, run.next_position(), run.next_offset());
+            let index = run.index;
+            let position = run.next_position();
+            let end = run.next_offset();
             match &next {
                 Some(Ok(_)) => {
                     if let Some(progress) = self.positions.get_mut(index) {

@@ -62,7 +62,8 @@ impl RecordRun {
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
         let mut leader_epochs = Vec::new();
-        let (mut compacted_from, mut expected) = (None, position);
+        let mut compacted_from = None;
+        let mut expected = position;
         for header in batches.iter().map(Batch::header) {
             let offsets = header.next_offset().saturating_sub(header.base_offset);
             if header.base_offset > expected || i64::from(header.record_count) < offsets {

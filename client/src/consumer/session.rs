@@ -81,7 +81,8 @@ async fn fetch_task(shared: Arc<Shared>, broker: u32, changed: Arc<Notify>) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32, changed: &Notify) {
-    let (mut backoff, mut log) = (Backoff::connecting(), ReconnectLog::default());
+    let mut backoff = Backoff::connecting();
+    let mut log = ReconnectLog::default();
     loop {
         while !shared.state.lock().is_needed(broker) {
             changed.notified().await;

@@ -49,7 +49,8 @@ async fn find_resume_offset(
     ];
     let results = leader_offsets(&shared.core, &truncation.topic, &queries).await.ok()?;
     let mut results = results.into_iter();
-    let (epoch_end, fallback) = (results.next()?, results.next()?.offset?);
+    let epoch_end = results.next()?;
+    let fallback = results.next()?.offset?;
     let diverges_at = divergence(truncation, epoch_end.leader_epoch?, epoch_end.offset?);
     // The log may diverge in an even earlier epoch. The next subscription detects that.
     Some(

@@ -110,7 +110,8 @@ impl BatchOutcome {
         if let Some(result) = check(&state) {
             return Poll::Ready(result);
         }
-        let (waiters, waker) = (&mut state.waiters, context.waker());
+        let waiters = &mut state.waiters;
+        let waker = context.waker();
         match slot.and_then(|slot| waiters.get_mut(slot)) {
             Some(waiter) if waiter.waker.will_wake(waker) => return Poll::Pending,
             Some(waiter) if !waiter.shared => {
@@ -172,7 +173,8 @@ impl Future for Delivery {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let (outcome, index) = (&this.outcome, this.index);
+        let outcome = &this.outcome;
+        let index = this.index;
         let result = ready!(outcome.poll(&mut this.waker_slot, context, |state| state.result_at(index)));
         Poll::Ready(result.map(|(appended, position)| Delivered {
             topic: Arc::clone(&outcome.topic),

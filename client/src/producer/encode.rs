@@ -180,7 +180,8 @@ mod tests {
                 records.map(|record| (record.timestamp_ms, record.key, record.value, record.headers));
             fields.collect::<Vec<_>>()
         };
-        let (all, rest) = (records(bytes), records(rest));
+        let all = records(bytes);
+        let rest = records(rest);
         assert_eq!(rest, [all[1].clone(), all[3].clone()]);
     }
 
@@ -194,7 +195,8 @@ mod tests {
         let second = Stamp { identity: identity(6, 2), sequence: 0 };
         let (again, stamp) = EncodeJob::Restamp(bytes.clone(), second).run().unwrap();
         assert_eq!(stamp, second);
-        let (old, new) = (Batch::parse(bytes).unwrap(), Batch::parse(again).unwrap());
+        let old = Batch::parse(bytes).unwrap();
+        let new = Batch::parse(again).unwrap();
         new.validate_produced(DecompressLimit { bytes_max: 1_000 }).unwrap();
         assert_eq!(old.body(), new.body());
         let header = new.header();

@@ -212,7 +212,8 @@ impl Producer {
         let mut delivery = shared.append(&record, &permit);
         if matches!(delivery, Ok(None) | Err(ProduceError::UnknownPartition { .. })) {
             if !shared.load_route(&record.topic) {
-                let (routing, topic) = (&shared.core.routing, record.topic.to_string());
+                let routing = &shared.core.routing;
+                let topic = record.topic.to_string();
                 let table = routing.table();
                 // Refresh even if the topic is known to be missing, because it may have been created since.
                 routing.refresh(Some(&topic));

@@ -30,7 +30,8 @@ pub(super) async fn run(shared: Arc<Shared>, broker: u32) {
 }
 
 async fn serve(shared: &Arc<Shared>, broker: u32) {
-    let (mut backoff, mut log) = (Backoff::connecting(), ReconnectLog::default());
+    let mut backoff = Backoff::connecting();
+    let mut log = ReconnectLog::default();
     loop {
         poll_fn(|context| {
             if shared.state.lock().has_work(broker, context.waker()) {

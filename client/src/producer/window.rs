@@ -256,7 +256,8 @@ impl<B> Window<B> {
         if records.is_empty() || left == 0 || !are_valid || entry.ambiguous {
             return None;
         }
-        (entry.records, entry.sent) = (left, None);
+        entry.records = left;
+        entry.sent = None;
         self.renewal |= self.identity.is_some();
         Some(&mut entry.batch)
     }
@@ -307,7 +308,8 @@ impl<B> Window<B> {
         }
         let ambiguous = self.abandon(|entry| entry.ambiguous);
         self.identity = Some(identity);
-        (self.renewal, self.is_known) = (false, false);
+        self.renewal = false;
+        self.is_known = false;
         self.next_sequence = 0;
         for entry in &mut self.entries {
             entry.sequence = self.next_sequence;

@@ -119,7 +119,8 @@ impl Drop for QueueConsumer {
             return;
         }
         self.shared.begin_closing();
-        let (client, ended) = (Arc::clone(&self.client), self.shared.ended.clone());
+        let client = Arc::clone(&self.client);
+        let ended = self.shared.ended.clone();
         self.client.core.spawn(async move {
             let _ = tokio::time::timeout(DROP_TIMEOUT, ended.cancelled()).await;
             drop(client);

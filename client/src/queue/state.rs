@@ -97,7 +97,8 @@ impl Window {
         let periods = now.saturating_duration_since(self.since).as_millis() / WINDOW_PERIOD.as_millis();
         if periods > 0 {
             self.previous = self.taken / u32::try_from(periods).unwrap_or(u32::MAX);
-            (self.taken, self.since) = (0, now);
+            self.taken = 0;
+            self.since = now;
         }
         self.previous.max(self.taken).clamp(1, self.max)
     }
@@ -126,7 +127,8 @@ impl State {
         waker: &Waker,
         now: Instant,
     ) -> Poll<Option<Result<Delivery, ConsumeError>>> {
-        (self.waker, self.last_poll) = (None, now);
+        self.waker = None;
+        self.last_poll = now;
         if let Some(error) = self.error.take() {
             return Poll::Ready(Some(Err(error)));
         }
@@ -185,7 +187,8 @@ impl State {
         for (broker, partitions) in wanted {
             let link = self.links.entry(broker).or_insert_with(|| {
                 self.last_serial += 1;
-                let (id, abort) = (LinkId { broker, serial: self.last_serial }, CancellationToken::new());
+                let id = LinkId { broker, serial: self.last_serial };
+                let abort = CancellationToken::new();
                 opened.push((id, abort.clone()));
                 Link::new(id, abort)
             });
@@ -206,7 +209,8 @@ impl State {
         link.on_results(response.results, response.credit_cleared);
         let has_records = !response.records.is_empty();
         for v1::QueueRecord { receipt, record, lock_ms } in response.records {
-            let (receipt, record) = (receipt.unwrap_or_default(), record.unwrap_or_default());
+            let receipt = receipt.unwrap_or_default();
+            let record = record.unwrap_or_default();
             let known = self.assigned.get_key_value(receipt.topic.as_str());
             let topic = known.map_or_else(|| receipt.topic.as_str().into(), |(topic, _)| Arc::clone(topic));
             let record = consumed(topic, receipt.partition, record);

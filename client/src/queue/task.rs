@@ -91,8 +91,10 @@ async fn stay_member(shared: &Shared, mut last: QueueHeartbeatResponse) -> Group
 /// Runs the streams until the consumer has closed.
 async fn receive(shared: &Arc<Shared>) {
     let core = shared.core();
-    let (mut tables, mut streams) = (core.routing.subscribe(), FuturesUnordered::new());
-    let (mut ticks, mut log) = (interval(TICK), ReconnectLog::default());
+    let mut tables = core.routing.subscribe();
+    let mut streams = FuturesUnordered::new();
+    let mut ticks = interval(TICK);
+    let mut log = ReconnectLog::default();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_outdated = true;
     while !shared.state.lock().is_drained() {
@@ -118,8 +120,10 @@ async fn receive(shared: &Arc<Shared>) {
 
 /// Applies the current routing, and requests the routes that it lacks.
 fn route(shared: &Shared) -> Vec<(LinkId, CancellationToken)> {
-    let (routing, unknown) = (&shared.core().routing, RefCell::new(BTreeSet::new()));
-    let (table, mut state) = (routing.table(), shared.state.lock());
+    let routing = &shared.core().routing;
+    let unknown = RefCell::new(BTreeSet::new());
+    let table = routing.table();
+    let mut state = shared.state.lock();
     let opened = state.route(|topic, partition| {
         let route = table.topic(topic).and_then(|route| route.partition(partition));
         if route.is_none() {

@@ -203,7 +203,8 @@ impl RoutingTable {
                 rack: String::new(),
                 is_down: false,
             });
-            (known.address, known.is_down) = (address, false);
+            known.address = address;
+            known.is_down = false;
         }
         true
     }

@@ -211,7 +211,9 @@ impl TransactionalProducer {
         match ending.unwrap_or_else(|_cancelled| interpret(is_commit, Err(RequestError::Closed), true)) {
             Ending::Ended(identity) => {
                 self.producer.restart_sequences(identity);
-                (self.identity, self.phase, self.has_committed) = (identity, Phase::Idle, is_commit);
+                self.identity = identity;
+                self.phase = Phase::Idle;
+                self.has_committed = is_commit;
                 // An abort has already removed its offsets.
                 self.offsets.drain(..).for_each(ConsumedOffsets::on_commit);
                 Ok(())
@@ -235,7 +237,8 @@ impl TransactionalProducer {
             producer: Some(self.identity()),
             commit: self.phase == Phase::Committing,
         };
-        let (client, coordinator) = (Arc::clone(&self.client), Arc::clone(&self.coordinator));
+        let client = Arc::clone(&self.client);
+        let coordinator = Arc::clone(&self.coordinator);
         self.client.core.spawn(async move {
             let mut end = pin!(end_transaction(&coordinator, &request, is_repeat));
             if let Ok(ending) = tokio::time::timeout(CLIENT_HOLD, &mut end).await {

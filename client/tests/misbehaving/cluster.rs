@@ -159,7 +159,8 @@ async fn consumer_resumes_at_new_leader() {
     let mut consumer = client.consumer().assign("t", [0]).from(StartAt::Beginning).build().await.unwrap();
     for number in 0..30 {
         if number % 10 == 5 {
-            let (old, new) = (number / 10, number / 10 + 1);
+            let old = number / 10;
+            let new = number / 10 + 1;
             brokers[old].kill();
             brokers[old].move_leader("t", 0, u32::try_from(new % 3).unwrap());
             if old > 0 {

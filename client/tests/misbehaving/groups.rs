@@ -139,7 +139,8 @@ async fn delete_group_succeeds_after_lost_or_unclear_response() {
         {
             let groups = &mut broker.state.lock().groups;
             groups.names.insert("g".to_owned());
-            (groups.lost_deletions, groups.ambiguous_deletions) = (lost, ambiguous);
+            groups.lost_deletions = lost;
+            groups.ambiguous_deletions = ambiguous;
         }
         client.admin().delete_group("g").await.unwrap();
         let missing = client.admin().delete_group("g").await.unwrap_err();

@@ -22,7 +22,8 @@ async fn patient_client(addresses: Vec<String>) -> Client {
 
 #[tokio::test]
 async fn producer_writes_elsewhere_and_finds_the_next_leader() {
-    let (brokers, (_listener, silent)) = (FakeBroker::cluster(2, &[("t", 2)]), silent_address());
+    let brokers = FakeBroker::cluster(2, &[("t", 2)]);
+    let (_listener, silent) = silent_address();
     brokers[0].move_leader("t", 1, 1);
     brokers[0].state.lock().brokers.insert(1, silent);
     let client = patient_client(vec![brokers[0].address()]).await;
@@ -37,7 +38,8 @@ async fn producer_writes_elsewhere_and_finds_the_next_leader() {
 
 #[tokio::test]
 async fn consumer_finds_the_next_leader() {
-    let (brokers, (_listener, silent)) = (FakeBroker::cluster(2, &[("t", 1)]), silent_address());
+    let brokers = FakeBroker::cluster(2, &[("t", 1)]);
+    let (_listener, silent) = silent_address();
     brokers[0].state.lock().brokers.insert(1, silent);
     let client = patient_client(vec![brokers[0].address()]).await;
     let mut consumer = client.consumer().assign("t", [0]).build().await.unwrap();
@@ -52,7 +54,8 @@ async fn consumer_finds_the_next_leader() {
 
 #[tokio::test]
 async fn stalled_address_is_tried_last() {
-    let (mut brokers, (_listener, silent)) = (FakeBroker::cluster(2, &[]), silent_address());
+    let mut brokers = FakeBroker::cluster(2, &[]);
+    let (_listener, silent) = silent_address();
     brokers[1].kill();
     let client = patient_client(vec![silent, brokers[0].address(), brokers[1].address()]).await;
     brokers[0].kill();
@@ -72,7 +75,8 @@ async fn stalled_address_is_tried_last() {
 
 #[tokio::test]
 async fn request_follows_a_coordinator_that_moved() {
-    let (broker, (_listener, silent)) = (FakeBroker::start(&[("t", 1)]), silent_address());
+    let broker = FakeBroker::start(&[("t", 1)]);
+    let (_listener, silent) = silent_address();
     broker.state.lock().groups.addresses.push_back(silent);
     let admin = patient_client(vec![broker.address()]).await.admin();
     let commit = timeout(TIMEOUT, admin.set_group_offsets("g", [("t".to_owned(), 0, 0)])).await.unwrap();

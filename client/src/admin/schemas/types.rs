@@ -215,7 +215,10 @@ impl SchemaSetting {
         match self {
             Self::Compatibility(level) => set.compatibility = Some(level),
             Self::Normalize(normalize) => set.normalize = Some(normalize),
-            Self::Mode { mode, force } => (set.mode, request.force) = (Some(mode), force),
+            Self::Mode { mode, force } => {
+                set.mode = Some(mode);
+                request.force = force;
+            }
             Self::ResetConfig => request.reset_config = true,
             Self::ResetMode => request.reset_mode = true,
         }
@@ -242,7 +245,8 @@ pub(super) fn summary(wire: v1::SubjectSummary) -> SubjectSummary {
 }
 
 pub(super) fn settings(reply: v1::SchemaSettingsResponse) -> SchemaSettings {
-    let (own, effective) = (reply.own.unwrap_or_default(), reply.effective.unwrap_or_default());
+    let own = reply.own.unwrap_or_default();
+    let effective = reply.effective.unwrap_or_default();
     let inherited = [
         own.compatibility.is_none().then_some("compatibility"),
         own.normalize.is_none().then_some("normalize"),

@@ -140,9 +140,11 @@ impl Membership {
 
     /// Starts a new incarnation after the group has removed this member. Returns all partitions that it held.
     pub(super) fn reset(&mut self, member_id: String) -> Vec<PartitionKey> {
-        (self.member_id, self.last_heartbeat) = (member_id, None);
+        self.member_id = member_id;
+        self.last_heartbeat = None;
         self.incarnation += 1;
-        (self.confirmed_epoch, self.known_epoch) = (0, 0);
+        self.confirmed_epoch = 0;
+        self.known_epoch = 0;
         std::mem::take(&mut self.held).into_keys().collect()
     }
 }
@@ -162,7 +164,8 @@ mod tests {
 
     #[test]
     fn epoch_is_confirmed_after_revoked_partitions_are_released() {
-        let (start, second) = (crate::clock::now(), Duration::from_secs(1));
+        let start = crate::clock::now();
+        let second = Duration::from_secs(1);
         let mut membership = Membership::new("m".into(), 10 * second);
         assert!(!membership.is_alive(start), "it has not joined");
         let change = membership.on_heartbeat(start, Some((2, keys(&[0, 1]))));
@@ -191,7 +194,8 @@ mod tests {
 
     #[test]
     fn session_timeout_runs_from_heartbeat_send_time() {
-        let (start, second) = (crate::clock::now(), Duration::from_secs(1));
+        let start = crate::clock::now();
+        let second = Duration::from_secs(1);
         let mut membership = Membership::new("m".into(), 10 * second);
         let assignment = membership.on_heartbeat(start, Some((2, keys(&[0])))).added[0].1;
         assert!(membership.is_alive(start + 9 * second) && !membership.is_alive(start + 10 * second));

@@ -102,7 +102,8 @@ impl ReadTracker {
     ) -> Option<Position> {
         let baseline = self.baselines.get_mut(key)?;
         baseline.position = committed.unwrap_or(baseline.position);
-        (baseline.is_committed, baseline.returned) = (committed.is_some(), returned);
+        baseline.is_committed = committed.is_some();
+        baseline.returned = returned;
         Some(baseline.position).filter(|position| *position != Position::UNSET)
     }
 

@@ -181,7 +181,8 @@ fn handle_heartbeat(
         Err(AttemptError::Rejected(ErrorCode::UnknownMember, _)) => {
             let lost = {
                 let mut state = shared.state.lock();
-                (state.released, state.is_evicted) = (None, true);
+                state.released = None;
+                state.is_evicted = true;
                 state.membership.reset(super::shared::new_member_id())
             };
             shared.push(Inbound::Lost(lost));

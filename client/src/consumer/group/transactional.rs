@@ -116,7 +116,8 @@ impl GroupConsumer {
         if let Some(lost) = points.iter().find(|point| !membership.may_commit(&point.key, point.assignment)) {
             return Err(revoked(&lost.key.partition));
         }
-        let (member_id, member_epoch) = (membership.member_id().to_owned(), membership.epochs().1);
+        let member_id = membership.member_id().to_owned();
+        let member_epoch = membership.epochs().1;
         Ok(ConsumedOffsets { shared: Arc::clone(&self.shared), member_id, member_epoch, points })
     }
 

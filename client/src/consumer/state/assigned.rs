@@ -109,7 +109,8 @@ impl AssignedPartition {
         if source != self.source {
             self.subscription = 0;
         }
-        (self.route, self.source) = (route, source);
+        self.route = route;
+        self.source = source;
         self.retry_at = None;
         self.backoff.reset();
         self.stall = Stall::None;
@@ -118,14 +119,18 @@ impl AssignedPartition {
 
     /// Logs the leader's reason if it has rejected the same offset as unavailable for a while.
     pub(super) fn log_stall(&mut self, response: &FetchResponse, now: Instant) {
-        let (topic, partition, offset) = (&self.topic, self.partition, self.fetch_offset);
+        let topic = &self.topic;
+        let partition = self.partition;
+        let offset = self.fetch_offset;
         if response.error() == ErrorCode::OffsetNotAvailable && self.stall.record(offset, now) {
             tracing::warn!("waiting for offset {offset} of {topic}/{partition}: {}", response.message);
         }
     }
 
     pub(super) fn error(&self, code: ErrorCode, response: &FetchResponse) -> ConsumeError {
-        let (topic, partition, offset) = (self.topic.to_string(), self.partition, self.fetch_offset);
+        let topic = self.topic.to_string();
+        let partition = self.partition;
+        let offset = self.fetch_offset;
         let reason = response.message.clone();
         match code {
             ErrorCode::OffsetOutOfRange => ConsumeError::OffsetOutOfRange {

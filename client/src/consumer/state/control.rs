@@ -33,10 +33,13 @@ impl State {
         self.discard(index, true);
         self.mark_stale(index);
         if let Some(entry) = self.partitions.get_mut(index) {
-            (entry.removed, entry.stopped, entry.diverged) = (true, true, false);
+            entry.removed = true;
+            entry.stopped = true;
+            entry.diverged = false;
             entry.subscription = 0;
             entry.retry_at = None;
-            (entry.route.leader, entry.source) = (None, None);
+            entry.route.leader = None;
+            entry.source = None;
         }
     }
 
@@ -69,9 +72,11 @@ impl State {
         self.discard(index, false);
         if let Some(entry) = self.partitions.get_mut(index) {
             if entry.fetch_offset != position.offset {
-                (entry.fetch_offset, entry.epochs) = (position.offset, EpochHistory::from_position(position));
+                entry.fetch_offset = position.offset;
+                entry.epochs = EpochHistory::from_position(position);
             }
-            (entry.paused, entry.diverged) = (true, false);
+            entry.paused = true;
+            entry.diverged = false;
             entry.subscription = 0;
             entry.retry_at = None;
         }
@@ -90,7 +95,8 @@ impl State {
     pub(in crate::consumer) fn stop(&mut self, index: usize) {
         self.discard(index, false);
         if let Some(entry) = self.partitions.get_mut(index) {
-            (entry.stopped, entry.diverged) = (true, false);
+            entry.stopped = true;
+            entry.diverged = false;
             entry.subscription = 0;
             entry.retry_at = None;
         }
@@ -111,7 +117,8 @@ impl State {
         let is_unchanged = (entry.fetch_offset, &entry.epochs) == (truncation.offset, &truncation.epochs);
         match found {
             Some((offset, epochs)) if is_unchanged => {
-                (entry.fetch_offset, entry.epochs) = (offset, epochs);
+                entry.fetch_offset = offset;
+                entry.epochs = epochs;
                 self.push(Event::Reset { index: truncation.index, offset });
             }
             Some(_) => {}

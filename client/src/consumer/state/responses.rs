@@ -190,7 +190,8 @@ impl State {
 
     pub(in crate::consumer) fn fail(&mut self, index: usize, error: ConsumeError) {
         if let Some(entry) = self.partitions.get_mut(index) {
-            (entry.stopped, entry.diverged) = (true, false);
+            entry.stopped = true;
+            entry.diverged = false;
             entry.subscription = 0;
             entry.retry_at = None;
             self.mark_stale(index);

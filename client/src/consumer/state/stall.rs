@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn lasting_stall_is_logged_once_per_offset() {
-        let (mut stall, start) = (Stall::None, crate::clock::now());
+        let mut stall = Stall::None;
+        let start = crate::clock::now();
         let mut rejections = vec![(7, 0), (7, 4), (7, 5), (7, 60), (8, 61), (9, 70), (9, 75)];
         rejections.retain(|(offset, second)| stall.record(*offset, start + Duration::from_secs(*second)));
         assert_eq!(rejections, [(7, 5), (9, 75)]);

@@ -56,7 +56,8 @@ impl SendQueue {
     }
 
     fn reset(&mut self) {
-        (self.in_flight, self.silent_since) = (0, None);
+        self.in_flight = 0;
+        self.silent_since = None;
     }
 }
 

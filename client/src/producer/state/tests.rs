@@ -80,7 +80,9 @@ fn first_batch_after_long_idle_is_sent_alone() {
     let table = table("a", "b");
     let identity = Identity { producer_id: 1, epoch: 0, generation: 0 };
     let mut slot = Slot::new(table.topic("a").expect("known"), 0, limits, Some(identity));
-    let (started, mut batches, mut requests) = (clock::now(), 0, 0);
+    let started = clock::now();
+    let mut batches = 0;
+    let mut requests = 0;
     for (seconds, in_flight) in [(0, [1, 2]), (20, [3, 0]), (40, [3, 0]), (100, [1, 2])] {
         for _ in 0..3 {
             batches += 1;
@@ -171,7 +173,8 @@ fn deleted_topic_fails_only_a_transaction_that_wrote_to_it() {
         if has_written {
             exchange(&mut state, session, ErrorCode::None);
         }
-        let (effects, table) = (&mut Effects::default(), table("b", "a"));
+        let effects = &mut Effects::default();
+        let table = table("b", "a");
         state.reroute(&table, effects);
         assert!(state.load_route("b", &table, effects));
         assert_eq!(state.transaction_failure.is_some(), has_written);

@@ -39,6 +39,7 @@ impl State {
     pub(crate) fn restart_sequences(&mut self, identity: Identity, effects: &mut Effects) {
         self.discard_transaction(effects);
         self.slots.iter_mut().for_each(|slot| slot.restart_sequences(identity));
-        (self.identity, self.transaction_failure) = (Some(identity), None);
+        self.identity = Some(identity);
+        self.transaction_failure = None;
     }
 }

@@ -81,10 +81,8 @@ impl Link {
             return;
         }
         let previous = std::mem::replace(&mut self.subscribed, partitions);
-        let (added, removed) = (
-            by_topic(self.subscribed.difference(&previous)),
-            by_topic(previous.difference(&self.subscribed)),
-        );
+        let added = by_topic(self.subscribed.difference(&previous));
+        let removed = by_topic(previous.difference(&self.subscribed));
         let request = self.next_request();
         // The broker removes after it adds, so an unsent removal would undo this addition.
         for unsent in &mut request.remove {
@@ -99,7 +97,8 @@ impl Link {
     pub(super) fn grant(&mut self, window: u32) {
         let ahead = self.credit.saturating_add(u32::try_from(self.buffer.len()).unwrap_or(u32::MAX));
         if ahead <= window / 2 && !self.subscribed.is_empty() {
-            (self.credit, self.has_granted) = (self.credit + window - ahead, true);
+            self.credit = self.credit + window - ahead;
+            self.has_granted = true;
             let request = self.next_request();
             request.add_credit = request.add_credit.saturating_add(window - ahead);
         }
@@ -125,7 +124,8 @@ impl Link {
         delay_ms: Option<u32>,
         now: Instant,
     ) -> Option<oneshot::Receiver<AcknowledgementResult>> {
-        let (receipt, (waiter, result)) = (self.held.remove(&serial)?.receipt, oneshot::channel());
+        let receipt = self.held.remove(&serial)?.receipt;
+        let (waiter, result) = oneshot::channel();
         self.send(
             Acknowledgement { receipt: Some(receipt), r#type: kind.into(), delay_ms },
             Some(waiter),

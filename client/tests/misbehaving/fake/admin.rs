@@ -88,7 +88,8 @@ impl v1::admin_server::Admin for Services {
         let replicas: Vec<u32> = state.brokers.keys().copied().collect();
         let partitions = (0..).zip(&state.topics[&name]).map(|(partition, _)| {
             let (leader, leader_epoch) = state.leader(&name, partition);
-            let (leader, replicas) = (i32::try_from(leader).unwrap(), replicas.clone());
+            let leader = i32::try_from(leader).unwrap();
+            let replicas = replicas.clone();
             v1::PartitionDescription { partition, leader, leader_epoch, replicas, ..Default::default() }
         });
         let partitions = partitions.collect();

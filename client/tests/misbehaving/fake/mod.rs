@@ -148,9 +148,11 @@ impl FakeBroker {
     /// Starts several brokers that share their logs, as if each held a replica of every partition.
     pub(crate) fn cluster(brokers: u32, topics: &[(&str, usize)]) -> Vec<Self> {
         let first = Self::start(topics);
-        let (state, changes) = (Arc::clone(&first.state), first.changes.clone());
+        let state = Arc::clone(&first.state);
+        let changes = first.changes.clone();
         let others = (1..brokers).map(|id| {
-            let (state, changes) = (Arc::clone(&state), changes.clone());
+            let state = Arc::clone(&state);
+            let changes = changes.clone();
             let address = unique_address();
             let mut broker = Self { runtime: None, state, changes, address, id };
             broker.restart();

@@ -298,8 +298,8 @@ impl v1::log_server::Log for Services {
             return Ok(Response::new(response));
         }
         if request.producer_id >= 0 {
-            (response.producer_id, response.producer_epoch) =
-                (request.producer_id, request.producer_epoch + 1);
+            response.producer_id = request.producer_id;
+            response.producer_epoch = request.producer_epoch + 1;
         } else {
             let mut state = self.state.lock();
             state.producer_ids += 1;
