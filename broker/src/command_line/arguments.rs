@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn only_help_all_lists_the_tuning_flags() {
         let help = |flag| parse_flags(&[flag]).expect_err("help").to_string();
-        let (common, all) = (help("--help"), help("--help-all"));
+        let common = help("--help");
+        let all = help("--help-all");
         assert!(common.contains("Listeners:") && common.contains("--help-all"), "{common}");
         assert!(!common.contains("Tuning:") && !common.contains("--append-lanes"), "{common}");
         assert!(KEYS.iter().all(|key| all.contains(&format!("--{} ", key.name))), "{all}");

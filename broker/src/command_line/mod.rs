@@ -172,7 +172,8 @@ fn printer(config: &Config) -> Printer {
 
 /// Starts the node. With `wait-for-advertised`, first receives its addresses, and reports the result to their sender.
 async fn start(disk: SharedDisk, mut config: Config) -> Result<Node, (Exit, String)> {
-    let (printer, mut sender) = (printer(&config), None);
+    let printer = printer(&config);
+    let mut sender = None;
     if config.wait_for_advertised {
         let (addresses, stream) = advertised::receive(&config.data_dir).await.map_err(|error| {
             (Exit::Listener, format!("cannot wait for the advertised addresses: {error}"))

@@ -19,7 +19,8 @@ impl Signals {
     /// Installs the handlers.
     pub(super) fn install(with_stdin: bool) -> Result<Self, String> {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
-        let (terminate, interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+        let terminate = listen(SignalKind::terminate())?;
+        let interrupt = listen(SignalKind::interrupt())?;
         let input_ended = with_stdin.then(watch_input).transpose()?;
         Ok(Self { terminate, interrupt, input_ended })
     }

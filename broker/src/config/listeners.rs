@@ -154,8 +154,9 @@ impl Config {
             |kind| given.iter().any(|entry| entry.kind == kind && entry.name == DEFAULT_LISTENER);
         let defaults = defaults.into_iter().filter(|(kind, ..)| !is_replaced(*kind)).map(
             |(kind, listen, advertised)| {
-                let (name, address, advertised) =
-                    (DEFAULT_LISTENER.into(), listen.clone().into(), advertised.into());
+                let name = DEFAULT_LISTENER.into();
+                let address = listen.clone().into();
+                let advertised = advertised.into();
                 (Entry { kind, name, address, advertised, tls: None, auth: None }, kind.listen_key())
             },
         );
@@ -166,8 +167,8 @@ impl Config {
     }
 
     fn complete(&self, entry: Entry, key: &'static str) -> Result<ClientListener, String> {
-        let (Entry { kind, name, address, advertised, tls, auth }, is_secure) =
-            (entry, self.has_security_dir());
+        let Entry { kind, name, address, advertised, tls, auth } = entry;
+        let is_secure = self.has_security_dir();
         let auth = auth.unwrap_or_else(|| {
             let mut methods = AuthMethods::default();
             methods.scram = is_secure && kind == ListenerKind::Kafka;

@@ -67,7 +67,8 @@ impl Resolved {
         }
         layers.push(sources::from_environment(&sources.environment)?);
         layers.push(from_flags(&sources.flags)?);
-        let (mut values, mut origins) = (BTreeMap::new(), BTreeMap::new());
+        let mut values = BTreeMap::new();
+        let mut origins = BTreeMap::new();
         for setting in layers.into_iter().flatten() {
             values.insert(setting.key.name, setting.value);
             origins.insert(setting.key.name, setting.origin);
@@ -179,7 +180,8 @@ impl Config {
             if let Some(other) =
                 directories.iter().find(|other| path.starts_with(other) || other.starts_with(&path))
             {
-                let (path, other) = (path.display(), other.display());
+                let path = path.display();
+                let other = other.display();
                 return Err(ConfigError::Conflict(format!(
                     "extra-data-dirs: {path} overlaps the data directory {other}; list each directory once, and none inside another"
                 )));

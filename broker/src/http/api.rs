@@ -69,7 +69,8 @@ pub(super) fn service(site: Option<Site>, state: HttpState) -> MethodRouter {
             let is_ours = ["/api", "/console"].iter().any(|path| request.uri().path().starts_with(path));
             return (StatusCode::NOT_FOUND, if is_ours { NOT_SERVED } else { "" }).into_response();
         };
-        let (services, readiness) = (state.api.get().cloned(), state.readiness);
+        let services = state.api.get().cloned();
+        let readiness = state.readiness;
         // Only these paths return records or schemas. Others, such as the assets, may need no login and must not delay reads.
         let broker = state.broker.get().filter(|_| is_registry || request.uri().path().contains("/topics/"));
         let memory = broker.map(|broker| Arc::clone(broker.admission().response_memory()));
@@ -121,7 +122,8 @@ impl Connection for ClientConnection {
         headers: &HeaderMap,
         ticket: Option<&str>,
     ) -> Result<Arc<dyn Backend>, Status> {
-        let (services, client) = (self.services()?.clone(), Arc::clone(&self.client));
+        let services = self.services()?.clone();
+        let client = Arc::clone(&self.client);
         let security = services.local.broker.security();
         let credentials = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
         let redeemed = match ticket.filter(|_| credentials.is_none()) {
@@ -269,7 +271,8 @@ impl Backend for Caller {
             request,
             timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
         };
-        let (address, cluster) = (self.internal_address(remote)?, local.broker.cluster_id());
+        let address = self.internal_address(remote)?;
+        let cluster = local.broker.cluster_id();
         peers.call(&PeerAddress { address, broker: remote, cluster }, call).await
     }
 }

@@ -116,7 +116,8 @@ impl LimitedListener {
     pub(super) async fn serve(mut self, router: Router, stop: CancellationToken) {
         let connections = TaskTracker::new();
         while let Some((socket, origin)) = stop.run_until_cancelled(self.accept()).await {
-            let (router, stop) = (router.clone(), stop.clone());
+            let router = router.clone();
+            let stop = stop.clone();
             let Origin { client, progress, .. } = origin.clone();
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(ConnectInfo(origin.clone()));

@@ -23,7 +23,8 @@ pub(super) async fn require_describe(
 ) -> Response {
     // The handlers get the broker only from here, so none can see one that appears after this check.
     let Some(broker) = state.broker.get() else { return next.run(request).await };
-    let (security, mut request) = (broker.security(), request);
+    let security = broker.security();
+    let mut request = request;
     let credentials = request.headers_mut().remove(AUTHORIZATION);
     let principal = match security
         .authenticate_request(&client, credentials.as_ref().map(|value| value.as_bytes()))

@@ -59,7 +59,8 @@ impl ClusterTasks {
         // A broker without an internal listener has no peers to connect to.
         let transport = (config.listen_internal != Listen::Off)
             .then(|| Arc::new(GrpcTransport::new(certificates.clone())) as _);
-        let (replicas, stop) = (Arc::default(), CancellationToken::new());
+        let replicas = Arc::default();
+        let stop = CancellationToken::new();
         Self {
             broker,
             liveness,

@@ -83,7 +83,8 @@ pub(super) fn broker(
     let (transactions, transaction_worker, calls) = TransactionCoordinator::new(&parts);
     let schemas = SchemaRegistry::new(&parts, proposer(setup.metadata.clone()));
     let (coordinator, groups) = Coordinator::new(parts);
-    let (replicas, waker) = (setup.replicas.clone(), maintenance.clone());
+    let replicas = setup.replicas.clone();
+    let waker = maintenance.clone();
     replicas.set_maintenance_waker(move || waker.wake());
     let thread = maintenance
         .start(move || replicas.maintain())
@@ -254,10 +255,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_requests_wait_only_for_each_other() {
-        let (clock, images) = (
-            cairn_base::clock::SystemClock::shared(),
-            tokio::sync::watch::channel(Arc::new(cairn_metadata::ClusterState::new())).1,
-        );
+        let clock = cairn_base::clock::SystemClock::shared();
+        let images = tokio::sync::watch::channel(Arc::new(cairn_metadata::ClusterState::new())).1;
         let security = Security::new(Default::default(), images, Arc::clone(&clock), Metrics::new());
         let admission = Admission::new(
             limits(&Config {
@@ -269,7 +268,8 @@ mod tests {
             security,
         );
         let batches = |bytes| admission.reserve_memory(MemoryPool::Batches, bytes);
-        let (small, large) = (batches(16 << 20).await, batches(100 << 20).await);
+        let small = batches(16 << 20).await;
+        let large = batches(100 << 20).await;
         assert!(small.is_ok() && large.is_ok(), "what Kafka's clients send at most");
         assert_eq!(admission.request_memory_used(), 116 << 20);
         assert!(batches(16 << 20).await.is_ok());

@@ -96,7 +96,8 @@ impl FileBudget {
         if limit < needed {
             return Err(LimitTooLow { limit, needed });
         }
-        let (http_listeners, http_min) = (http_listeners(config), *HTTP_CONNECTIONS.start());
+        let http_listeners = http_listeners(config);
+        let http_min = *HTTP_CONNECTIONS.start();
         let http_connections = (http_min + (limit - needed) / 32 / http_listeners.max(1))
             .min(config.connections_max)
             .clamp(http_min, *HTTP_CONNECTIONS.end());

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 /// Loads the stored events. Returns the task that stores new ones.
 pub(super) async fn open(disk: &SharedDisk, directory: &DataDirectory) -> Result<Writer, StartError> {
-    let (disk, path) = (Arc::clone(disk), directory.path().to_owned());
+    let disk = Arc::clone(disk);
+    let path = directory.path().to_owned();
     let opened = tokio::task::spawn_blocking(move || Timeline::open(disk, path)).await;
     opened.map_err(|error| StartError::Process(error.to_string()))
 }

@@ -183,7 +183,9 @@ impl Node {
         self.stop_tasks.cancel();
         while tasks.join_next().await.is_some() {}
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
-        let (maintenance, tier, extra_directories) = (self.maintenance, self.tier, self.extra_directories);
+        let maintenance = self.maintenance;
+        let tier = self.tier;
+        let extra_directories = self.extra_directories;
         let closing = tokio::task::spawn_blocking(move || {
             let _locks = extra_directories;
             tier.stop();

@@ -151,7 +151,8 @@ async fn join(
     readiness: &Readiness,
     session_timeout: Duration,
 ) -> Result<Joined, StartError> {
-    let (known, new) = (directory.meta().cluster, cairn_metadata::new_cluster_id(Uuid::new_v4()));
+    let known = directory.meta().cluster;
+    let new = cairn_metadata::new_cluster_id(Uuid::new_v4());
     // One call takes this long if another process holds the broker id.
     let mut waited = WAIT_LOG_INTERVAL * 2;
     loop {

@@ -47,8 +47,10 @@ pub(super) async fn load(
     listeners: Vec<Arc<ListenerPolicy>>,
     clock: &SharedClock,
 ) -> Result<(SecurityOptions, Option<Bootstrap>), StartError> {
-    let (mode, tokens) = (internal_mode(config)?, tokens(config).await.map_err(StartError::Address)?);
-    let (config, clock) = (Arc::clone(config), Arc::clone(clock));
+    let mode = internal_mode(config)?;
+    let tokens = tokens(config).await.map_err(StartError::Address)?;
+    let config = Arc::clone(config);
+    let clock = Arc::clone(clock);
     let load = move || {
         let bootstrap = bootstrap(&config)?;
         let options = SecurityOptions {
@@ -125,8 +127,9 @@ fn certificates(
 }
 
 async fn tokens(config: &Config) -> Result<Option<Tokens>, String> {
-    let (source, issuer, audience) =
-        (config.oauth_jwks.clone(), config.oauth_issuer.clone(), config.oauth_audience.clone());
+    let source = config.oauth_jwks.clone();
+    let issuer = config.oauth_issuer.clone();
+    let audience = config.oauth_audience.clone();
     match [&source, &issuer, &audience].map(String::is_empty) {
         [true, true, true] => Ok(None),
         [false, false, false] if source.starts_with("http://") => {

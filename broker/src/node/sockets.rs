@@ -174,7 +174,8 @@ impl Sockets {
 
 impl Bound {
     fn add(&mut self, listener: BoundListener, target: &ListenAddress, local: SocketAddr) {
-        let (policy, endpoints) = (&listener.policy, &mut self.endpoints);
+        let policy = &listener.policy;
+        let endpoints = &mut self.endpoints;
         let (list, endpoint, local) = match (policy.kind, policy.is_default()) {
             (ListenerKind::Http, _) => return self.http.push(listener),
             (ListenerKind::Grpc, true) => (&mut self.grpc, &mut endpoints.grpc, local.to_string()),

@@ -234,7 +234,8 @@ impl Startup {
         bootstrap: Option<Bootstrap>,
     ) -> Result<Joined, StartError> {
         self.report("waiting for the controller to unfence the broker");
-        let (broker, epoch) = (registered.directory.meta().broker, registered.epoch);
+        let broker = registered.directory.meta().broker;
+        let epoch = registered.epoch;
         let level = LevelRecorder::new(broker, epoch, registered.directory.level_file());
         let image = Arc::clone(&registered.image);
         let (applier, images) =
@@ -326,18 +327,21 @@ impl Startup {
 
     /// Starts the enabled client listeners and opens the HTTP API.
     fn serve_clients(&mut self, broker: &Broker) {
-        let (monitor, stop) = (Monitor::new(broker.clone()), &self.stop);
+        let monitor = Monitor::new(broker.clone());
+        let stop = &self.stop;
         let sampling = stop.clone().run_until_cancelled_owned(monitor.clone().run(self.config.api != "off"));
         self.tasks.spawn(async { sampling.await.unwrap_or_default() });
         let services = grpc::ClientServices::new(broker.clone(), &self.grpc_options, monitor);
         let delegated = grpc::DelegatedServices::from(services.clone());
         self.cluster_tasks.set_services(delegated.clone(), &self.config);
         if !self.bound.grpc.is_empty() {
-            let (sockets, options) = (take(&mut self.bound.grpc), self.grpc_options.clone());
+            let sockets = take(&mut self.bound.grpc);
+            let options = self.grpc_options.clone();
             self.listeners.spawn(grpc::serve(sockets, services, options, stop.clone()));
         }
         if !self.bound.kafka.is_empty() {
-            let (sockets, options) = (take(&mut self.bound.kafka), self.kafka_options.clone());
+            let sockets = take(&mut self.bound.kafka);
+            let options = self.kafka_options.clone();
             self.listeners.spawn(cairn_kafka::serve(sockets, broker.clone(), options, stop.clone()));
         }
         // This is the only place that sets them.

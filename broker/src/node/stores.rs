@@ -41,7 +41,8 @@ pub(super) async fn open_directory(
     config: Arc<Config>,
 ) -> Result<(DataDirectory, Vec<ExtraDirectory>, LastShutdown), StartError> {
     blocking(move || {
-        let (first, paths) = (&config.data_dir, config.extra_directories());
+        let first = &config.data_dir;
+        let paths = config.extra_directories();
         if let Some(path) =
             paths.iter().find(|path| disk.exists(&path.join(METADATA_DIRECTORY)).unwrap_or(false))
         {
@@ -116,7 +117,8 @@ pub(super) async fn open_stores(
     };
     // Wait for both even if one fails, so that nothing is still opening when the directory lock is released.
     let (metadata, replicas) = tokio::join!(metadata, open_replicas(replicas, last_epoch, extra));
-    let (metadata, (replicas, report)) = (metadata?, replicas?);
+    let metadata = metadata?;
+    let (replicas, report) = replicas?;
     Ok(Stores { metadata, replicas, suspect_logs: report.suspect_logs, boot_id })
 }
 

@@ -33,7 +33,8 @@ fn fetch_request(partitions: &[TopicPartition]) -> FetchOnce {
 #[test]
 fn partition_blocked_on_disk_does_not_block_others_in_a_fetch() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (data, stall) = (directory.path().join("data"), Arc::new(Stall::default()));
+    let data = directory.path().join("data");
+    let stall = Arc::new(Stall::default());
     runtime().block_on(async {
         let node = Node::start_on(stall.disk(OsDisk::shared()), config(&data)).await.expect("starts");
         let mut client = TestClient::connect(&node).await;

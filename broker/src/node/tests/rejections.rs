@@ -102,7 +102,8 @@ fn producer_ids_are_new_each_time_and_epochs_rise() {
             let request = v1::InitProducerIdRequest { producer_id, producer_epoch };
             client.log.init_producer_id(request).await.expect("answers").into_inner()
         };
-        let (first, second) = (init(-1, -1).await, init(-1, -1).await);
+        let first = init(-1, -1).await;
+        let second = init(-1, -1).await;
         assert_ne!(first.producer_id, second.producer_id);
         let again = init(first.producer_id, 0).await;
         assert_eq!((again.producer_id, again.producer_epoch), (first.producer_id, 1));

@@ -18,7 +18,8 @@ fn process_fails_when_another_registers_with_its_broker_id() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (mut node, _client) = start(&directory.path().join("data")).await;
-        let (broker, epoch) = (node.broker.id(), node.epoch);
+        let broker = node.broker.id();
+        let epoch = node.epoch;
         let fence = Command::FenceBroker { broker, epoch };
         node.metadata.propose(fence).await.expect("its session is over");
         let registration = Registration {
@@ -47,7 +48,8 @@ fn process_fails_when_its_broker_is_removed() {
     let directory = tempfile::tempdir().expect("a directory");
     runtime().block_on(async {
         let (mut node, _client) = start(&directory.path().join("data")).await;
-        let (broker, epoch) = (node.broker.id(), node.epoch);
+        let broker = node.broker.id();
+        let epoch = node.epoch;
         for command in [Command::FenceBroker { broker, epoch }, Command::RemoveBroker { broker }] {
             node.metadata.propose(command).await.expect("it holds nothing");
         }

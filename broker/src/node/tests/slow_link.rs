@@ -19,8 +19,8 @@ use tokio::{
 async fn relay(listener: TcpListener, broker: SocketAddr) -> Infallible {
     let (mut client, _) = listener.accept().await.expect("a connection");
     let mut server = TcpStream::connect(broker).await.expect("it listens");
-    let ((mut client_read, mut client_write), (mut server_read, mut server_write)) =
-        (client.split(), server.split());
+    let (mut client_read, mut client_write) = client.split();
+    let (mut server_read, mut server_write) = server.split();
     let throttled = async {
         let mut piece = vec![0; 20_000];
         while let Ok(length @ 1..) = server_read.read(&mut piece).await {
@@ -46,7 +46,8 @@ fn range_read_completes_over_a_slow_link() {
         assert_eq!((replies[0].error, replies[0].base_offset), (0, 0));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
-        let (topic, broker) = (TopicId::from_slice(&topic).expect("an id"), node.broker.id());
+        let topic = TopicId::from_slice(&topic).expect("an id");
+        let broker = node.broker.id();
         let partition = TopicPartition { topic, partition: PartitionIndex(0) };
         let mut image = ClusterState::clone(&node.metadata.image());
         let mut record = image.broker(broker).expect("registered").clone();
