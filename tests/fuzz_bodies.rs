@@ -117,9 +117,11 @@ fn check_with<S: Strategy>(config: Config, inputs: S, target: impl Fn(S::Value))
     let _serial = SERIAL.lock();
     let config = Config { failure_persistence: None, ..config };
     let outcome = TestRunner::new(config).run(&inputs, |input| {
-        let (started, region) = (Instant::now(), Region::new(GLOBAL));
+        let started = Instant::now();
+        let region = Region::new(GLOBAL);
         target(input);
-        let (elapsed, allocated_bytes) = (started.elapsed(), region.change().bytes_allocated);
+        let elapsed = started.elapsed();
+        let allocated_bytes = region.change().bytes_allocated;
         prop_assert!(allocated_bytes <= ALLOCATED_BYTES_MAX, "{allocated_bytes} bytes allocated");
         prop_assert!(elapsed <= TARGET_TIME_MAX, "{elapsed:?}");
         Ok(())

@@ -543,7 +543,8 @@ fn shortest_path<Node: Copy + Ord>(
     start: Node,
     goal: Node,
 ) -> Option<Vec<Node>> {
-    let (mut queue, mut seen) = (VecDeque::from([vec![start]]), BTreeSet::from([start]));
+    let mut queue = VecDeque::from([vec![start]]);
+    let mut seen = BTreeSet::from([start]);
     while let Some(path) = queue.pop_front() {
         let last = *path.last()?;
         if last == goal {

@@ -119,7 +119,8 @@ impl Drop for SlowSyncs {
 async fn skewed_clock_and_older_version() -> Result<()> {
     let release = PathBuf::from(std::env::var("CAIRN_LEVEL_1_BIN").context("CAIRN_LEVEL_1_BIN is not set")?);
     let mut scenario = Scenario::start(&options().argument("--feature-level-max", "1")).await?;
-    let (doctor, skew) = (scenario.doctor.clone(), scenario.fixture.path().join("skew"));
+    let doctor = scenario.doctor.clone();
+    let skew = scenario.fixture.path().join("skew");
     fs::write(&skew, "+30")?;
     scenario.restart(|command| {
         command
@@ -153,7 +154,9 @@ async fn skewed_clock_and_older_version() -> Result<()> {
 #[ignore = "run by .ci/extended doctor"]
 async fn client_faults() -> Result<()> {
     let scenario = Scenario::start(&options()).await?;
-    let (client, doctor, admin) = (&scenario.client, &scenario.doctor, scenario.client.admin());
+    let client = &scenario.client;
+    let doctor = &scenario.doctor;
+    let admin = scenario.client.admin();
     let _load = SteadyLoad::start(client, TOPIC, PARTITIONS, 60).await?;
 
     admin.set_group_offsets("stuck", [(TOPIC.to_owned(), 0, 0)]).await?;
@@ -169,7 +172,8 @@ async fn client_faults() -> Result<()> {
     };
     doctor.resolve("consumer-stalled", skip_the_record).await?;
 
-    let (restarting_client, mut restarting) = (client.clone(), JoinSet::<Result<()>>::new());
+    let restarting_client = client.clone();
+    let mut restarting = JoinSet::<Result<()>>::new();
     restarting.spawn(async move {
         loop {
             let consumer = member(&restarting_client, "flapping").build().await?;
@@ -226,10 +230,12 @@ async fn healthy_load_then_anomalies_and_a_slow_disk() -> Result<()> {
     let scenario = Scenario::start(&options).await?;
     let Scenario { cluster, client, doctor, .. } = &scenario;
     let load = SteadyLoad::start(client, TOPIC, PARTITIONS, 1000).await?;
-    let (mut consumer, mut reader) = (scenario.member("readers").build().await?, JoinSet::new());
+    let mut consumer = scenario.member("readers").build().await?;
+    let mut reader = JoinSet::new();
     reader.spawn(async move { while consumer.next_record().await.is_some() {} });
     doctor.finds_nothing().await?;
-    let (started, mut runs) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut runs = 0;
     while started.elapsed() < BASELINE {
         let findings = doctor.findings()?;
         ensure!(findings.is_empty(), "a healthy cluster has findings: {findings:#?}");

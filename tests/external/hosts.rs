@@ -26,7 +26,8 @@ async fn a_broker_on_a_host_of_its_own_can_be_cut_off() -> Result<()> {
     client.admin().create_topic(NewTopic::named("cut")).await?;
     let producer = client.producer().build().await?;
     producer.send(Record::to("cut").value("before")).await?.await?;
-    let (broker, clients) = (Host::Broker(1), Host::Clients);
+    let broker = Host::Broker(1);
+    let clients = Host::Clients;
     for fault in 0..3 {
         let set = |enabled| match fault {
             0 => cluster.set_link_up(1, enabled),

@@ -52,7 +52,8 @@ async fn every_reply_is_that_of_apache_kafka_or_a_wanted_difference() -> Result<
     reference_result.context("asking Apache Kafka")?;
     cairn_result.context("asking Cairn")?;
 
-    let (reference, cairn) = (reference.into_transcript(), cairn.into_transcript());
+    let reference = reference.into_transcript();
+    let cairn = cairn.into_transcript();
     if let Ok(path) = std::env::var("KAFKA_ORACLE_TRANSCRIPTS") {
         std::fs::write(format!("{path}.apache"), side::format_transcript(&reference))?;
         std::fs::write(format!("{path}.cairn"), side::format_transcript(&cairn))?;

@@ -154,7 +154,8 @@ fn queues_survive_every_fault_repeatedly() -> Result<()> {
 /// Injects the faults that `choose` returns while two workers run functions.
 fn run_functions(choose: impl FnOnce(&mut ChaCha8Rng) -> Vec<FunctionFault>) -> Result<()> {
     in_sandbox(async |fixture, random| {
-        let (program, faults) = (env!("CARGO_BIN_EXE_test-cairn"), choose(random));
+        let program = env!("CARGO_BIN_EXE_test-cairn");
+        let faults = choose(random);
         println!("{}", Box::pin(nemesis::functions::run(fixture, program, &faults, random)).await?);
         Ok(())
     })

@@ -23,7 +23,8 @@ fn in_terminal(address: &str, args: &str, answer: &str, code: i32) -> Result<Str
     block_in_place(|| {
         std::thread::scope(|scope| {
             let user = scope.spawn(move || -> Result<String> {
-                let (mut shown, mut byte) = (Vec::new(), [0]);
+                let mut shown = Vec::new();
+                let mut byte = [0];
                 while screen.read(&mut byte)? == 1 {
                     shown.extend(byte);
                     if shown.ends_with(PROMPT.as_bytes()) {
@@ -66,7 +67,8 @@ async fn deleting_a_topic_in_use_needs_confirmation_in_a_terminal() -> Result<()
     let broker = block_in_place(|| fixture.small_broker().argument("--offsets-topic-partitions=1").start())?;
     let address = broker.grpc_address().to_string();
     let client = Client::connect(broker.grpc_address()).await?;
-    let (admin, producer) = (client.admin(), client.producer().build().await?);
+    let admin = client.admin();
+    let producer = client.producer().build().await?;
     let old_record = |topic: &'static str| Record::to(topic).value("v").timestamp_ms(1000);
     for topic in ["idle", "written", "read", "mirrored", "forced", "piped"] {
         admin.create_topic(NewTopic::named(topic).config("retention.ms", "-1")).await?;

@@ -238,9 +238,10 @@ impl SteadyLoad {
     /// # Errors
     /// The producer cannot be created.
     pub async fn start(client: &Client, topic: &'static str, partitions: u32, rate: u32) -> Result<Self> {
-        let (producer, records_per_second) =
-            (client.producer().build().await?, Arc::new(AtomicU32::new(rate)));
-        let (rate, mut task) = (Arc::clone(&records_per_second), JoinSet::new());
+        let producer = client.producer().build().await?;
+        let records_per_second = Arc::new(AtomicU32::new(rate));
+        let rate = Arc::clone(&records_per_second);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let mut ticks = interval(Duration::from_millis(100));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);

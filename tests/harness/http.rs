@@ -118,7 +118,8 @@ impl Response {
 
     /// Returns the status and the body, which is null if it is empty.
     pub async fn json(self) -> Result<(u16, Value)> {
-        let (status, bytes) = (self.status, self.bytes().await?);
+        let status = self.status;
+        let bytes = self.bytes().await?;
         Ok((status, if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes)? }))
     }
 

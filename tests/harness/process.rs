@@ -358,7 +358,8 @@ impl BrokerProcess {
                         .unwrap_or_default()
                         .to_owned()
                 };
-                (self.grpc_address, self.kafka_address) = (address("grpc"), address("kafka"));
+                self.grpc_address = address("grpc");
+                self.kafka_address = address("kafka");
                 self.http_address = address("http");
             }
             // Earlier releases print the text banner in every log format.

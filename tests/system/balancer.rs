@@ -75,9 +75,11 @@ async fn wait_for_even_disks(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_grows_from_three_to_five_brokers_and_shrinks_without_a_client_error() -> Result<()> {
-    let (fixture, recorder) = (fixture()?, Recorder::default());
+    let fixture = fixture()?;
+    let recorder = Recorder::default();
     let mut brokers = GrowingCluster::start(&fixture)?;
-    let (client, cairn) = (brokers.cluster.client().await?, brokers.cairn());
+    let client = brokers.cluster.client().await?;
+    let cairn = brokers.cairn();
     fill(&client, 128).await?;
     let workload = start_load(&client, &recorder).await?;
     let rejected = block_in_place(|| cairn.run(["cluster", "decommission", "3"]))?.expect_code(1)?;
@@ -132,7 +134,8 @@ async fn cluster_grows_from_three_to_five_brokers_and_shrinks_without_a_client_e
 async fn rebalance_pauses_while_a_broker_is_down_and_survives_the_controller() -> Result<()> {
     let fixture = fixture()?;
     let mut brokers = GrowingCluster::start(&fixture)?;
-    let (client, cairn) = (brokers.cluster.client().await?, brokers.cairn());
+    let client = brokers.cluster.client().await?;
+    let cairn = brokers.cairn();
     let admin = client.admin();
     admin.create_topic(NewTopic::named("orders").partitions(10).replication_factor(3)).await?;
     brokers.grow()?;
@@ -198,13 +201,15 @@ fn produce_a_megabyte(cairn: &CommandLine) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "too slow for the gate: .ci/extended scaling"]
 async fn continuous_balancing_fills_new_brokers_without_a_client_error() -> Result<()> {
-    let (fixture, recorder) = (fixture()?, Recorder::default());
+    let fixture = fixture()?;
+    let recorder = Recorder::default();
     let mut brokers = GrowingCluster::start(&fixture)?;
     let client = brokers.cluster.client().await?;
     fill(&client, 2048).await?;
     let workload = start_load(&client, &recorder).await?;
     brokers.grow()?;
-    let (admin, grown) = (client.admin(), std::time::Instant::now());
+    let admin = client.admin();
+    let grown = std::time::Instant::now();
     let has_event =
         async |kind: &str| Ok(admin.events(0).await?.events.into_iter().find(|event| event.kind == kind));
     tokio::time::sleep(Duration::from_secs(25)).await;

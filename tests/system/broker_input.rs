@@ -137,7 +137,8 @@ fn parent_needs_only_search_permission() -> Result<()> {
     let fixture = fixture()?;
     fs::create_dir(fixture.data())?;
     fs::set_permissions(fixture.path(), Permissions::from_mode(0o100))?;
-    let (broker, parent) = (fixture.broker(), fixture.path().to_owned());
+    let broker = fixture.broker();
+    let parent = fixture.path().to_owned();
     let unprivileged = std::thread::spawn(move || {
         drop_capabilities()?;
         let listing = Command::new("ls").arg(parent).output()?;

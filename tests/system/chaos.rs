@@ -205,7 +205,8 @@ async fn running_cluster_is_disturbed_only_while_safe_and_is_always_healed() -> 
     let fixture = fixture()?;
     let mut cluster =
         block_in_place(|| Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings()))?;
-    let (brokers, admin) = (cluster.addresses().join(","), cluster.client().await?.admin());
+    let brokers = cluster.addresses().join(",");
+    let admin = cluster.client().await?.admin();
     let log = fixture.path().join("commands");
     let start = |inject: &str| {
         let inject = format!("echo inject $CHAOS_BROKER_ID $CHAOS_BROKER_ADDRESS >>commands; {inject}");

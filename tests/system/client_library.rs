@@ -134,7 +134,8 @@ async fn producer_with_a_paused_broker_ends_in_time_and_reports_unknown_outcomes
     let client = Client::connect(broker.grpc_address()).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
     let build = || client.producer().linger(Duration::ZERO).build();
-    let (dropped, closed) = (build().await?, build().await?);
+    let dropped = build().await?;
+    let closed = build().await?;
     let base_ms = hours_ago_ms()?;
     for (producer, number) in [(&dropped, 0), (&closed, 1)] {
         for delivery in send(producer, number, number + 1, base_ms).await? {

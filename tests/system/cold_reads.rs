@@ -225,7 +225,8 @@ fn an_uncached_write_leaves_its_pages_cold() -> Result<()> {
     let directory = directory()?;
     let create =
         |name| OsDisk::shared().open(&directory.path().join(name), OpenMode::CreateNew, Caching::Buffered);
-    let (cached, uncached) = (create("cached")?, create("uncached")?);
+    let cached = create("cached")?;
+    let uncached = create("uncached")?;
     let mut blocks = AlignedBuffer::new(BYTES)?;
     blocks.as_mut_slice().fill(7);
     cached.write_at(0, &[blocks.as_slice()])?;

@@ -46,7 +46,8 @@ async fn values(client: &Client, topic: &str) -> Result<Vec<String>> {
 async fn every_interface_writes_only_at_the_expected_offset() -> Result<()> {
     let fixture = crate::fixture()?;
     let broker = fixture.broker().start()?;
-    let (client, cairn) = (Client::connect(broker.grpc_address()).await?, fixture.cairn(&broker));
+    let client = Client::connect(broker.grpc_address()).await?;
+    let cairn = fixture.cairn(&broker);
     // The leader recompresses, so a retry is compared with a batch that differs from the one sent.
     client
         .admin()
@@ -99,7 +100,8 @@ async fn every_interface_writes_only_at_the_expected_offset() -> Result<()> {
 }
 
 async fn check_invalid_requests(http: &Http, address: &str) -> Result<()> {
-    let (zero, one) = (json!([{"partition": 0}]), json!([{"partition": 0}, {"partition": 1}]));
+    let zero = json!([{"partition": 0}]);
+    let one = json!([{"partition": 0}, {"partition": 1}]);
     for body in [
         json!({"expected_offset": 5, "records": zero}),
         json!({"append_id": "x", "records": zero}),

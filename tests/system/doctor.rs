@@ -97,7 +97,8 @@ fn check_nagios(cairn: &CommandLine, code: i32, start: &str) -> Result<()> {
 async fn mistakes_in_topics_settings_and_addresses_are_named_first() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, client, cairn) = start(&fixture).await?;
-    let (doctor, admin) = (Doctor::new(cairn.clone()), client.admin());
+    let doctor = Doctor::new(cairn.clone());
+    let admin = client.admin();
     let load = SteadyLoad::start(&client, TOPIC, 6, 500).await?;
     doctor.finds_nothing().await?;
     check_nagios(&cairn, 0, "CAIRN OK - no findings (3 of 3 brokers responded")?;
@@ -256,7 +257,8 @@ async fn full_and_failed_disks_are_named_first() -> Result<()> {
     let fixture = fixture()?;
     let reservation = Cluster::stopped(&fixture, &ClusterOptions::of(1))?;
     let address = reservation.addresses().remove(0);
-    let (disk, free_port) = (FaultyDisk::new(1), || Listen::At("127.0.0.1:0".into()));
+    let disk = FaultyDisk::new(1);
+    let free_port = || Listen::At("127.0.0.1:0".into());
     let config = Config {
         data_dir: "/cairn".into(),
         listen_grpc: Listen::At(address.clone()),
@@ -275,8 +277,8 @@ async fn full_and_failed_disks_are_named_first() -> Result<()> {
     disk.set_capacity(None);
 
     let channel = wire::channel(&address).await?;
-    let (topic_id, batch) =
-        (wire::topic_id(&channel, TOPIC).await?, wire::batch(BatchOptions::default(), &[b"x"])?);
+    let topic_id = wire::topic_id(&channel, TOPIC).await?;
+    let batch = wire::batch(BatchOptions::default(), &[b"x"])?;
     // Not every failed call is fatal, so repeat the fault until it hits one that is.
     eventually("a failed directory", async || {
         disk.set_fault(Some(Fault { call: disk.calls() + 2, kind: FaultKind::Eio, persistent: false }));

@@ -56,7 +56,8 @@ async fn failover_is_reported_once_with_its_cause_while_the_broker_is_down() -> 
     cairn(&cluster.addresses()[0]).run(["cluster", "health", "--wait", "50s"])?.expect_code(0)?;
     client.admin().create_topic(NewTopic::named("orders").partitions(300).replication_factor(3)).await?;
     let victim = u8::try_from(client.admin().cluster_status().await?.controller.context("a controller")?)?;
-    let (survivor, id) = (victim % 3 + 1, victim.to_string());
+    let survivor = victim % 3 + 1;
+    let id = victim.to_string();
     cluster.kill(victim)?;
 
     let by_victim = [("cause", "broker_fenced"), ("broker", id.as_str())];
@@ -137,7 +138,8 @@ async fn delete_topic_over_kafka(broker: &BrokerProcess, topic: &str) -> Result<
     let string = |text: &str| {
         Ok::<_, anyhow::Error>([&i16::try_from(text.len())?.to_be_bytes(), text.as_bytes()].concat())
     };
-    let (header, timeout_ms) = ([0, 20, 0, 1, 0, 0, 0, 1], 60_000_i32.to_be_bytes());
+    let header = [0, 20, 0, 1, 0, 0, 0, 1];
+    let timeout_ms = 60_000_i32.to_be_bytes();
     let request =
         [&header[..], &string("janitor")?, &1_i32.to_be_bytes(), &string(topic)?, &timeout_ms].concat();
     let mut socket = tokio::net::TcpStream::connect(broker.kafka_address()).await?;

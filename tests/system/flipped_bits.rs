@@ -118,7 +118,8 @@ async fn verify_names_the_file_and_position_of_a_flipped_bit() -> Result<()> {
         let path = directory.join(&file);
         let live = tree::live_bytes(&path)?;
         for sample in 0..VERIFIED_PER_FILE.min(usize::try_from(live)?) {
-            let (position, bit) = (sample_position(&mut random, live, sample), random.random_range(0..8));
+            let position = sample_position(&mut random, live, sample);
+            let bit = random.random_range(0..8);
             tree::flip_bit(&path, position, bit)?;
             let found = match tree::verify_directory(&directory) {
                 Ok(report) => reports_corruption(&report, &path, position),
@@ -163,7 +164,8 @@ async fn verify_finds_padding_that_is_not_zero() -> Result<()> {
     let mut tried = 0;
     for file in verified_files(&directory)? {
         let path = directory.join(&file);
-        let (live, mut length) = (tree::live_bytes(&path)?, path.metadata()?.len());
+        let live = tree::live_bytes(&path)?;
+        let mut length = path.metadata()?.len();
         if path.extension().is_some_and(|extension| extension == "journal") {
             // Bytes after the last commit group are meaningless: the next file generation overwrites them.
             length = live.next_multiple_of(4096);
@@ -194,7 +196,8 @@ async fn check_startup_with_flips(stop: fn(BrokerProcess) -> Result<()>) -> Resu
     for file in files_with_content(&good)? {
         let live = tree::live_bytes(&good.join(&file))?;
         for sample in 0..STARTED_PER_FILE.min(usize::try_from(live)?) {
-            let (position, bit) = (sample_position(&mut random, live, sample), random.random_range(0..8));
+            let position = sample_position(&mut random, live, sample);
+            let bit = random.random_range(0..8);
             let copy = fixture.path().join("flipped");
             tree::copy(&good, &copy)?;
             tree::flip_bit(&copy.join(&file), position, bit)?;

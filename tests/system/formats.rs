@@ -134,7 +134,8 @@ fn continuous_balancing_is_off_after_an_upgrade() -> Result<()> {
 fn store(directory: &Path, to: &Path) -> Result<()> {
     let mut lengths = String::new();
     for file in tree::files(directory)? {
-        let (from, kept) = (directory.join(&file), to.join(&file));
+        let from = directory.join(&file);
+        let kept = to.join(&file);
         lengths.push_str(&format!("{} {}\n", from.metadata()?.len(), file.display()));
         fs::create_dir_all(kept.parent().context("below the directory")?)?;
         fs::copy(&from, &kept)?;

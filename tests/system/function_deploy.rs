@@ -62,7 +62,8 @@ impl Drop for Background {
 
 /// Writes a module that copies each record. A custom section of `padding` bytes sets its size and digest.
 pub(crate) fn write_module(path: &Path, padding: usize) -> Result<()> {
-    let (pointers, zeros) = (" i32".repeat(10), "(i32.const 0)".repeat(10));
+    let pointers = " i32".repeat(10);
+    let zeros = "(i32.const 0)".repeat(10);
     let text = format!(
         r#"(module
         (import "redpanda_transform" "check_abi_version_2" (func $check))

@@ -79,8 +79,8 @@ async fn sandbox_restarts_after_its_program_is_replaced_and_ends_with_its_parent
         ["function", "test", "--record-timeout", "1m", "--jq", "if . == 0 then last(repeat(1)) end"];
     let cairn = CommandLine::new(&program, NO_BROKER).with_variable("SECRET", "hidden");
     let mut parent = Running(cairn.command(arguments).process_group(0).spawn()?);
-    let (mut input, mut output) =
-        (parent.0.stdin.take().unwrap(), BufReader::new(parent.0.stdout.take().unwrap()).lines());
+    let mut input = parent.0.stdin.take().unwrap();
+    let mut output = BufReader::new(parent.0.stdout.take().unwrap()).lines();
     writeln!(input, "1")?;
     assert_eq!(output.next().unwrap()?, "1");
 

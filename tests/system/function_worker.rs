@@ -59,7 +59,8 @@ impl Site {
     }
 
     async fn send(&self, records: impl IntoIterator<Item = Record>) -> Result<()> {
-        let (producer, mut deliveries) = (self.client.producer().build().await?, Vec::new());
+        let producer = self.client.producer().build().await?;
+        let mut deliveries = Vec::new();
         for record in records {
             deliveries.push(producer.send(record).await?);
         }

@@ -78,7 +78,8 @@ async fn large_records_of_every_client_survive_a_kill_with_default_configuration
     let client = connect(&broker).await?;
     client.admin().create_topic(large_topic()).await?;
     let framing_bytes = batch(Compression::None, &value(50 * MIB))?.len() - 50 * MIB;
-    let (largest, large) = (value(BATCH_BYTES_MAX - framing_bytes), value(50 * MIB));
+    let largest = value(BATCH_BYTES_MAX - framing_bytes);
+    let large = value(50 * MIB);
 
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     let too_large = batch(Compression::None, &value(largest.len() + 1))?;
@@ -121,7 +122,8 @@ async fn large_record_is_replicated_compacted_scrubbed_and_repaired() -> Result<
         .config("min.cleanable.dirty.ratio", "0")
         .config("segment.bytes", "1048576");
     client.admin().create_topic(topic).await?;
-    let (large, small) = (value(50 * MIB), value(MIB));
+    let large = value(50 * MIB);
+    let small = value(MIB);
     // The first two records share a batch, which compaction must rewrite. Each later one closes a segment.
     let producer = client.producer().batch_bytes(BATCH_BYTES_MAX).linger(TIMEOUT).build().await?;
     let record = |key: &'static str, value: &Bytes| Record::to(TOPIC).key(key).value(value.clone());

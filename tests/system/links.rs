@@ -45,7 +45,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
     for heading in prose(text).filter(|line| line.starts_with('#')) {
         let mut anchor = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         anchor.retain(|c| c.is_alphanumeric() || "-_".contains(c));
-        let (mut candidate, mut repeats) = (anchor.clone(), 0);
+        let mut candidate = anchor.clone();
+        let mut repeats = 0;
         while !anchors.insert(candidate) {
             repeats += 1;
             candidate = format!("{anchor}-{repeats}");
@@ -129,11 +130,13 @@ fn files_of(files: &[(&str, &str)]) -> Files {
 
 #[test]
 fn every_link_resolves_and_every_page_is_listed() {
-    let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), Files::new());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let mut files = Files::new();
     read_tree(root, root, &mut files);
     // The examples below are broken on purpose.
     files.get_mut(file!()).expect("the tree includes this file").clear();
-    let (broken, unlisted) = (broken_links(&files), unlisted_pages(&files));
+    let broken = broken_links(&files);
+    let unlisted = unlisted_pages(&files);
     assert!(broken.is_empty() && unlisted.is_empty(), "broken: {broken:#?}\nnot in the index: {unlisted:#?}");
 }
 

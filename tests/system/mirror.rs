@@ -40,7 +40,8 @@ impl Site {
 
     /// Starts two single brokers. The first has the topic `t`.
     async fn pair(partitions: u32) -> Result<(Self, Self)> {
-        let (source, target) = (Self::start(1).await?, Self::start(1).await?);
+        let source = Self::start(1).await?;
+        let target = Self::start(1).await?;
         source.client.admin().create_topic(NewTopic::named("t").partitions(partitions)).await?;
         Ok((source, target))
     }

@@ -46,7 +46,8 @@ impl Stub {
             if page.next_offset >= page.high_watermark {
                 return Ok(values);
             }
-            (request.start, request.last_epoch) = (Some(Start::Offset(page.next_offset)), page.last_epoch);
+            request.start = Some(Start::Offset(page.next_offset));
+            request.last_epoch = page.last_epoch;
         }
     }
 }
@@ -127,7 +128,8 @@ async fn unacknowledged_batch_is_reported_as_unknown_and_is_not_resent() -> Resu
     let fixture = fixture()?;
     let (cluster, client, stubs) = start_three(&fixture).await?;
     let leader = client.admin().describe_topic(TOPIC).await?.partitions[0].leader.context("a leader")?;
-    let (local, remote) = (&stubs[usize::try_from(leader - 1)?], &stubs[usize::try_from(leader % 3)?]);
+    let local = &stubs[usize::try_from(leader - 1)?];
+    let remote = &stubs[usize::try_from(leader % 3)?];
     ensure!(remote.send(TOPIC, vec![to(0, "first")]).await?.error() == ErrorCode::None);
 
     // With both followers paused, the leader appends a batch but cannot commit it.

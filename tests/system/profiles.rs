@@ -48,7 +48,9 @@ impl Home {
 
 #[test]
 fn flags_override_the_environment_which_overrides_the_profile() -> Result<()> {
-    let (home, first, second) = (Home::new()?, crate::fixture()?, crate::fixture()?);
+    let home = Home::new()?;
+    let first = crate::fixture()?;
+    let second = crate::fixture()?;
     let brokers = [first.small_broker().start()?, second.small_broker().start()?];
     let [a, b] = [0, 1].map(|index| brokers[index].grpc_address().to_string());
     for (name, address) in [("a", &a), ("b", &b)] {
@@ -135,7 +137,8 @@ fn file_is_private_and_replaced_atomically() -> Result<()> {
     ensure!(fs::metadata(&directory)?.mode() & 0o777 == 0o700);
 
     fs::set_permissions(home.file(), Permissions::from_mode(0o644))?;
-    let (old, link) = (fs::File::open(home.file())?, home.0.path().join("link"));
+    let old = fs::File::open(home.file())?;
+    let link = home.0.path().join("link");
     symlink(home.file(), &link)?;
     home.run("profile use p1", &[("CAIRN_PROFILES_FILE", "link")], 0)?;
     ensure!(link.is_symlink() && home.json("profile describe")?[0]["profile"] == "p1");

@@ -46,7 +46,8 @@ fn collect(directory: &Path, into: &mut Vec<u8>) {
         if into.len() as u64 >= DISTINCT_BYTES_MAX {
             return;
         }
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         let Ok(kind) = entry.file_type() else { continue };
         if kind.is_dir() && name != "target" && !name.starts_with('.') {
             collect(&path, into);
@@ -179,7 +180,8 @@ fn real_text_round_trips_byte_for_byte() -> Result<()> {
 }
 
 fn expect_same_bytes(sent: &Path, received: &Path) -> Result<()> {
-    let (sent, received) = (fs::read(sent)?, fs::read(received)?);
+    let sent = fs::read(sent)?;
+    let received = fs::read(received)?;
     let differs = sent.iter().zip(&received).position(|(a, b)| a != b);
     ensure!(differs.is_none(), "the bytes differ from byte {differs:?} on");
     ensure!(sent.len() == received.len(), "{} bytes were sent, {} came back", sent.len(), received.len());

@@ -80,13 +80,15 @@ async fn start(brokers: u8) -> Result<(Fixture, Cluster, Client, Auditor)> {
         .argument("--compaction-interval-ms", "100ms")
         .expecting_warnings();
     let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
-    let (client, auditor) = (cluster.client().await?, Auditor::new(&cluster, fixture.path())?);
+    let client = cluster.client().await?;
+    let auditor = Auditor::new(&cluster, fixture.path())?;
     Ok((fixture, cluster, client, auditor))
 }
 
 /// Writes the records and waits for their acknowledgements.
 async fn write(client: &Client, records: impl IntoIterator<Item = Record>) -> Result<()> {
-    let (producer, mut deliveries) = (client.producer().batch_bytes(16 << 10).build().await?, Vec::new());
+    let producer = client.producer().batch_bytes(16 << 10).build().await?;
+    let mut deliveries = Vec::new();
     for record in records {
         deliveries.push(producer.send(record).await?);
     }

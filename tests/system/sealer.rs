@@ -60,7 +60,8 @@ impl Site {
     }
 
     async fn write(&self, partition: u32, count: u32) -> Result<()> {
-        let (producer, mut deliveries) = (self.client.producer().build().await?, Vec::new());
+        let producer = self.client.producer().build().await?;
+        let mut deliveries = Vec::new();
         for number in 0..count {
             deliveries
                 .push(producer.send(Record::to("t").partition(partition).value(number.to_string())).await?);
@@ -222,7 +223,8 @@ async fn offline_partition_stops_no_other_and_its_truncation_starts_a_new_tree()
     let elected = async || {
         let found = admin.describe_topic("t").await?.partitions.remove(0);
         if found.leader.is_none() {
-            let (topic, partition_epoch) = ("t".into(), found.partition_epoch);
+            let topic = "t".into();
+            let partition_epoch = found.partition_epoch;
             admin
                 .elect_leader_and_accept_loss(&LossyElection {
                     topic,

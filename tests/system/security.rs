@@ -84,7 +84,8 @@ impl Directory {
 
     /// Presents the certificate `STEM.pem` of `issuer`.
     fn certificate(&self, issuer: &Self, stem: &str) -> Result<Security> {
-        let (chain, key) = (issuer.read(format!("{stem}.pem"))?, issuer.read(format!("{stem}.key"))?);
+        let chain = issuer.read(format!("{stem}.pem"))?;
+        let key = issuer.read(format!("{stem}.key"))?;
         Ok(Security::default().tls(self.tls()?.identity(chain.as_bytes(), key.as_bytes())?))
     }
 }

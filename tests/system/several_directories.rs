@@ -53,7 +53,8 @@ async fn wait_in_sync(client: &Client, expected: &BTreeSet<u32>) -> Result<()> {
 
 /// Makes the next new segment in this directory fail, by putting a file in the place of its logs. Returns their new place.
 fn break_directory(directory: &Path) -> Result<std::path::PathBuf> {
-    let (logs, hidden) = (directory.join("data/logs"), directory.with_extension("logs"));
+    let logs = directory.join("data/logs");
+    let hidden = directory.with_extension("logs");
     fs::rename(&logs, &hidden)?;
     fs::write(logs, "")?;
     Ok(hidden)
@@ -64,10 +65,12 @@ async fn failed_directory_takes_only_its_own_replicas_offline_until_it_is_declar
     let fixture = fixture()?;
     let mut options = ClusterOptions::of(3).expecting_warnings();
     options.expected_warnings.push(String::new());
-    let (mut cluster, extra) = (Cluster::stopped(&fixture, &options)?, fixture.path().join("second-disk"));
+    let mut cluster = Cluster::stopped(&fixture, &options)?;
+    let extra = fixture.path().join("second-disk");
     cluster.set_command(1, cluster.command_of(1)?.argument("--extra-data-dirs").argument(&extra))?;
     cluster.start_all()?;
-    let (client, all) = (cluster.client().await?, (0..PARTITIONS).collect::<BTreeSet<_>>());
+    let client = cluster.client().await?;
+    let all = (0..PARTITIONS).collect::<BTreeSet<_>>();
     let topic =
         NewTopic::named("t").partitions(PARTITIONS).replication_factor(3).config("segment.bytes", "65536");
     client.admin().create_topic(topic).await?;
@@ -94,7 +97,8 @@ async fn failed_directory_takes_only_its_own_replicas_offline_until_it_is_declar
     assert_eq!(placed(&cluster).await?, [(true, on_first.clone()), (false, BTreeSet::new())]);
 
     // Once it is declared lost, the broker replicates its partitions into the other one.
-    let (cairn, first) = (fixture.cairn(cluster.broker(1)?), cluster.data(1)?);
+    let cairn = fixture.cairn(cluster.broker(1)?);
+    let first = cluster.data(1)?;
     let declare_lost = |path: &Path| {
         let words = ["cluster", "declare-lost", "--data-dir"].map(Path::new);
         cairn.run(words.into_iter().chain([first.as_path(), path]))?.expect_code(0).map(drop)
@@ -154,7 +158,8 @@ async fn directory_is_added_to_a_broker_and_keeps_its_records_through_a_kill() -
 
 #[tokio::test]
 async fn directories_of_other_brokers_are_rejected() -> Result<()> {
-    let (own, other) = (fixture()?, fixture()?);
+    let own = fixture()?;
+    let other = fixture()?;
     let foreign = other.path().join("second-disk");
     stop_cleanly(other.broker().argument("--extra-data-dirs").argument(&foreign).start()?)?;
     stop_cleanly(own.broker().start()?)?;

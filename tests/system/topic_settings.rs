@@ -177,7 +177,8 @@ async fn defaults_apply_to_existing_topics_in_order_of_precedence() -> Result<()
     let fixture = fixture()?;
     let defaults = "--topic-defaults=message.max.bytes=2KB,log.retention.hours=2";
     let broker = fixture.small_broker().argument(defaults).start()?;
-    let (cairn, kafka) = (fixture.cairn(&broker), &mut KafkaConnection::open(broker.kafka_address()).await?);
+    let cairn = fixture.cairn(&broker);
+    let kafka = &mut KafkaConnection::open(broker.kafka_address()).await?;
     kafka.create_topic(TOPIC.1, 1).await?;
     expect_values(kafka, TOPIC, &[("retention.ms", "7200000", FROM_CONFIGURATION)]).await?;
     expect_code(produce_bytes(kafka, 3000).await?, ErrorCode::MESSAGE_TOO_LARGE, "the configured default")?;
@@ -217,7 +218,8 @@ async fn defaults_apply_to_existing_topics_in_order_of_precedence() -> Result<()
 async fn protected_topic_is_not_deleted_through_any_api() -> Result<()> {
     let fixture = fixture()?;
     let broker = fixture.small_broker().start()?;
-    let (cairn, kafka) = (fixture.cairn(&broker), &mut KafkaConnection::open(broker.kafka_address()).await?);
+    let cairn = fixture.cairn(&broker);
+    let kafka = &mut KafkaConnection::open(broker.kafka_address()).await?;
     let topic_id = kafka.create_topic(TOPIC.1, 1).await?;
     expect_outcome(alter(kafka, TOPIC, "deletion.protection", Some("true")).await?, ErrorCode::NONE, "")?;
     let advice = "topic alter t --config deletion.protection=false";

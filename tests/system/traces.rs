@@ -22,8 +22,9 @@ use tokio_rustls::TlsAcceptor;
 
 /// Receives one OTLP request over HTTP.
 async fn receive(collector: &TcpListener) -> Result<Vec<Span>> {
-    let (mut connection, mut line, mut length) =
-        (BufReader::new(collector.accept().await?.0), String::new(), 0);
+    let mut connection = BufReader::new(collector.accept().await?.0);
+    let mut line = String::new();
+    let mut length = 0;
     while connection.read_line(&mut line).await? > 2 {
         length = line
             .to_lowercase()
@@ -40,7 +41,8 @@ async fn receive(collector: &TcpListener) -> Result<Vec<Span>> {
 
 #[tokio::test]
 async fn trace_leads_from_the_producer_through_the_broker_to_the_consumer() -> Result<()> {
-    let (fixture, collector) = (crate::fixture()?, TcpListener::bind("127.0.0.1:0").await?);
+    let fixture = crate::fixture()?;
+    let collector = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", collector.local_addr()?);
     let command = fixture
         .broker()
@@ -92,10 +94,12 @@ async fn trace_leads_from_the_producer_through_the_broker_to_the_consumer() -> R
 
 #[tokio::test]
 async fn exporter_trusts_a_private_authority_and_presents_its_certificate() -> Result<()> {
-    let (fixture, validity) = (crate::fixture()?, 0..u64::from(u32::MAX));
+    let fixture = crate::fixture()?;
+    let validity = 0..u64::from(u32::MAX);
     let authority = Authority::new("private", validity.clone())?;
     let server = authority.issue("collector", Purpose::Server(&["127.0.0.1".into()]), validity.clone())?;
-    let (own, root) = (authority.issue("broker", Purpose::Client, validity)?, authority.pem().certificate);
+    let own = authority.issue("broker", Purpose::Client, validity)?;
+    let root = authority.pem().certificate;
     let identity =
         Identity::parse(server.certificate.as_bytes(), server.key.as_bytes(), Some(root.as_bytes()), 0)?;
     // The collector only completes the handshake.

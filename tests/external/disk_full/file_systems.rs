@@ -17,7 +17,8 @@ fn run(command: &mut Command) -> Result<()> {
 
 /// Formats a new image and mounts it. The loop device is released when the namespace ends.
 fn mount_image(fixture: &Fixture, kind: &str, options: &str) -> Result<SmallDisk> {
-    let (image, mount) = (fixture.path().join("image"), fixture.path().join("mount"));
+    let image = fixture.path().join("image");
+    let mount = fixture.path().join("mount");
     fs::File::create(&image)?.set_len(IMAGE_BYTES)?;
     fs::create_dir(&mount)?;
     run(Command::new(format!("mkfs.{kind}")).arg("-q").arg(&image))?;

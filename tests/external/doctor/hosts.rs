@@ -64,9 +64,11 @@ async fn network_faults(Scenario { cluster, doctor, .. }: &Scenario) -> Result<(
 }
 
 async fn space_faults(scenario: &mut Scenario) -> Result<()> {
-    let (doctor, path) = (scenario.doctor.clone(), scenario.cluster.data(3)?.with_file_name("leak"));
+    let doctor = scenario.doctor.clone();
+    let path = scenario.cluster.data(3)?.with_file_name("leak");
     resize_disk(scenario, 3, "192m")?;
-    let (mut leak, mut leaking) = (fs::File::create(&path)?, JoinSet::new());
+    let mut leak = fs::File::create(&path)?;
+    let mut leaking = JoinSet::new();
     leaking.spawn(async move {
         while leak.write_all(&vec![1; 1 << 20]).is_ok() {
             sleep(Duration::from_secs(1)).await;
@@ -110,7 +112,8 @@ async fn open_listener(fixture: &Fixture, cairn: &CommandLine) -> Result<()> {
         .with_variable("CAIRN_CA_FILE", files.join("clients/ca.pem"))
         .with_variable("CAIRN_USERNAME", "admin")
         .with_variable("CAIRN_PASSWORD_FILE", files.join("clients/admin.password"));
-    let (address, mut restarted) = (open.grpc_address().to_owned(), None);
+    let address = open.grpc_address().to_owned();
+    let mut restarted = None;
     let restart = async {
         stop_cleanly(open)?;
         restarted = Some(
@@ -128,7 +131,8 @@ async fn open_listener(fixture: &Fixture, cairn: &CommandLine) -> Result<()> {
 #[ignore = "run by .ci/extended doctor"]
 async fn wrong_addresses_a_slow_link_and_a_drained_broker() -> Result<()> {
     let mut scenario = Scenario::start(&options()).await?;
-    let (doctor, address) = (scenario.doctor.clone(), scenario.cluster.addresses().remove(2));
+    let doctor = scenario.doctor.clone();
+    let address = scenario.cluster.addresses().remove(2);
     let relay = Relay::start()?;
     relay.set_target(&address.replace(":9095", ":9096"))?;
     let internal = format!("--advertise-internal={}", relay.address());

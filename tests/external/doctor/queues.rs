@@ -41,7 +41,8 @@ async fn work(http: Http, rejects: Arc<AtomicBool>) -> Result<()> {
 #[ignore = "run by .ci/extended doctor"]
 async fn queue_without_workers_and_its_dead_letters() -> Result<()> {
     let scenario = Scenario::start(&options()).await?;
-    let (doctor, rejects) = (&scenario.doctor, Arc::new(AtomicBool::new(false)));
+    let doctor = &scenario.doctor;
+    let rejects = Arc::new(AtomicBool::new(false));
     let http = Http::new(scenario.cluster.broker(1)?.http_address(), None);
     let configure = "cairn queue config workers --dead-letter-topic dead --set share.record.lock.duration.ms=1h \
         --set share.session.timeout.ms=10s";

@@ -9,7 +9,8 @@ use std::fs;
 #[ignore = "run by .ci/extended doctor"]
 async fn sealer_that_stops_lags_and_is_retired() -> Result<()> {
     let scenario = Scenario::start(&options()).await?;
-    let (doctor, directory) = (&scenario.doctor, scenario.fixture.path());
+    let doctor = &scenario.doctor;
+    let directory = scenario.fixture.path();
     scenario.run(&format!("cairn seal keygen example.com --key '{}/seal.key'", directory.display()))?;
     let start = || SealerProcess::start(&scenario.cairn, directory, &format!("{TOPIC} --dir e"));
     let mut sealer = start()?;

@@ -23,7 +23,8 @@ fn every_admin_call_works() -> Result<()> {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("interop/admin_calls.txt"))?;
     let mut failures = Vec::new();
     for adapter in clients()?.0.iter().filter(|adapter| CLIENTS.contains(&adapter.id)) {
-        let (calls, expected) = (run_calls(adapter)?, expectations(&table, adapter.id)?);
+        let calls = run_calls(adapter)?;
+        let expected = expectations(&table, adapter.id)?;
         for call in &calls {
             let row = expected.iter().find(|row| row.method == call.method);
             let (outcome, text) = row.map_or(("returns", ""), |row| (&row.outcome, &row.text));

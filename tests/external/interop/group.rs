@@ -95,7 +95,8 @@ impl<'a> Group<'a> {
     /// Creates the topic.
     fn new(observer: &'a mut Observer, topic: &'a str) -> Result<Self> {
         observer.create_topic(topic, i32::try_from(PARTITIONS)?)?;
-        let (seen, latest) = (vec![BTreeSet::new(); PARTITIONS], vec![None; PARTITIONS]);
+        let seen = vec![BTreeSet::new(); PARTITIONS];
+        let latest = vec![None; PARTITIONS];
         Ok(Self { observer, topic, members: Vec::new(), produced: 0, seen, latest })
     }
 

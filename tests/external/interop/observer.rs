@@ -223,7 +223,8 @@ fn decode_records(batch: &Batch, partition: i32) -> Result<Vec<(Record, BatchInf
         let header =
             |header: cairn_proto::record::Header| Ok((header.key_str()?.to_owned(), bytes(header.value)));
         let headers = record.headers.iter().map(header).collect::<Result<_>>()?;
-        let (key, value) = (bytes(record.key), bytes(record.value));
+        let key = bytes(record.key);
+        let value = bytes(record.value);
         Ok((Record { partition, offset: record.offset, key, value, headers }, stored))
     };
     records.map(|record| converted(record?)).collect()

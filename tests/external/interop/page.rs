@@ -119,7 +119,8 @@ fn render_table(
     mut cell: impl FnMut(&Report, &str) -> String,
 ) -> String {
     let clients: Vec<_> = reports.iter().map(|report| report.info.client.as_str()).collect();
-    let (mut passed, mut table) = (Vec::new(), String::new());
+    let mut passed = Vec::new();
+    let mut table = String::new();
     for row in rows {
         let cells: Vec<_> = reports.iter().map(|report| cell(report, row)).collect();
         if cells.iter().all(|text| text == "yes") {

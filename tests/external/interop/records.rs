@@ -26,7 +26,8 @@ impl fmt::Debug for Record {
                 .map(|data| format!("{} bytes {}", data.len(), data[..data.len().min(60)].escape_ascii()))
         };
         let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name, describe(value))).collect();
-        let (key, value) = (describe(&self.key), describe(&self.value));
+        let key = describe(&self.key);
+        let value = describe(&self.value);
         write!(f, "{}/{}: key {key:?}, value {value:?}, headers {headers:?}", self.partition, self.offset)
     }
 }
@@ -53,7 +54,8 @@ impl Record {
         let encoded = |data: &Option<Vec<u8>>| data.as_ref().map(|data| STANDARD.encode(data));
         let headers: Vec<Value> =
             self.headers.iter().map(|(name, value)| json!([name, encoded(value)])).collect();
-        let (key, value) = (encoded(&self.key), encoded(&self.value));
+        let key = encoded(&self.key);
+        let value = encoded(&self.value);
         json!({ "partition": self.partition, "key": key, "value": value, "headers": headers }).to_string()
             + "\n"
     }
@@ -141,10 +143,8 @@ impl RecordKind {
 
     /// Returns the record of this kind. `tag` distinguishes the writers and codecs.
     pub(crate) fn record(self, partition: i32, tag: &str) -> Record {
-        let (text, header) = (
-            |text: String| Some(text.into_bytes()),
-            |name: &str, value: Option<&[u8]>| (name.to_owned(), value.map(<[u8]>::to_vec)),
-        );
+        let text = |text: String| Some(text.into_bytes());
+        let header = |name: &str, value: Option<&[u8]>| (name.to_owned(), value.map(<[u8]>::to_vec));
         let plain = Record {
             partition,
             offset: -1,

@@ -296,7 +296,8 @@ impl<'a> Scenario<'a> {
 
     /// Creates a group without members by committing an offset directly to the broker.
     fn create_empty_group(&mut self, prefix: &str) -> Result<String> {
-        let (group, topic) = (self.unique_name(prefix), self.unique_name(prefix));
+        let group = self.unique_name(prefix);
+        let topic = self.unique_name(prefix);
         self.observer.create_topic(&topic, 1)?;
         self.observer.commit(&group, &topic, 0)?;
         Ok(group)
@@ -388,7 +389,8 @@ impl<'a> Scenario<'a> {
         expected: &Record,
         found: &BTreeMap<(i32, i64), Record>,
     ) -> Result<()> {
-        let (partition, offset) = (expected.partition, expected.offset);
+        let partition = expected.partition;
+        let offset = expected.offset;
         let found =
             found.get(&(partition, offset)).with_context(|| format!("{offset} of {partition} is missing"))?;
         let same = if self.report.is_unsupported(&kind.read_capability()) {

@@ -50,7 +50,8 @@ struct Deliveries {
 /// Runs one member for each adapter in the group `name`, which reads a topic of the same name. The records use only
 /// the actions that all members support.
 pub(crate) fn check(adapters: &[&Adapter], bootstrap: &str, name: &str) -> Result<()> {
-    let (mut observer, dead_letters) = (Observer::connect(bootstrap)?, format!("{name}-dead"));
+    let mut observer = Observer::connect(bootstrap)?;
+    let dead_letters = format!("{name}-dead");
     create_queue(&mut observer, name, &dead_letters)?;
     let all_support = |action: &str| adapters.iter().all(|adapter| adapter.info.has_acknowledgement(action));
     let values: Vec<_> = VALUES.into_iter().filter(|value| value.split(' ').all(all_support)).collect();
@@ -61,7 +62,9 @@ pub(crate) fn check(adapters: &[&Adapter], bootstrap: &str, name: &str) -> Resul
     };
     let mut members: Vec<Member> = adapters.iter().map(start).collect::<Result<_>>()?;
 
-    let (mut deliveries, mut end, started) = (Deliveries::default(), 0, Instant::now());
+    let mut deliveries = Deliveries::default();
+    let mut end = 0;
+    let started = Instant::now();
     loop {
         let untried: Vec<_> = members.iter().map(|member| &member.untried).collect();
         ensure!(

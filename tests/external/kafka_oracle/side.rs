@@ -55,7 +55,8 @@ impl Side {
 
     /// Starts a scenario and forgets the ids seen so far.
     pub(crate) fn begin_scenario(&mut self, scenario: &str) {
-        (self.scenario, self.ids) = (scenario.to_owned(), Placeholders::default());
+        self.scenario = scenario.to_owned();
+        self.ids = Placeholders::default();
     }
 
     /// Forgets the ids seen so far, so that a difference in one response does not affect later ones.

@@ -54,7 +54,8 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
     let mirror =
         MirrorProcess::start(&cairn(), &edge.cluster.addresses(), &hub.cluster.addresses(), arguments)?;
     mirror.wait_for("copying", 1).await?;
-    let (mut written, peak) = (0_u32, AtomicU64::new(0));
+    let mut written = 0_u32;
+    let peak = AtomicU64::new(0);
     let scenario = async {
         let mut add = async |count: u32| {
             written += count;
@@ -62,7 +63,9 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
                 .await
                 .map(|()| written)
         };
-        let (mut copied, mut total, mut restored) = (0.0, 0_u32, Instant::now());
+        let mut copied = 0.0;
+        let mut total = 0_u32;
+        let mut restored = Instant::now();
         for (index, outage) in outages.iter().enumerate() {
             add(400).await?;
             sleep(ROUND_TRIP * u32::try_from(index % 5)?).await;
@@ -75,11 +78,13 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
                 "the lag must show the outage"
             );
             link.set_cut(false);
-            (total, restored) = (added?, Instant::now());
+            total = added?;
+            restored = Instant::now();
             copied = wait_for_more_than(&mirror, copied).await?;
             println!("after an outage of {outage:?}, the first commit took {:.1?}", restored.elapsed());
         }
-        let (started, sent_before) = (Instant::now(), link.sent_bytes());
+        let started = Instant::now();
+        let sent_before = link.sent_bytes();
         while copied < f64::from(total) {
             copied = wait_for_more_than(&mirror, copied).await?;
         }

@@ -41,7 +41,8 @@ fn ip(process: u32, arguments: &str) -> Result<()> {
 
 /// Creates a device on `from` and routes its packets for `to` through it.
 fn device(cluster: &Cluster, from: Host, to: Host) -> Result<Arc<SyncDevice>> {
-    let ((process, own), (_, peer)) = (locate(cluster, from)?, locate(cluster, to)?);
+    let (process, own) = locate(cluster, from)?;
+    let (_, peer) = locate(cluster, to)?;
     let name = format!("wan{own}-{peer}");
     let device = DeviceBuilder::new().name(&name).mtu(PACKET_BYTES_MAX).build_sync();
     let device = device.context("this test needs /dev/net/tun")?;
@@ -53,7 +54,8 @@ fn device(cluster: &Cluster, from: Host, to: Host) -> Result<Arc<SyncDevice>> {
 
 impl Link {
     pub(super) fn between(cluster: &Cluster, one: Host, other: Host, round_trip: Duration) -> Result<Self> {
-        let (near, far) = (device(cluster, one, other)?, device(cluster, other, one)?);
+        let near = device(cluster, one, other)?;
+        let far = device(cluster, other, one)?;
         let link = Self { is_cut: Arc::default(), sent_bytes: Arc::default() };
         link.forward(Arc::clone(&near), Arc::clone(&far), round_trip / 2, Arc::clone(&link.sent_bytes));
         link.forward(far, near, round_trip / 2, Arc::default());

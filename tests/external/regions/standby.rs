@@ -48,12 +48,15 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
         return Ok(());
     }
     let flags = [("--offsets-topic-partitions", "3")];
-    let (mut primary, standby) = (Site::start(3, true, &flags)?, Site::start(3, false, &flags)?);
+    let mut primary = Site::start(3, true, &flags)?;
+    let standby = Site::start(3, false, &flags)?;
     let link = |id| Link::between(&primary.cluster, Host::Clients, Host::Broker(id), ROUND_TRIP);
     let links = [link(1)?, link(2)?, link(3)?];
-    let (client, standby_client) = (primary.cluster.client().await?, standby.cluster.client().await?);
+    let client = primary.cluster.client().await?;
+    let standby_client = standby.cluster.client().await?;
     client.admin().create_topic(NewTopic::named("orders").partitions(6)).await?;
-    let (source, target) = (primary.cluster.addresses(), standby.cluster.addresses());
+    let source = primary.cluster.addresses();
+    let target = standby.cluster.addresses();
     let mut mirror =
         MirrorProcess::start(&cairn(), &source, &target, "--regex .* --groups .* --refresh-interval 1s")?;
     mirror.wait_for("copying", 1).await?;
@@ -100,7 +103,8 @@ async fn group_fails_over_to_the_standby_without_skipping_a_record() -> Result<(
     // The mirror delivers the missing records when the primary is back.
     let mut mirror = MirrorProcess::start(&cairn(), &source, &target, "--regex .* --exit-at-end")?;
     assert_eq!(mirror.exit_code(false).await?, Some(0), "{}", mirror.output());
-    (records, copy) = (read_all(&client, "orders").await?, read_all(&standby_client, "orders").await?);
+    records = read_all(&client, "orders").await?;
+    copy = read_all(&standby_client, "orders").await?;
     copy.retain(|record| !record.headers.is_empty());
     compare(&records, &copy)
 }

@@ -17,11 +17,13 @@ const ROUND_TRIP: Duration = Duration::from_millis(2);
 
 /// Writes 200 records per second for this long, numbered from `next`. Returns their sorted acknowledgement times.
 async fn produce(producer: &Producer, next: &mut u64, duration: Duration) -> Result<Vec<Duration>> {
-    let (started, mut deliveries) = (Instant::now(), JoinSet::new());
+    let started = Instant::now();
+    let mut deliveries = JoinSet::new();
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     while started.elapsed() < duration {
         ticks.tick().await;
-        let (sent, delivery) = (Instant::now(), producer.send(numbered("orders", *next, 200)).await?);
+        let sent = Instant::now();
+        let delivery = producer.send(numbered("orders", *next, 200)).await?;
         deliveries.spawn(async move { delivery.await.map(|_| sent.elapsed()) });
         *next += 1;
     }
@@ -47,7 +49,8 @@ async fn cluster_loses_no_record_when_each_zone_is_cut_off_in_turn() -> Result<(
     let client = site.cluster.client().await?;
     let admin = client.admin();
     admin.create_topic(NewTopic::named("orders").partitions(6)).await?;
-    let (producer, mut next) = (client.producer().build().await?, 0);
+    let producer = client.producer().build().await?;
+    let mut next = 0;
     let times = produce(&producer, &mut next, Duration::from_secs(3)).await?;
     println!("with all zones, the median acknowledgement took {:.1?}", times[times.len() / 2]);
     for zone in 1..=3 {

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn two_clusters_have_different_addresses() {
-        let (one, two) = (Loopback::claim().expect("free"), Loopback::claim().expect("free"));
+        let one = Loopback::claim().expect("free");
+        let two = Loopback::claim().expect("free");
         assert_ne!(one.member_address(1), two.member_address(1));
         assert!(one.member_address(1).is_loopback());
     }

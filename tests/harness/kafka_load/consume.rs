@@ -30,7 +30,8 @@ pub(super) async fn run(
     let mut reading = Reading::begin(Reader::Standalone(number), partition, 0);
     loop {
         let current_phase = *phase.borrow();
-        let (read_to, end) = (reading.read_to, shared.recorder.known_end(partition));
+        let read_to = reading.read_to;
+        let end = shared.recorder.known_end(partition);
         if current_phase != Phase::Sending && read_to >= end {
             shared.recorder.add_reading(reading);
             return Ok(());

@@ -55,9 +55,11 @@ impl KafkaTransactions {
         options: &TransactionOptions,
         recorder: &TransactionRecorder,
     ) -> Self {
-        let (options, recorder) = (options.clone(), recorder.clone());
+        let options = options.clone();
+        let recorder = recorder.clone();
         let shared = Shared { addresses: addresses.into(), options, recorder, final_ends: Arc::default() };
-        let (mut processors, mut readers) = (JoinSet::new(), JoinSet::new());
+        let mut processors = JoinSet::new();
+        let mut readers = JoinSet::new();
         for partition in 0..shared.options.partitions {
             processors.spawn(processor::run(shared.clone(), partition));
             readers.spawn(read(shared.clone(), partition));
@@ -84,7 +86,8 @@ impl KafkaTransactions {
 
 /// Records one partition of the output until it reaches the final offset.
 async fn read(shared: Shared, partition: u32) -> Result<()> {
-    let (mut leader, mut offset) = (shared.leader(&shared.options.output, partition), 0);
+    let mut leader = shared.leader(&shared.options.output, partition);
+    let mut offset = 0;
     let index = usize::try_from(partition)?;
     while shared.final_ends.get().and_then(|ends| ends.get(index)).is_none_or(|end| offset < *end) {
         match fetch(&mut leader, offset, READ_COMMITTED).await {
@@ -109,7 +112,8 @@ async fn read(shared: Shared, partition: u32) -> Result<()> {
 /// client's filter, so that the two check each other.
 fn committed_records(data: PartitionData, offset: &mut i64) -> Result<Vec<Record>> {
     let mut aborted = data.aborted_transactions.unwrap_or_default();
-    let (mut bytes, mut visible) = (data.records.unwrap_or_default(), Vec::new());
+    let mut bytes = data.records.unwrap_or_default();
+    let mut visible = Vec::new();
     while let Some(batch) = Batch::split_first(&mut bytes)? {
         batch.check_crc()?;
         let header = batch.header();

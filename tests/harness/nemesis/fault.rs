@@ -164,7 +164,8 @@ fn cut_links(cluster: &Cluster, victim: u8, others: &[u8], duration: Duration) -
 fn one_way(cluster: &Cluster, victim: u8, duration: Duration, random: &mut ChaCha8Rng) -> Result<()> {
     let others = cluster.ids().into_iter().filter(|id| *id != victim).map(Host::Broker);
     let others: Vec<Host> = others.chain([Host::Clients]).collect();
-    let (victim, other) = (Host::Broker(victim), *others.choose(random).context("a host")?);
+    let victim = Host::Broker(victim);
+    let other = *others.choose(random).context("a host")?;
     let (from, to) = if random.random_bool(0.5) { (victim, other) } else { (other, victim) };
     cluster.set_reachable(from, to, false)?;
     sleep(duration);

@@ -136,7 +136,8 @@ impl<'a> Run<'a> {
             block_in_place(|| cairn.run(arguments))?.expect_code(0)?;
         }
         let workers = (1..=WORKERS).map(|number| Worker::start(program, &cluster, BROKERS + number));
-        let (workers, load) = (workers.collect::<Result<_>>()?, Load::start(&client).await?);
+        let workers = workers.collect::<Result<_>>()?;
+        let load = Load::start(&client).await?;
         Ok(Self { program, workers, load, client, cluster, pauses: BTreeMap::new() })
     }
 

@@ -95,7 +95,8 @@ async fn round(
 ) -> Result<()> {
     let client = cluster.client().await?;
     let options = WorkloadOptions::to(format!("{}-{}", fault.name(), summary.cycles));
-    let (topic, partitions) = (options.topic.to_string(), options.partitions);
+    let topic = options.topic.to_string();
+    let partitions = options.partitions;
     client.admin().create_topic(workload::topic(&options)).await?;
     let recorder = Recorder::default();
     let workload = Workload::start(&client, options, &recorder).await?;
@@ -123,7 +124,8 @@ async fn round(
     let report = check_history(workload, &recorder).await?;
     let errors_allowed = report.produce_errors.is_empty() || fault.may_cause_errors();
     ensure!(errors_allowed, "applications received errors: {:?}", report.produce_errors);
-    let (ack_gap, slowest) = (report.longest_silence, report.max_ack_latency);
+    let ack_gap = report.longest_silence;
+    let slowest = report.max_ack_latency;
     if fault.is_detected_immediately() {
         ensure!(ack_gap < ACK_GAP_MAX, "nothing was acknowledged for {ack_gap:?}");
         ensure!(
@@ -140,7 +142,8 @@ async fn round(
 
 /// Waits for the next acknowledgement.
 async fn wait_for_ack(recorder: &Recorder) -> Result<()> {
-    let (before, started) = (recorder.acknowledged(), Instant::now());
+    let before = recorder.acknowledged();
+    let started = Instant::now();
     while recorder.acknowledged() == before {
         ensure!(started.elapsed() < PROGRESS_TIMEOUT, "nothing was acknowledged for {PROGRESS_TIMEOUT:?}");
         tokio::time::sleep(POLL_INTERVAL).await;

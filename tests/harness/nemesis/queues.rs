@@ -22,7 +22,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn run(fixture: &Fixture, faults: &[Fault], random: &mut ChaCha8Rng) -> Result<String> {
     let options = ClusterOptions { hosts: true, disk_bytes: Some(DISK_BYTES), ..ClusterOptions::of(3) };
     let mut cluster = block_in_place(|| Cluster::start(fixture, &options.expecting_warnings()))?;
-    let (client, options) = (cluster.client().await?, QueueOptions::named("jobs"));
+    let client = cluster.client().await?;
+    let options = QueueOptions::named("jobs");
     options.create(&client).await?;
     let workload = QueueWorkload::start(&client, options).await?;
     wait_for_progress(&workload).await?;
@@ -42,7 +43,9 @@ pub async fn run(fixture: &Fixture, faults: &[Fault], random: &mut ChaCha8Rng) -
     }
     let history = workload.finish().await?;
     let [accepted, released] = [Action::Accept, Action::Release].map(|action| history.confirmed(action));
-    let (inputs, dead, errors) = (history.inputs.len(), history.dead_letters(), &history.errors);
+    let inputs = history.inputs.len();
+    let dead = history.dead_letters();
+    let errors = &history.errors;
     let summary = format!(
         "{inputs} inputs, {accepted} accepted, {released} releases, {dead} dead; errors: {errors:#?}"
     );
@@ -59,7 +62,8 @@ pub async fn run(fixture: &Fixture, faults: &[Fault], random: &mut ChaCha8Rng) -
 }
 
 async fn wait_for_progress(workload: &QueueWorkload) -> Result<()> {
-    let (before, started) = (workload.confirmed(), Instant::now());
+    let before = workload.confirmed();
+    let started = Instant::now();
     while workload.confirmed() == before {
         ensure!(
             started.elapsed() < PROGRESS_TIMEOUT,

@@ -74,10 +74,12 @@ impl Run {
 
     /// Waits for the next acknowledged commit.
     async fn wait_for_commit(&self) -> Result<()> {
-        let (before, started) = (self.recorder.count(Outcome::Committed), Instant::now());
+        let before = self.recorder.count(Outcome::Committed);
+        let started = Instant::now();
         while self.recorder.count(Outcome::Committed) == before {
             if started.elapsed() > COMMIT_TIMEOUT {
-                let (name, history) = (&self.options.input, self.recorder.take());
+                let name = &self.options.input;
+                let history = self.recorder.take();
                 anyhow::bail!(
                     "{name}: no commit for {COMMIT_TIMEOUT:?}: {:#?} {:#?}",
                     history.failures,

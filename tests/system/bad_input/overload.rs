@@ -76,7 +76,8 @@ async fn thousand_producing_connections_fit_a_small_container() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_fill_their_connections_window_do_not_deadlock() -> Result<()> {
     let server = TestServer::start_with(&SMALLEST_BUDGET).await?;
-    let (first, second) = (channel(server.address()).await?, channel(server.address()).await?);
+    let first = channel(server.address()).await?;
+    let second = channel(server.address()).await?;
     produce(&server, &vec![first.clone(); 12], 2, 900_000).await?;
     // These two take turns with the lease.
     produce(&server, &[vec![first; 6], vec![second; 6]].concat(), 2, 900_000).await?;

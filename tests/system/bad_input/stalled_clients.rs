@@ -53,7 +53,8 @@ async fn stalled_kafka_request_loses_its_memory_only_when_another_waits() -> Res
     server.broker.expect_warning(WARNING);
     let request = produce_request(TOPIC, -1, large_batch()?);
     let mut frame = request_frame(1, None, 11, &request)?;
-    let (head, rest) = (frame.copy_to_bytes(50_000), frame.copy_to_bytes(frame.remaining()));
+    let head = frame.copy_to_bytes(50_000);
+    let rest = frame.copy_to_bytes(frame.remaining());
     let mut stalled = KafkaConnection::open(server.broker.kafka_address()).await?;
     stalled.send_bytes(&head).await?;
     sleep(Duration::from_secs(3)).await;

@@ -79,7 +79,8 @@ pub(super) fn json(cairn: &CommandLine, command: &str) -> Result<serde_json::Val
 
 /// Scrapes a metric that has no labels.
 pub(super) async fn metric(broker: &BrokerProcess, name: &str) -> Result<Option<u64>> {
-    let (mut connection, mut text) = (TcpStream::connect(broker.http_address()).await?, String::new());
+    let mut connection = TcpStream::connect(broker.http_address()).await?;
+    let mut text = String::new();
     connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     connection.read_to_string(&mut text).await?;
     Ok(text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()))

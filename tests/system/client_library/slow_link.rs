@@ -34,7 +34,8 @@ struct Remote {
 
 impl Remote {
     fn start(arguments: &[&str]) -> Result<Self> {
-        let (fixture, relay) = (fixture()?, Relay::start()?);
+        let fixture = fixture()?;
+        let relay = Relay::start()?;
         let command = fixture.broker().argument("--advertise-grpc").argument(relay.address().to_string());
         let command = arguments.iter().fold(command, |command, argument| command.argument(*argument));
         let broker = command.start()?;

@@ -38,7 +38,8 @@ fn demo_turns_orders_into_payments_and_runs_a_function() -> Result<()> {
         ensure!(large.contains("cents") && !large.contains("product"), "{large}");
         let worker = ready["workers"][0]["pid"].as_i64().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         kill_process(worker.context(line.clone())?, Signal::KILL)?;
-        let (log, started) = (format!("{}/worker-1.log", field("/data_dir")?), Instant::now());
+        let log = format!("{}/worker-1.log", field("/data_dir")?);
+        let started = Instant::now();
         while std::fs::read_to_string(&log)?.matches("runs the functions").count() < 2 {
             ensure!(started.elapsed() < Duration::from_secs(60), "the worker was not restarted");
             std::thread::sleep(Duration::from_millis(200));

@@ -30,7 +30,8 @@ async fn race(
     progress: &AtomicI64,
     stop: &AtomicBool,
 ) -> Result<Vec<(i64, String)>> {
-    let (mut end, mut written) = (progress.load(Ordering::Relaxed), Vec::new());
+    let mut end = progress.load(Ordering::Relaxed);
+    let mut written = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let value = format!("{name} {end}");
         match client.append_at(end, [record(&value)]).send().await {
@@ -63,7 +64,8 @@ async fn each_offset_has_one_winner_and_retries_succeed_after_a_failover() -> Re
     let mut sent = client.append_at(2, [record("c")]);
     let delivered = sent.send().await?;
 
-    let (progress, stop) = (&AtomicI64::new(3), &AtomicBool::new(false));
+    let progress = &AtomicI64::new(3);
+    let stop = &AtomicBool::new(false);
     let reach = async |end: i64| {
         eventually("more writes", async || Ok((progress.load(Ordering::Relaxed) >= end).then_some(()))).await
     };
@@ -106,7 +108,9 @@ async fn check_cut_off_leader(cluster: &Cluster, client: &Client, end: i64) -> R
     // A process does not stop at the instant of the signal.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let append = |offset, value| client.append_at(offset, [record(value)]).timeout(Duration::from_secs(2));
-    let (mut one, mut two, mut stale) = (append(end, "one"), append(end, "two"), append(0, "stale"));
+    let mut one = append(end, "one");
+    let mut two = append(end, "two");
+    let mut stale = append(0, "stale");
     for result in <[_; 3]>::from(tokio::join!(one.send(), two.send(), stale.send())) {
         assert!(
             matches!(result, Err(AppendError::OutcomeUnknown { .. } | AppendError::Failed(_))),
@@ -114,7 +118,8 @@ async fn check_cut_off_leader(cluster: &Cluster, client: &Client, end: i64) -> R
         );
     }
     pause_others(false)?;
-    let (mut one, mut two) = (one.timeout(Duration::from_secs(60)), two.timeout(Duration::from_secs(60)));
+    let mut one = one.timeout(Duration::from_secs(60));
+    let mut two = two.timeout(Duration::from_secs(60));
     let winner = match (one.send().await, two.send().await) {
         (Ok(_), Err(AppendError::Conflict { is_final: true, .. })) => "one",
         (Err(AppendError::Conflict { is_final: true, .. }), Ok(_)) => "two",

@@ -96,7 +96,8 @@ async fn console_links_stay_below_the_prefix_of_a_proxy() -> Result<()> {
     for path in topics.into_iter().chain(["", "brokers", "brokers/1", "groups", "mirrors", "login", "none"]) {
         let page = proxy.raw(&format!("GET /console/{path}"), "\r\n").await?.bytes().await?;
         let page = String::from_utf8(page)?;
-        let (all, prefixed) = (page.matches("=\"/").count(), page.matches("=\"/tools/cairn/").count());
+        let all = page.matches("=\"/").count();
+        let prefixed = page.matches("=\"/tools/cairn/").count();
         ensure!(all > 0 && all == prefixed, "{path}: {page}");
     }
     Ok(())

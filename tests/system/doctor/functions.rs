@@ -143,7 +143,8 @@ async fn faults_of_functions_are_named_and_resolved() -> Result<()> {
     let command = fixture.broker().argument("--offsets-topic-partitions=1");
     let broker = block_in_place(|| command.start())?;
     let cairn = fixture.cairn(&broker);
-    let (doctor, http) = (Doctor::new(cairn.clone()), Http::new(broker.http_address(), None));
+    let doctor = Doctor::new(cairn.clone());
+    let http = Http::new(broker.http_address(), None);
     let scenario = Scenario { cairn, doctor, http };
     let admin = cairn_client::Client::connect(broker.grpc_address()).await?.admin();
     for topic in ["strict", "lenient", "out"] {

@@ -96,7 +96,8 @@ fn pack(files: &[StoredFile], archive: &Path) -> Result<()> {
 pub(super) fn read(level: u32, name: &str) -> Result<Vec<StoredFile>> {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/level-{level}/{name}.zst"));
     let packed = zstd::decode_all(fs::File::open(&archive).with_context(|| name.to_owned())?)?;
-    let (mut files, mut rest) = (Vec::new(), packed.as_slice());
+    let mut files = Vec::new();
+    let mut rest = packed.as_slice();
     while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
         let (length, name) =
             std::str::from_utf8(&rest[..end])?.split_once(' ').context("a length and a name")?;

@@ -84,7 +84,8 @@ impl Observer for Crashes {
         let is_background = call.path.to_string_lossy().contains("/data/journal");
         if self.is_registered.load(Ordering::Relaxed) && !is_background {
             let mut random = ChaCha8Rng::seed_from_u64(call.number);
-            let (killed, power_cut) = (disk.kill(&mut random), disk.crash(CrashPolicy::NOTHING, &mut random));
+            let killed = disk.kill(&mut random);
+            let power_cut = disk.crash(CrashPolicy::NOTHING, &mut random);
             self.images.lock().extend([
                 (format!("kill at {call:?}"), killed),
                 (format!("power cut at {call:?}"), power_cut),
@@ -108,7 +109,8 @@ async fn recover(disk: &FaultyDisk) -> Result<u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raise_survives_a_crash_at_every_disk_call() -> Result<()> {
-    let (disk, crashes) = (disk_with_fixture()?, Arc::new(Crashes::default()));
+    let disk = disk_with_fixture()?;
+    let crashes = Arc::new(Crashes::default());
     disk.set_observer(Some(crashes.clone()));
     let node = start(&disk, 0).await?;
     disk.set_observer(None);
@@ -139,7 +141,8 @@ impl Observer for DiskFiller {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directory_is_marked_on_a_full_disk() -> Result<()> {
-    let (disk, filler) = (disk_with_fixture()?, Arc::new(DiskFiller::default()));
+    let disk = disk_with_fixture()?;
+    let filler = Arc::new(DiskFiller::default());
     disk.set_observer(Some(filler.clone()));
     let node = start(&disk, 0).await?;
     ensure!(filler.0.load(Ordering::Relaxed), "the disk was never filled");

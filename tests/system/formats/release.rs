@@ -44,7 +44,8 @@ struct Load {
 
 impl Load {
     async fn start(brokers: &Brokers) -> Result<Self> {
-        let (client, recorder) = (brokers.client().await?, Recorder::default());
+        let client = brokers.client().await?;
+        let recorder = Recorder::default();
         wait_until_in_sync(&client).await?;
         let options = WorkloadOptions { records_per_second: 200, ..WorkloadOptions::to("load") };
         client.admin().create_topic(workload::topic(&options)).await?;
@@ -52,8 +53,8 @@ impl Load {
         let workload = Workload::start(&client, options, &recorder).await?;
         let mut transactions = None;
         if brokers.level >= 2 {
-            let (options, recorder) =
-                (TransactionOptions::named("transactions"), TransactionRecorder::default());
+            let options = TransactionOptions::named("transactions");
+            let recorder = TransactionRecorder::default();
             for topic in options.topics() {
                 client.admin().create_topic(topic).await?;
             }
@@ -225,7 +226,8 @@ async fn release_refuses_a_raised_log_in_an_unmarked_directory() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the release's programs: .ci/extended upgrade"]
 async fn each_command_line_administers_the_brokers_of_the_other_version() -> Result<()> {
-    let (current, released) = (env!("CARGO_BIN_EXE_test-cairn").into(), release_program(level()?, "cairn")?);
+    let current = env!("CARGO_BIN_EXE_test-cairn").into();
+    let released = release_program(level()?, "cairn")?;
     for (program, version) in [(current, Version::Release), (released, Version::Current)] {
         let mut brokers = Brokers::new(level()?, 3)?;
         brokers.start_as(version)?;

@@ -56,7 +56,8 @@ async fn start_is_fixed_without_a_worker_and_rejections_change_nothing() -> Resu
     expect(cairn, "cairn function deploy f --from a --to b --jq .", 0, "run: cairn function worker")?;
     run(cairn, "cairn function deploy f --pool other --from a --to c --jq . --start -2 --on-error skip")?;
     run(cairn, "echo 4 | cairn produce a")?;
-    let (topics, functions) = (json(cairn, "topic list")?, json(cairn, "function list")?);
+    let topics = json(cairn, "topic list")?;
+    let functions = json(cairn, "function list")?;
     ensure!(functions[0]["state"] == "no-worker" && functions[0]["lag"] == 1, "{functions:?}");
     ensure!(json(cairn, "function describe f --pool other")?[0]["lag"] == 3);
 

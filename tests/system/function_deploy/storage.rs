@@ -42,7 +42,8 @@ async fn concurrent_deployments_make_no_cycle_and_keep_modules_intact() -> Resul
         &fixture,
         &options.argument("--default-replication-factor", "1").expecting_warnings(),
     )?;
-    let (cairn, client) = (&fixture.cairn(cluster.broker(1)?), cluster.client().await?);
+    let cairn = &fixture.cairn(cluster.broker(1)?);
+    let client = cluster.client().await?;
     run(cairn, "cairn topic create a b c in out --replication-factor 3")?;
 
     // All three find the pool empty in their first check. Whichever commits last would close the ring.

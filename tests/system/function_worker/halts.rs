@@ -45,7 +45,8 @@ async fn failed_records_halt_a_function_until_its_advice_is_followed() -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn function_backs_off_while_a_topic_or_its_schema_is_missing() -> Result<()> {
     let site = Site::start().await?;
-    let (admin, registry) = (site.client.admin(), site.client.schemas());
+    let admin = site.client.admin();
+    let registry = site.client.schemas();
     site.create(&["in", "output", "letters", "typed"]).await?;
     let schema = Schema::new("JSON", r#"{"type":"integer"}"#);
     registry.register("typed-value", &schema).await?;

@@ -60,7 +60,8 @@ async fn foreign_hosts_and_origins_are_rejected() -> Result<()> {
     let fixture = fixture()?;
     let (_cluster, [http]) =
         start(&fixture, &[("--http-hosts", "cairn.test"), ("--http-origins", "https://app.test")]).await?;
-    let (rebound, own) = (http.with("Host", "evil.test:9644"), http.with("Host", "cairn.test:9644"));
+    let rebound = http.with("Host", "evil.test:9644");
+    let own = http.with("Host", "cairn.test:9644");
     assert_eq!(rebound.error("GET topics", "").await?, "403 FOREIGN_HOST");
     assert_eq!(rebound.raw("GET /console/", "\r\n").await?.status, 403);
     assert_eq!(rebound.raw("GET /metrics", "\r\n").await?.status, 200);
@@ -117,7 +118,8 @@ async fn stalled_streams_hold_little_memory_and_block_nobody() -> Result<()> {
     for _ in 0..120 {
         produce(&http, "t", 0, &[&large]).await?;
     }
-    let (before, mut stalled) = (anonymous_bytes(cluster.broker(1)?.id())?, Vec::new());
+    let before = anonymous_bytes(cluster.broker(1)?.id())?;
+    let mut stalled = Vec::new();
     for _ in 0..4 {
         stalled.push(http.send("GET topics/t/stream?limit=1", "").await?);
     }

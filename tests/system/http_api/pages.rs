@@ -34,7 +34,8 @@ async fn pages_of_a_long_timeline_show_each_event_once() -> Result<()> {
     for index in 0..150 {
         create(&http, &format!("t{index}"), 1).await?;
     }
-    let (mut created, mut pages) = (Vec::new(), Vec::new());
+    let mut created = Vec::new();
+    let mut pages = Vec::new();
     while pages.last().is_none_or(|last: &String| last.contains(">Next</a>")) {
         let text = page(&http, &format!("events?offset={}", 50 * pages.len())).await?;
         let events = text.split("<dd>topic_created</dd>").skip(1);
@@ -55,7 +56,8 @@ async fn pages_of_a_long_timeline_show_each_event_once() -> Result<()> {
 
 /// Follows the record browser to its end as its script does, and returns the keys.
 async fn browse(http: &Http, query: &str) -> Result<Vec<u32>> {
-    let (mut query, mut keys) = (query.to_owned(), Vec::new());
+    let mut query = query.to_owned();
+    let mut keys = Vec::new();
     loop {
         let text = page(http, &format!("topics/t/records{query}")).await?;
         for rest in text.split(r#"<pre class="key"><code>"#).skip(1) {

@@ -100,7 +100,8 @@ async fn check_bad_input(http: &Http) -> Result<()> {
 
 /// Expects 2 waiting records, 1 dead one, and one at offset 3 of partition 0 that has failed three times.
 async fn check_reports(brokers: &[Http; 3]) -> Result<()> {
-    let (http, records) = (&brokers[0], json!({"waiting": 2, "unfinished": 1, "dead": 1, "lost": 0}));
+    let http = &brokers[0];
+    let records = json!({"waiting": 2, "unfinished": 1, "dead": 1, "lost": 0});
     let queue = eventually("the queue's records", async || {
         let queue = http.ok(&format!("GET {QUEUE}"), "").await?;
         ensure!(queue["records"] == records, "{queue}");

@@ -69,8 +69,8 @@ async fn reader_starts_anywhere_and_never_skips_a_lost_position() -> Result<()> 
         assert_eq!(read(&http, "t", &format!("from={from}&limit=1")).await?.0, json!([first]), "{from}");
     }
 
-    let ((_, at_one), (none, at_end)) =
-        (read(&http, "t", "limit=1").await?, read(&http, "t", "from=end").await?);
+    let (_, at_one) = read(&http, "t", "limit=1").await?;
+    let (none, at_end) = read(&http, "t", "from=end").await?;
     assert_eq!(none, json!([]));
     http.ok("PATCH topics/t", r#"{"partitions": 20}"#).await?;
     // With this many partitions, the reader polls the end offsets.
@@ -105,13 +105,14 @@ async fn cursor_moves_between_brokers_and_through_a_kill_without_gap_or_repeat()
     for (partition, http) in (0..6).zip(brokers.iter().cycle()) {
         produce(http, "t", partition, &values.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
-    let (mut seen, mut query) = (BTreeMap::<u64, Vec<String>>::new(), "from=beginning".to_owned());
+    let mut seen = BTreeMap::<u64, Vec<String>>::new();
+    let mut query = "from=beginning".to_owned();
     for turn in 0.. {
         if turn == 9 {
             block_in_place(|| cluster.kill(3))?;
         }
-        let (http, request) =
-            (&brokers[turn % if turn < 9 { 3 } else { 2 }], format!("GET topics/t/records?limit=7&{query}"));
+        let http = &brokers[turn % if turn < 9 { 3 } else { 2 }];
+        let request = format!("GET topics/t/records?limit=7&{query}");
         let page = eventually("a page", async || http.ok(&request, "").await.map(Some)).await?;
         let records = page["records"].as_array().unwrap();
         assert!(records.len() <= 7);

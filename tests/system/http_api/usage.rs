@@ -31,8 +31,8 @@ async fn usage_and_lag_are_sorted_and_become_unknown_without_their_leaders() -> 
         produce(http, topic, 0, values).await?;
     }
     for (group, topics) in [("first", &["a"][..]), ("second", &["a", "b"])] {
-        let (request, body) =
-            (format!("PUT groups/{group}/offsets"), json!({"reset": {"to": "0", "topics": topics}}));
+        let request = format!("PUT groups/{group}/offsets");
+        let body = json!({"reset": {"to": "0", "topics": topics}});
         eventually("a commit", async || http.ok(&request, &body.to_string()).await.map(Some)).await?;
     }
     lists(http, "topics?internal=false&sort=-size", "/name", json!(["b", "a"])).await?;

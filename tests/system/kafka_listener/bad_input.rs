@@ -194,7 +194,8 @@ async fn stalled_connections_time_out() -> Result<()> {
     );
     drop((producer, greedy));
     drop(server.kafka);
-    let (fixture, broker) = (server.fixture, server.broker);
+    let fixture = server.fixture;
+    let broker = server.broker;
     tokio::task::block_in_place(|| {
         cairn_tests::fixture::stop_cleanly(broker)?;
         fixture.verify_clean()

@@ -47,7 +47,8 @@ async fn create_topic(broker: &BrokerProcess, configs: &[(&str, &str)]) -> Resul
 
 /// Returns the key and optional value of every record, by offset. Checks that each fetch makes progress.
 async fn read_all(kafka: &mut KafkaConnection) -> Result<BTreeMap<i64, (String, Option<String>)>> {
-    let (mut offset, mut found) = (0, BTreeMap::new());
+    let mut offset = 0;
+    let mut found = BTreeMap::new();
     loop {
         let fetch = Fetch {
             topic: TOPIC,
@@ -152,7 +153,8 @@ async fn tombstone_deletes_its_key_and_then_expires() -> Result<()> {
     let mut server = TestServer::start_with(FAST_COMPACTION).await?;
     create_topic(&server.broker, &[("delete.retention.ms", "0")]).await?;
     let padding = "x".repeat(10_000);
-    let (mut reader, started) = (server.connect().await?, Instant::now());
+    let mut reader = server.connect().await?;
+    let started = Instant::now();
     let mut produce = async |pairs: &[Pair<'_>]| -> Result<i64> {
         let produced = server.kafka.produce(9, TOPIC, keyed_batch(Compression::None, pairs)?).await?;
         expect_code(produced.error_code, ErrorCode::NONE, "Produce")?;

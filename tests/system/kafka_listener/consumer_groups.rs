@@ -46,7 +46,8 @@ async fn crash(server: TestServer, members: &mut [&mut KafkaConnection]) -> Resu
 
 /// Fetches all of the group's offsets as this member. Returns the error code and the partitions that have one.
 async fn fetch_offsets(member: &mut Consumer, member_epoch: i32) -> Result<(ErrorCode, Vec<i32>)> {
-    let (group_id, member_id) = (GROUP.into(), Some(member.id.clone()));
+    let group_id = GROUP.into();
+    let member_id = Some(member.id.clone());
     let groups = vec![OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None }];
     let response = member.kafka.call_extended(9, OffsetFetchRequest { groups, require_stable: true }).await?;
     let ExtendedResponse::OffsetFetch(response) = response else { bail!("{response:?}") };
@@ -116,7 +117,8 @@ async fn pattern_follows_new_topics_and_skips_internal_ones() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_topic_is_assigned_to_all_matching_members_together() -> Result<()> {
     let (mut server, address) = start().await?;
-    let (mut a, mut b) = (Consumer::open(&address, "a").await?, Consumer::open(&address, "b").await?);
+    let mut a = Consumer::open(&address, "a").await?;
+    let mut b = Consumer::open(&address, "b").await?;
     for (member, pattern) in [(&mut a, r"\Qnew.\E.*"), (&mut b, r"new[\w-.]+")] {
         let subscribed_topic_regex = Some(pattern.into());
         member
@@ -152,8 +154,8 @@ async fn join_needs_only_a_subscription_and_keeps_a_static_members_identity() ->
 async fn static_member_returns_to_its_partitions() -> Result<()> {
     let (server, address) = start().await?;
     let as_instance = |request| Heartbeat { instance_id: Some("one".into()), ..request };
-    let (mut first, mut second) =
-        (Consumer::open(&address, "a").await?, Consumer::open(&address, "b").await?);
+    let mut first = Consumer::open(&address, "a").await?;
+    let mut second = Consumer::open(&address, "b").await?;
     first.send(as_instance(first.join())).await?;
     first.confirm().await?;
     let mut other = Consumer::joined(&address, "other").await?;
@@ -175,7 +177,8 @@ async fn static_member_returns_to_its_partitions() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classic_group_migrates_and_rolls_back() -> Result<()> {
     let (mut server, address) = start().await?;
-    let (mut old, mut new) = (Classic::open(&address).await?, Consumer::open(&address, "z").await?);
+    let mut old = Classic::open(&address).await?;
+    let mut new = Consumer::open(&address, "z").await?;
     ensure!(old.join().await?, "the only member of a classic group leads it");
     let code = new.call(1, new.join()).await?.error_code;
     expect_code(code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, "during a rebalance")?;
@@ -230,7 +233,8 @@ async fn classic_group_migrates_and_rolls_back() -> Result<()> {
 async fn invalid_heartbeats_create_no_group() -> Result<()> {
     let (mut server, address) = start().await?;
     let mut member = Consumer::open(&address, "a").await?;
-    let (join, invalid) = (member.join(), ErrorCode::INVALID_REQUEST);
+    let join = member.join();
+    let invalid = ErrorCode::INVALID_REQUEST;
     for (request, expected) in [
         (Heartbeat { group_id: String::new(), ..join.clone() }, invalid),
         (Heartbeat { member_id: String::new(), ..join.clone() }, invalid),
@@ -268,7 +272,8 @@ async fn set(kafka: &mut KafkaConnection, values: &[(&str, &str)]) -> Result<Err
         config_operation: 0,
         value: Some((*value).into()),
     };
-    let (resource_name, configs) = (GROUP.into(), values.iter().map(config).collect());
+    let resource_name = GROUP.into();
+    let configs = values.iter().map(config).collect();
     let resources =
         vec![incremental::AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name, configs }];
     Ok(kafka.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?.responses[0]

@@ -314,14 +314,17 @@ async fn fetch_session_returns_only_changed_partitions() -> Result<()> {
         let template = request.topics[0].partitions[0].clone();
         request.topics[0].partitions =
             (0..3).map(|partition| FetchPartition { partition, ..template.clone() }).collect();
-        (request.session_epoch, request.min_bytes, request.max_wait_ms) = (0, 1, 100);
+        request.session_epoch = 0;
+        request.min_bytes = 1;
+        request.max_wait_ms = 100;
         let (end, _) = end_and_epoch(&mut server.kafka).await?;
         request.topics[0].partitions[0].fetch_offset = end;
         let response = server.kafka.call(version, &request).await?;
         ensure!(response.session_id > 0 && response.responses[0].partitions.len() == 3, "{response:?}");
 
         request.topics.clear();
-        (request.session_id, request.session_epoch) = (response.session_id, 1);
+        request.session_id = response.session_id;
+        request.session_epoch = 1;
         let response = server.kafka.call(version, &request).await?;
         ensure!(response.session_id == request.session_id && response.responses.is_empty(), "{response:?}");
 
@@ -348,7 +351,8 @@ async fn unknown_fetch_session_or_topic_id_is_rejected() -> Result<()> {
     let mut server = TestServer::start().await?;
     let topic_id = server.kafka.create_topic(TOPIC, 1).await?;
     let mut request = fetch(topic_id, 0).request();
-    (request.session_id, request.session_epoch) = (5, 1);
+    request.session_id = 5;
+    request.session_epoch = 1;
     let response = server.kafka.call(FETCH, &request).await?;
     expect_code(response.error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND, "a session")?;
     for id in [Uuid::new_v4(), Uuid::nil()] {
@@ -392,7 +396,8 @@ async fn a_fetch_session_ends_with_its_last_partition() -> Result<()> {
     let opened = server.kafka.call(FETCH, &request).await?;
     ensure!(opened.session_id > 0, "{opened:?}");
     request.topics.clear();
-    (request.session_id, request.session_epoch) = (opened.session_id, 1);
+    request.session_id = opened.session_id;
+    request.session_epoch = 1;
     let topic = String::new();
     request.forgotten_topics_data = vec![ForgottenTopic { topic, topic_id, partitions: vec![0] }];
     let last = server.kafka.call(FETCH, &request).await?;

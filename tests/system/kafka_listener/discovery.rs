@@ -54,7 +54,8 @@ async fn every_api_versions_version_advertises_the_tier_1_apis() -> Result<()> {
 async fn api_versions_5_rejects_a_misrouted_connection() -> Result<()> {
     let mut server = TestServer::start().await?;
     let described = server.kafka.call(0, &DescribeClusterRequest::default()).await?;
-    let (cluster, node) = (Some(described.cluster_id.as_str()), described.brokers[0].broker_id);
+    let cluster = Some(described.cluster_id.as_str());
+    let node = described.brokers[0].broker_id;
     for (cluster_id, node_id, expected) in [
         (None, -1, ErrorCode::NONE),
         (cluster, node, ErrorCode::NONE),

@@ -113,7 +113,8 @@ impl Member {
             response = self.kafka.call(version, &join_request(version, &response.member_id)).await?;
         }
         expect_code(response.error_code, ErrorCode::NONE, "JoinGroup")?;
-        (self.id, self.generation) = (response.member_id.clone(), response.generation_id);
+        self.id = response.member_id.clone();
+        self.generation = response.generation_id;
         self.is_leader = response.leader == response.member_id;
         Ok(response)
     }
@@ -220,7 +221,8 @@ async fn fetch_offsets(
     group: &str,
     all: bool,
 ) -> Result<(Vec<(i64, Option<String>, ErrorCode)>, ErrorCode)> {
-    let (name, partition_indexes) = (TOPIC.to_owned(), vec![0, 1, 2]);
+    let name = TOPIC.to_owned();
+    let partition_indexes = vec![0, 1, 2];
     let request = match version {
         8.. => {
             let topic = OffsetFetchRequestTopics { name, partition_indexes };
@@ -603,7 +605,8 @@ async fn waiting_members_do_not_block_other_requests() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_very_many_offsets_can_be_deleted() -> Result<()> {
     let mut server = TestServer::start_with(&SHORT_TIMEOUTS).await?;
-    let (topic, partitions) = ("t".repeat(249), 4000);
+    let topic = "t".repeat(249);
+    let partitions = 4000;
     server.kafka.create_topic(&topic, partitions).await?;
     let group = "g".repeat(249);
     let mut member = Member::open(server.broker.kafka_address(), 8).await?;

@@ -332,7 +332,8 @@ async fn unknown_tagged_fields_are_skipped_and_malformed_ones_close_the_connecti
             continue;
         }
         let frame = encode_empty(api, version)?;
-        let (front, body) = (&frame[LENGTH_BYTES..CLIENT_ID_END], &frame[CLIENT_ID_END + 1..]);
+        let front = &frame[LENGTH_BYTES..CLIENT_ID_END];
+        let body = &frame[CLIENT_ID_END + 1..];
         ensure!(frame[CLIENT_ID_END] == 0 && frame.last() == Some(&0), "{frame:?}");
         for (label, tags, expected) in rows {
             let expected = match expected {
@@ -367,8 +368,8 @@ async fn unserved_apis_close_the_connection_and_empty_requests_get_a_response() 
     };
     for api in known.iter().copied().filter(|api| *api != ApiKey::ApiVersions) {
         let later = ExtendedApi::ALL.iter().rfind(|later| later.number() == api.number());
-        let (first, last) =
-            (*api.served().start(), *later.map_or(api.served(), |later| later.served()).end());
+        let first = *api.served().start();
+        let last = *later.map_or(api.served(), |later| later.served()).end();
         for version in [first - 1, last + 1, last + 100, i16::MIN, i16::MAX] {
             let bytes = raw_request(api.number(), version, b"\xff\xff\0\0\0\0\0\0\0\0")?;
             cases.push(case((api, version), "an unknown version", bytes, Expected::Closed));
@@ -537,7 +538,8 @@ async fn fragmented_requests_succeed_and_slow_requests_time_out() -> Result<()> 
     let mut slow_clients = JoinSet::new();
     let latest = tester.apis.iter().filter(|(api, version)| api.served().end() == version);
     for (api, version) in latest.copied() {
-        let (address, frame) = (address.clone(), encode(&long_request(api, version)?, version)?);
+        let address = address.clone();
+        let frame = encode(&long_request(api, version)?, version)?;
         slow_clients.spawn(async move {
             let mut stream = TcpStream::connect(&address).await?;
             stream.set_nodelay(true)?;

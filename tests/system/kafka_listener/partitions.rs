@@ -191,7 +191,8 @@ async fn describe_log_dirs_reports_sizes() -> Result<()> {
         expect_code(directory.error_code, ErrorCode::NONE, "the directory")?;
         ensure!(directory.log_dir == server.fixture.data().display().to_string(), "{directory:?}");
         if version >= 4 {
-            let (total, usable) = (directory.total_bytes, directory.usable_bytes);
+            let total = directory.total_bytes;
+            let usable = directory.usable_bytes;
             ensure!(usable > 0 && total >= usable, "{usable} of {total} bytes");
         }
         let sizes: Vec<_> = directory
@@ -276,7 +277,9 @@ async fn topics_are_described_a_page_at_a_time() -> Result<()> {
 
     // Paging returns the same partitions for any page size.
     for limit in [-1, 0, 1, 2, 3, 7, 8] {
-        let (mut pages, mut cursor, mut seen) = (0, None::<(String, i32)>, Vec::new());
+        let mut pages = 0;
+        let mut cursor = None::<(String, i32)>;
+        let mut seen = Vec::new();
         loop {
             let begin = cursor.as_ref().map(|(topic, index)| (topic.as_str(), *index));
             let response = kafka.call(0, &describe_request(&[], limit, begin)).await?;

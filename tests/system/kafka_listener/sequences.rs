@@ -35,7 +35,8 @@ async fn send(server: &mut TestServer, producer_id: i64, steps: &[(i32, ErrorCod
 async fn new_producer_cannot_skip_its_first_batch_after_records_were_deleted() -> Result<()> {
     let mut server = TestServer::start().await?;
     server.kafka.create_topic(TOPIC, 1).await?;
-    let (earlier, new) = (new_producer(&mut server).await?, new_producer(&mut server).await?);
+    let earlier = new_producer(&mut server).await?;
+    let new = new_producer(&mut server).await?;
     send(&mut server, earlier, &[(0, ErrorCode::NONE), (1, ErrorCode::NONE)]).await?;
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
@@ -55,7 +56,8 @@ async fn new_producer_cannot_skip_its_first_batch_after_records_were_deleted() -
 async fn producers_continue_in_order_when_their_topic_is_recreated() -> Result<()> {
     let mut server = TestServer::start().await?;
     server.kafka.create_topic(TOPIC, 1).await?;
-    let (idle, busy) = (new_producer(&mut server).await?, new_producer(&mut server).await?);
+    let idle = new_producer(&mut server).await?;
+    let busy = new_producer(&mut server).await?;
     for producer in [idle, busy] {
         send(&mut server, producer, &[(0, ErrorCode::NONE)]).await?;
     }

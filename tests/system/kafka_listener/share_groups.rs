@@ -111,7 +111,8 @@ async fn locks_belong_to_sessions_and_acknowledgements_survive_a_crash() -> Resu
     assert_eq!(advertised(&mut server.kafka).await?, (true, Some(2)));
     configure_group(&mut server.kafka, GROUP, &SETTINGS).await?;
     let connect = |id| Worker::connect(server.broker.kafka_address(), id, topic_id);
-    let (mut a, mut b) = (connect("a").await?, connect("b").await?);
+    let mut a = connect("a").await?;
+    let mut b = connect("b").await?;
     assert_eq!(a.fetch(3, &[]).await?, [(0, 1), (1, 1), (2, 1)]);
     assert_eq!(b.fetch(2, &[]).await?, [(3, 1), (4, 1)]);
 
@@ -198,7 +199,8 @@ async fn offsets_change_only_without_members_and_sessions_have_limits() -> Resul
 async fn share_groups_need_feature_level_3() -> Result<()> {
     let (mut server, topic_id) = start(&["--feature-level-max", "2"]).await?;
     assert_eq!(advertised(&mut server.kafka).await?, (false, None));
-    let (mut member, code) = (ShareMember::new(GROUP, "a", topic_id), ErrorCode::UNSUPPORTED_VERSION);
+    let mut member = ShareMember::new(GROUP, "a", topic_id);
+    let code = ErrorCode::UNSUPPORTED_VERSION;
     expect(&mut server.kafka, member.heartbeat(0, &[TOPIC]), code).await?;
     expect(&mut server.kafka, member.fetch(1, &[]), code).await?;
     expect(&mut server.kafka, reset_offset(GROUP, TOPIC, 0, 0), code).await?;

@@ -89,7 +89,9 @@ impl Producer {
     async fn write(&mut self, kafka: &mut KafkaConnection, key: &str, value: &str) -> Result<()> {
         if !self.is_version_2 {
             let topics = vec![TransactionTopic { name: TOPIC.into(), partitions: vec![0] }];
-            let (transactional_id, producer_id, producer_epoch) = (ID.into(), self.id, self.epoch);
+            let transactional_id = ID.into();
+            let producer_id = self.id;
+            let producer_epoch = self.epoch;
             let add = AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics };
             assert_eq!(call(kafka, 3, add).await?.0, ErrorCode::NONE);
         }
@@ -99,7 +101,9 @@ impl Producer {
     }
 
     async fn produce(&self, kafka: &mut KafkaConnection, key: &str, value: &str) -> Result<ErrorCode> {
-        let (producer_id, producer_epoch, base_sequence) = (self.id, self.epoch, self.sequence);
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
+        let base_sequence = self.sequence;
         let options = BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() };
         let batch = keyed_batch(BatchOptions { transactional: true, ..options }, key, value)?;
         let request =
@@ -113,8 +117,10 @@ impl Producer {
     }
 
     async fn commit_offset(&self, kafka: &mut KafkaConnection, committed_offset: i64) -> Result<()> {
-        let (producer_id, producer_epoch) = (self.id, self.epoch);
-        let (transactional_id, group_id) = (ID.to_owned(), GROUP.to_owned());
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
+        let transactional_id = ID.to_owned();
+        let group_id = GROUP.to_owned();
         let add = AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
         if !self.is_version_2 {
             assert_eq!(call(kafka, 3, add.clone()).await?.0, ErrorCode::NONE);
@@ -133,12 +139,16 @@ impl Producer {
     }
 
     async fn end(&mut self, kafka: &mut KafkaConnection, committed: bool) -> Result<ErrorCode> {
-        let (transactional_id, producer_id, producer_epoch) = (ID.into(), self.id, self.epoch);
+        let transactional_id = ID.into();
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let (code, response) = call(kafka, if self.is_version_2 { 5 } else { 3 }, request).await?;
         let ExtendedResponse::EndTxn(response) = response else { bail!("{response:?}") };
         if self.is_version_2 && code.is_none() {
-            (self.id, self.epoch, self.sequence) = (response.producer_id, response.producer_epoch, 0);
+            self.id = response.producer_id;
+            self.epoch = response.producer_epoch;
+            self.sequence = 0;
         }
         Ok(code)
     }
@@ -153,7 +163,8 @@ fn keyed_batch(options: BatchOptions, key: &str, value: &str) -> Result<Bytes> {
 
 /// Reads as a Kafka consumer does. Returns the values, and whether a transaction hides the end of the log.
 async fn read(kafka: &mut KafkaConnection, is_committed: bool) -> Result<(Vec<String>, bool)> {
-    let (mut offset, mut values) = (0, Vec::new());
+    let mut offset = 0;
+    let mut values = Vec::new();
     loop {
         let topic_id = uuid::Uuid::nil();
         let fetch =
@@ -165,7 +176,8 @@ async fn read(kafka: &mut KafkaConnection, is_committed: bool) -> Result<(Vec<St
         if batches.is_empty() {
             return Ok((values, data.last_stable_offset < data.high_watermark));
         }
-        let (mut aborted, mut aborting) = (data.aborted_transactions.unwrap_or_default(), BTreeSet::new());
+        let mut aborted = data.aborted_transactions.unwrap_or_default();
+        let mut aborting = BTreeSet::new();
         while let Some(batch) = Batch::split_first(&mut batches)? {
             let header = batch.header();
             offset = header.next_offset();
@@ -190,7 +202,8 @@ async fn read_stable(kafka: &mut KafkaConnection) -> Result<Vec<String>> {
 
 /// Returns the values that the `Records` service reads.
 async fn read_over_grpc(address: &str) -> Result<Vec<Bytes>> {
-    let (mut records, mut values) = (RecordsClient::new(wire::channel(address).await?), Vec::new());
+    let mut records = RecordsClient::new(wire::channel(address).await?);
+    let mut values = Vec::new();
     let mut request =
         ReadRecordsRequest { topic: TOPIC.into(), start: Some(Start::Offset(0)), ..Default::default() };
     retry(async || {

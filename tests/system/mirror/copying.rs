@@ -136,7 +136,8 @@ async fn comparison_rejects_a_missing_repeated_or_reordered_record() -> Result<(
     let (source, target) = Site::pair(1).await?;
     write(&source.client, "t", 0..3, 10).await?;
     source.copy_to(&target, "t", 0).await?;
-    let (records, copy) = (read_all(&source.client, "t").await?, read_all(&target.client, "t").await?);
+    let records = read_all(&source.client, "t").await?;
+    let copy = read_all(&target.client, "t").await?;
     compare(&records, &copy)?;
     for order in [&[0, 1][..], &[0, 2], &[0, 1, 2, 2], &[0, 2, 1]] {
         let changed: Vec<_> = order.iter().map(|index| copy[*index].clone()).collect();

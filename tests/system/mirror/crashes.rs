@@ -37,7 +37,8 @@ async fn wait_for_progress(mirror: &MirrorProcess) -> Result<()> {
 /// Kills the mirror, a source broker and a target broker in turn, each at a random moment of the copy.
 async fn copy_through_crashes(brokers: u8, rounds: u32) -> Result<()> {
     let mut random = seed::random();
-    let (mut source, mut target) = (Site::start(brokers).await?, Site::start(brokers).await?);
+    let mut source = Site::start(brokers).await?;
+    let mut target = Site::start(brokers).await?;
     source.client.admin().create_topic(NewTopic::named("t").partitions(4)).await?;
     let (stop, stopped) = oneshot::channel();
     let mut loads = JoinSet::new();

@@ -52,7 +52,8 @@ async fn topic_that_cannot_be_created_does_not_stop_the_others() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_target_partition_does_not_block_the_other_topics() -> Result<()> {
-    let (source, mut target) = (Site::start(1).await?, Site::start(3).await?);
+    let source = Site::start(1).await?;
+    let mut target = Site::start(3).await?;
     target.client.admin().create_topic(NewTopic::named("single").replication_factor(1)).await?;
     for topic in ["single", "t"] {
         source.client.admin().create_topic(NewTopic::named(topic)).await?;

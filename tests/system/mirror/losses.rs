@@ -101,7 +101,8 @@ async fn elect_unclean(site: &mut Site, (leader, follower): (u8, u8)) -> Result<
     let admin = site.client.admin();
     let elected = async || {
         let partition = admin.describe_topic("t").await?.partitions.remove(0);
-        let (replica, partition_epoch) = (follower.into(), partition.partition_epoch);
+        let replica = follower.into();
+        let partition_epoch = partition.partition_epoch;
         if partition.leader.is_none() {
             let election = LossyElection { topic: "t".into(), partition: 0, replica, partition_epoch };
             admin.elect_leader_and_accept_loss(&election).await?;
@@ -114,7 +115,8 @@ async fn elect_unclean(site: &mut Site, (leader, follower): (u8, u8)) -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_divergence() -> Result<()> {
-    let (mut source, target) = (Site::start(3).await?, Site::start(1).await?);
+    let mut source = Site::start(3).await?;
+    let target = Site::start(1).await?;
     let replicas = create_replicated(&source).await?;
     write(&source.client, "t", 0..100, 10).await?;
     source.cluster.kill(replicas.1)?;
@@ -138,7 +140,8 @@ async fn source_that_was_truncated_and_has_grown_again_is_copied_from_the_diverg
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn target_that_lost_copied_records_is_reported() -> Result<()> {
-    let (source, mut target) = (Site::start(1).await?, Site::start(3).await?);
+    let source = Site::start(1).await?;
+    let mut target = Site::start(3).await?;
     source.client.admin().create_topic(NewTopic::named("t")).await?;
     let replicas = create_replicated(&target).await?;
     write(&source.client, "t", 0..100, 10).await?;
@@ -198,7 +201,8 @@ async fn recreated_target_is_noticed_although_the_write_gets_the_expected_offset
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_during_an_absence_is_reported_only_if_tombstones_can_have_expired() -> Result<()> {
-    let (source, target) = (Site::start(1).await?, Site::start(1).await?);
+    let source = Site::start(1).await?;
+    let target = Site::start(1).await?;
     let producer = source.client.producer().build().await?;
     for (topic, retention_ms, code) in [("long", "3600000", 0), ("short", "100", 1)] {
         let new = NewTopic::named(topic).config("cleanup.policy", "compact").config("segment.ms", "1000");
@@ -242,7 +246,8 @@ async fn records_without_a_key_are_reported_and_the_rest_is_copied() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exit_at_end_copies_but_fails_if_the_source_has_no_quorum() -> Result<()> {
-    let (mut source, target) = (Site::start(3).await?, Site::start(1).await?);
+    let mut source = Site::start(3).await?;
+    let target = Site::start(1).await?;
     source.client.admin().create_topic(NewTopic::named("t").replication_factor(1)).await?;
     write(&source.client, "t", 0..5, 10).await?;
     let leader = source.client.admin().describe_topic("t").await?.partitions[0].replicas[0];

@@ -26,7 +26,8 @@ async fn move_to_broker_3(site: &Site, topic: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_state_is_reported_once_before_records_are_repeated() -> Result<()> {
-    let (source, mut target) = (Site::start(1).await?, Site::start(3).await?);
+    let source = Site::start(1).await?;
+    let mut target = Site::start(3).await?;
     source.client.admin().create_topic(NewTopic::named("t").partitions(1)).await?;
     write(&source.client, "t", 0..10, 1).await?;
     source.copy_to(&target, "t --name m", 0).await?;
@@ -51,7 +52,8 @@ async fn lost_state_is_reported_once_before_records_are_repeated() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_names_a_wrong_source_and_does_not_wait_for_an_offline_partition() -> Result<()> {
-    let (mut source, target) = (Site::start(3).await?, Site::start(1).await?);
+    let mut source = Site::start(3).await?;
+    let target = Site::start(1).await?;
     source.client.admin().create_topic(NewTopic::named("t").partitions(1)).await?;
     source.copy_to(&target, "t", 0).await?;
     let wrong = format!("mirror status --target {0} --lag-from {0}", target.cluster.addresses()[0]);
@@ -69,7 +71,8 @@ async fn status_names_a_wrong_source_and_does_not_wait_for_an_offline_partition(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deposed_source_leader_that_is_cut_off_causes_no_second_copy() -> Result<()> {
-    let (source, target) = (Site::start(3).await?, Site::start(1).await?);
+    let source = Site::start(3).await?;
+    let target = Site::start(1).await?;
     let admin = source.client.admin();
     admin.create_topic(NewTopic::named("t").partitions(1).replication_factor(3)).await?;
     write(&source.client, "t", 0..10, 1).await?;

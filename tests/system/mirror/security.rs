@@ -89,7 +89,8 @@ fn profiles_and_the_documented_acls_are_enough() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> {
     let fixture = crate::fixture()?;
-    let (root, profiles) = (fixture.path().display(), &fixture.path().join("profiles.toml"));
+    let root = fixture.path().display();
+    let profiles = &fixture.path().join("profiles.toml");
     let ok = |line: String, input: &str| run(profiles, &line, input)?.expect_code(0);
     let _west = start(&fixture, profiles, "west")?;
     // Each call replaces the source's authority, and with it the mirror's certificate.

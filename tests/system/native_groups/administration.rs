@@ -119,7 +119,8 @@ async fn lag_is_reported_in_records_and_age_of_the_oldest_record() -> Result<()>
         reset(to)?;
         let [counts, ages] = lag()?;
         ensure!(counts == [Some(records), Some(0)], "{counts:?}");
-        let (age, expected) = (ages[0].context("an age")?, records * HOUR_MS);
+        let age = ages[0].context("an age")?;
+        let expected = records * HOUR_MS;
         ensure!((expected..expected + HOUR_MS / 2).contains(&age) && ages[1] == Some(0), "{to}: {ages:?}");
     }
     reset("end")?;

@@ -228,7 +228,8 @@ async fn pending_heartbeat_does_not_delay_broker_shutdown() -> Result<()> {
     let broker = start(&fixture, None)?;
     let address = broker.grpc_address().to_owned();
     let client = client(&broker).await?;
-    let (mut reads, mut members) = (Reads::default(), Vec::new());
+    let mut reads = Reads::default();
+    let mut members = Vec::new();
     // This member's heartbeats wait longer than the broker may take to stop.
     members.push(member(&client).session_timeout(Duration::from_secs(60)).build().await?);
     read(&mut members, &mut reads, |_, members| assignment_sizes(members) == [6]).await?;

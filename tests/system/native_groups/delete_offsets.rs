@@ -9,7 +9,8 @@ async fn offsets_are_deleted_except_in_subscribed_topics() -> Result<()> {
     let fixture = fixture()?;
     let broker = start(&fixture, None)?;
     let client = client(&broker).await?;
-    let (admin, cairn) = (client.admin(), fixture.cairn(&broker));
+    let admin = client.admin();
+    let cairn = fixture.cairn(&broker);
     let delete = |args: &str, code| {
         let args = format!("--output json group delete-offsets {GROUP} {args}");
         tokio::task::block_in_place(|| cairn.run(args.split(' ')))?.expect_code(code).context(args)

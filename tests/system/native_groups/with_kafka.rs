@@ -68,7 +68,8 @@ async fn kafka_and_native_clients_resume_from_each_others_offsets() -> Result<()
     let client = client(&broker).await?;
     let mut kafka = KafkaConnection::open(broker.kafka_address()).await?;
     produce(&client, 0, 20).await?;
-    let (mut reads, mut members) = (Reads::default(), vec![member(&client).build().await?]);
+    let mut reads = Reads::default();
+    let mut members = vec![member(&client).build().await?];
     read(&mut members, &mut reads, |reads, _| reads.is_complete(20)).await?;
 
     // While the group has a native member, Kafka clients can describe it, but only members can commit.
@@ -139,7 +140,8 @@ async fn native_member_converts_a_classic_group_and_shares_it() -> Result<()> {
     ensure!(client.admin().describe_group(GROUP).await?.summary.kind == GroupKind::Classic);
 
     rejoin(&mut kafka, &initial.member_id, assignment(PARTITIONS)).await?;
-    let (mut reads, mut members) = (Reads::default(), vec![member(&client).build().await?]);
+    let mut reads = Reads::default();
+    let mut members = vec![member(&client).build().await?];
     let summary = client.admin().describe_group(GROUP).await?.summary;
     ensure!(summary.kind == GroupKind::Native && summary.members == 2, "{summary:?}");
     ensure!(rejoin(&mut kafka, &initial.member_id, Bytes::new()).await? == assignment(3));

@@ -36,7 +36,8 @@ async fn lone_broker_stops_acknowledging_once_its_directory_is_gone() -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_directory_is_not_called_a_full_disk() -> Result<()> {
-    let (fixture, mut options) = (fixture()?, options(3));
+    let fixture = fixture()?;
+    let mut options = options(3);
     options.expected_warnings.extend(MISSING_DIRECTORY.map(Into::into));
     let (mut cluster, doctor) = start(&fixture, &options).await?;
     // The rename keeps the broker from creating files during the deletion.
@@ -63,7 +64,8 @@ async fn paused_broker_is_to_be_resumed() -> Result<()> {
 async fn shared_address_and_wrong_listener_are_named() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(3)).await?;
-    let (usual, http) = (cluster.command_of(3)?, cluster.broker(3)?.http_address().to_owned());
+    let usual = cluster.command_of(3)?;
+    let http = cluster.broker(3)?.http_address().to_owned();
     let faults = [
         (cluster.kafka_addresses().remove(1), "brokers 2, 3 advertise the same"),
         (http, "reaches a listener for HTTP"),
@@ -163,15 +165,18 @@ async fn full_connection_memory_is_named() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_retries_when_a_load_balancer_chooses_a_dead_broker() -> Result<()> {
     async fn balance(listener: TcpListener, target: String) -> Result<()> {
-        let (_unanswered, mut relays) = (listener.accept().await?, JoinSet::new());
+        let _unanswered = listener.accept().await?;
+        let mut relays = JoinSet::new();
         loop {
-            let (mut client, mut broker) = (listener.accept().await?.0, TcpStream::connect(&target).await?);
+            let mut client = listener.accept().await?.0;
+            let mut broker = TcpStream::connect(&target).await?;
             relays.spawn(async move { copy_bidirectional(&mut client, &mut broker).await });
         }
     }
     let fixture = fixture()?;
     let (cluster, _) = start(&fixture, &options(1)).await?;
-    let (listener, mut balancer) = (TcpListener::bind("127.0.0.1:0").await?, JoinSet::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let mut balancer = JoinSet::new();
     let cairn = CommandLine::new(env!("CARGO_BIN_EXE_test-cairn"), listener.local_addr()?.to_string());
     balancer.spawn(balance(listener, cluster.addresses().remove(0)));
     let findings = Doctor::new(cairn).findings()?;

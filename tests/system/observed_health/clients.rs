@@ -39,7 +39,8 @@ async fn departed_and_slow_consumers_are_told_apart() -> Result<()> {
     block_in_place(|| cluster.start_one(1))?;
     let _load = SteadyLoad::start(&client, TOPIC, 1, 100).await?;
     let mut slow = member("search").await?;
-    let (mut readers, (is_slow, watched)) = (JoinSet::new(), tokio::sync::watch::channel(true));
+    let mut readers = JoinSet::new();
+    let (is_slow, watched) = tokio::sync::watch::channel(true);
     readers.spawn(async move {
         while slow.next_record().await.is_some() {
             if *watched.borrow() {
@@ -80,7 +81,8 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
     let files = fixture.path().join("security");
     let (mut cluster, cairn) = secure(&fixture, 1, &files)?;
     block_in_place(|| cluster.start_all())?;
-    let (tls, addresses) = (Tls::trusting(&fs::read(files.join("clients/ca.pem"))?)?, cluster.addresses());
+    let tls = Tls::trusting(&fs::read(files.join("clients/ca.pem"))?)?;
+    let addresses = cluster.addresses();
     let security = |user: &str, password: &str| Security::default().tls(tls.clone()).password(user, password);
     let login =
         |user: &str, password: &str| Client::builder(addresses.clone()).security(security(user, password));
@@ -88,7 +90,8 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
         eventually("a login", async || Ok(Some(login(user, password).build().await?))).await
     };
     let root = connect("admin", fs::read_to_string(files.join("clients/admin.password"))?.trim()).await?;
-    let (admin, doctor) = (root.admin(), Doctor::new(cairn.clone()));
+    let admin = root.admin();
+    let doctor = Doctor::new(cairn.clone());
     admin.create_topic(NewTopic::named(TOPIC)).await?;
     admin.create_topic(NewTopic::named("keyed").config("cleanup.policy", "compact")).await?;
     for user in ["shop", "audit"] {
@@ -98,7 +101,8 @@ async fn throttled_denied_and_rejected_clients_are_named() -> Result<()> {
         && cairn acl allow audit --operation describe --cluster";
     block_in_place(|| cairn.run_in_shell(setup))?.expect_code(0)?;
 
-    let (mut tasks, audit) = (JoinSet::new(), connect("audit", "the right password").await?);
+    let mut tasks = JoinSet::new();
+    let audit = connect("audit", "the right password").await?;
     repeat(&mut tasks, move || {
         let admin = audit.admin();
         async move { Ok(admin.describe_topic(TOPIC).await.map(drop)?) }

@@ -13,7 +13,8 @@ const STALE: &str = "This page may be out of date";
 async fn every_tool_reports_that_writes_fail_without_a_majority() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, doctor) = start(&fixture, &options(3)).await?;
-    let (cairn, http) = (cairn(&cluster), Http::new(cluster.broker(1)?.http_address(), None));
+    let cairn = cairn(&cluster);
+    let http = Http::new(cluster.broker(1)?.http_address(), None);
     let shows = async |path: &str, present: &[&str], absent: &str| {
         eventually(path, async || {
             let text = String::from_utf8(http.raw(&format!("GET {path}"), "\r\n").await?.bytes().await?)?;

@@ -57,7 +57,8 @@ async fn place(client: &Client, topic: &str, brokers: &[u32]) -> Result<()> {
 async fn transactions_resets_and_retention_decide_what_is_delivered() -> Result<()> {
     let fixture = crate::fixture()?;
     let (cluster, client) = start(&fixture, 1, 1).await?;
-    let (admin, worker) = (client.admin(), Worker::connect(&cluster.addresses()[0]).await?);
+    let admin = client.admin();
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
     configure(&client, &[LONG_LOCKS, ("share.isolation.level", "read_committed")]).await?;
     let mut producer = client.producer().transactional("writer").build().await?;
     for commits in [false, true] {
@@ -95,7 +96,8 @@ async fn transactions_resets_and_retention_decide_what_is_delivered() -> Result<
 async fn dead_letters_wait_for_their_topic_and_follow_a_reassignment() -> Result<()> {
     let fixture = crate::fixture()?;
     let (mut cluster, client) = start(&fixture, 3, 1).await?;
-    let (admin, worker) = (client.admin(), Worker::connect(&cluster.addresses()[0]).await?);
+    let admin = client.admin();
+    let worker = Worker::connect(&cluster.addresses()[0]).await?;
     let dead = NewTopic::named(DEAD).partitions(1).config(ACCEPTS_DEAD_LETTERS, "true");
     admin.create_topic(dead.config("min.insync.replicas", "1")).await?;
     admin.alter_topic(TopicAlteration::of(TOPIC).config("min.insync.replicas", "1")).await?;
@@ -142,7 +144,8 @@ async fn dead_letters_wait_for_their_topic_and_follow_a_reassignment() -> Result
 async fn unclean_election_skips_no_new_record_and_a_cut_off_leader_delivers_none() -> Result<()> {
     let fixture = crate::fixture()?;
     let (mut cluster, client) = start(&fixture, 3, 1).await?;
-    let (admin, worker) = (client.admin(), Worker::connect(&cluster.addresses()[2]).await?);
+    let admin = client.admin();
+    let worker = Worker::connect(&cluster.addresses()[2]).await?;
     admin.alter_topic(TopicAlteration::of(TOPIC).config("min.insync.replicas", "1")).await?;
     // A reassignment keeps the leader if it is among the new replicas.
     place(&client, TOPIC, &[1]).await?;

@@ -44,7 +44,8 @@ pub(crate) async fn configure(client: &Client, settings: &[(&str, &str)]) -> Res
 
 /// Appends one record for each value to a partition of [`TOPIC`].
 pub(crate) async fn produce(client: &Client, partition: u32, values: &[&str]) -> Result<()> {
-    let (producer, mut deliveries) = (client.producer().build().await?, Vec::new());
+    let producer = client.producer().build().await?;
+    let mut deliveries = Vec::new();
     for value in values {
         deliveries.push(producer.send(Record::to(TOPIC).partition(partition).value_copy(value)).await?);
     }

@@ -20,7 +20,8 @@ async fn messages_are_renewed_released_returned_and_accepted_durably() -> Result
     configure(&client, &[("share.record.lock.duration.ms", &LOCK.as_millis().to_string())]).await?;
     let record = Record::to(TOPIC).key("k").value("slow").header("a", "1").null_header("b");
     client.producer().build().await?.send_and_wait(record).await?;
-    let (mut first, mut second) = (join(&client).await?, join(&client).await?);
+    let mut first = join(&client).await?;
+    let mut second = join(&client).await?;
 
     // A held message outlasts its lock, and blocks neither the partition nor other members.
     let held = next(&mut first).await?;

@@ -16,7 +16,8 @@ impl Worker {
     }
 
     async fn try_take(&self, topic: &str, max_records: u32, wait_ms: u32) -> Result<v1::TakeResponse> {
-        let (group, topics) = (GROUP.into(), vec![topic.into()]);
+        let group = GROUP.into();
+        let topics = vec![topic.into()];
         let request = v1::TakeRequest { group, topics, max_records, wait_ms, ..Default::default() };
         Ok(self.0.clone().take(request).await?.into_inner())
     }
@@ -71,8 +72,8 @@ async fn any_broker_takes_and_acknowledges_across_leaders_and_a_failover() -> Re
     let fixture = crate::fixture()?;
     let (mut cluster, client) = start(&fixture, 3, 6).await?;
     configure(&client, &[("share.record.lock.duration.ms", "600000")]).await?;
-    let (first, second) =
-        (Worker::connect(&cluster.addresses()[0]).await?, Worker::connect(&cluster.addresses()[1]).await?);
+    let first = Worker::connect(&cluster.addresses()[0]).await?;
+    let second = Worker::connect(&cluster.addresses()[1]).await?;
     assert_eq!(first.take(1, 0).await?, []);
     assert_eq!(first.try_take("missing", 1, 0).await?.error(), ErrorCode::UnknownTopicOrPartition);
     assert_eq!(first.try_take(TOPIC, 10_001, 0).await?.error(), ErrorCode::InvalidRequest);

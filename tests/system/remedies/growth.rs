@@ -23,7 +23,8 @@ fn documented_commands() -> Result<Vec<String>> {
 async fn documented_growth_to_three_brokers_survives_the_loss_of_the_first() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::stopped(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
-    let (first, with_quorum) = (cairn(&cluster.addresses()[0]), cluster.command_of(1)?);
+    let first = cairn(&cluster.addresses()[0]);
+    let with_quorum = cluster.command_of(1)?;
     let alone = fixture.broker_on(cluster.data(1)?).argument("--offsets-topic-partitions").argument("2");
     cluster.set_command(1, alone)?;
     block_in_place(|| cluster.start_one(1))?;
@@ -88,7 +89,8 @@ async fn broker_that_formed_its_own_cluster_joins_with_an_empty_directory() -> R
 async fn quorum_address_of_another_cluster_is_found_although_the_ids_match() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::start(&fixture, &ClusterOptions::of(3).expecting_warnings())?;
-    let (addresses, correct) = (cluster.addresses(), cluster.command_of(3)?);
+    let addresses = cluster.addresses();
+    let correct = cluster.command_of(3)?;
     let [foreign, second, third] = [(0, ":9097"), (1, ":9096"), (2, ":9096")]
         .map(|(index, port)| addresses[index].replace(":9095", port));
     let other = fixture.small_broker().internal_address(&foreign).argument(format!("--quorum=1@{foreign}"));

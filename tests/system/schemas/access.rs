@@ -82,7 +82,8 @@ async fn every_broker_applies_the_callers_permissions_and_audits_its_changes() -
                 .map(|operation| Acl::allow("User:app", operation, Pattern::topic("orders"))),
         )
         .await?;
-    let (owner, secret) = (login(1, "admin", &password)?, avro("Salary", &["amount"]));
+    let owner = login(1, "admin", &password)?;
+    let secret = avro("Salary", &["amount"]);
     let by_id = format!("GET /schemas/ids/{}", owner.register("payroll-value", &secret).await?);
     owner.register("orders-key", &wrapper("Key", "Salary", "payroll-value")).await?;
 

@@ -28,8 +28,10 @@ async fn every_broker_serves_what_another_registered() -> Result<()> {
     expect_errors(&first, &[("GET /schemas/ids/1", 40403), ("GET /subjects/a/versions", 40401)]).await?;
     assert_eq!(first.http.ok("GET topics", "").await?["total"], 0, "a read creates no topic");
 
-    let (old, new) = (avro("Order", &["a"]), avro("Order", &["a", "b"]));
-    let (one, two) = (first.register("t-value", &old).await?, second.register("t-value", &new).await?);
+    let old = avro("Order", &["a"]);
+    let new = avro("Order", &["a", "b"]);
+    let one = first.register("t-value", &old).await?;
+    let two = second.register("t-value", &new).await?;
     let mut padded = json!({"schemaType": null, "references": null, "metadata": {}, "ruleSet": {}, "id": -1, "version": 0});
     padded["schema"] = old["schema"].clone();
     assert_eq!([third.register("t-value", &old).await?, third.register("a%2Fb", &padded).await?], [one; 2]);
@@ -92,8 +94,8 @@ async fn levels_and_modes_decide_what_is_registered() -> Result<()> {
     ];
     expect(&registry, &cases).await?;
 
-    let (import, imported) =
-        (json!({"mode": "IMPORT"}), json!({"schema": r#""int""#, "id": 70, "version": 7}));
+    let import = json!({"mode": "IMPORT"});
+    let imported = json!({"schema": r#""int""#, "id": 70, "version": 7});
     assert_eq!(registry.error(REGISTER, &imported).await?.0, 42205);
     assert_eq!(registry.error("PUT /mode/s", &import).await?.0, 42205);
     assert_eq!(registry.ok("PUT /mode/s?force=true", &import).await?, import);

@@ -34,7 +34,8 @@ async fn write(cluster: &RefCell<Cluster>, broker: u8, acknowledged: &Acknowledg
         sleep(Duration::from_millis(50)).await;
         let Ok(registry) = registry_of(&cluster.borrow(), broker) else { continue };
         let subject = format!("s{}", acknowledged.borrow().len() / 8);
-        let (field, request) = (format!("f{broker}_{number}_"), format!("POST /subjects/{subject}/versions"));
+        let field = format!("f{broker}_{number}_");
+        let request = format!("POST /subjects/{subject}/versions");
         match registry.send(&request, &avro("R", &[&field])).await {
             Ok((200, response)) => {
                 let id = response["id"].as_u64().context("an id")?;
@@ -62,7 +63,8 @@ async fn failovers_lose_no_registration_and_reuse_no_id() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, _) = start::<3>(&fixture, &[]).await?;
     let client = cluster.client().await?;
-    let (cluster, acknowledged) = (RefCell::new(cluster), Acknowledged::default());
+    let cluster = RefCell::new(cluster);
+    let acknowledged = Acknowledged::default();
     let faults = async {
         wait_for_progress(&acknowledged).await?;
         let paused = leader(&client).await?;
@@ -118,7 +120,8 @@ async fn expect_no_stale_response(cluster: &Cluster, stale: u8, subject: &str) -
         }
         Ok(())
     };
-    let (by_id, latest) = (format!("/schemas/ids/{id}"), format!("/subjects/{subject}/versions/latest"));
+    let by_id = format!("/schemas/ids/{id}");
+    let latest = format!("/subjects/{subject}/versions/latest");
     tokio::try_join!(check(&by_id), check(&latest), check("/subjects"))?;
     others.iter().try_for_each(|broker| cluster.pause(*broker, false))?;
     ensure!(registry.get(&latest).await?["id"] == id);

@@ -60,7 +60,8 @@ async fn import_keeps_ids_and_never_gives_one_to_two_schemas() -> Result<()> {
     let avro = |name: &str| Schema::new("AVRO", json!(name).to_string());
     let import = async |name, id, version| {
         let mut options = RegisterOptions::default();
-        (options.id, options.version) = (Some(id), Some(version));
+        options.id = Some(id);
+        options.version = Some(version);
         let imported = registry.register_with("s", &avro(name), options).await;
         imported.map(|imported| (imported.id, imported.version)).map_err(|error| error.code())
     };

@@ -14,7 +14,8 @@ async fn standby_follows_the_registry_and_reuses_no_id_after_adoption() -> Resul
     let fixtures = [fixture()?, fixture()?];
     let (source, [primary]) = start(&fixtures[0], &[]).await?;
     let (target, [standby]) = start(&fixtures[1], &[]).await?;
-    let (from, to) = (source.client().await?, target.client().await?);
+    let from = source.client().await?;
+    let to = target.client().await?;
     let first = primary.register("t-value", &avro("Value", &[])).await?;
     from.admin().create_topic(NewTopic::named("t")).await?;
     let producer = from.producer().build().await?;

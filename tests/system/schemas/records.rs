@@ -18,7 +18,8 @@ pub(super) async fn produce(registry: &Registry, records: Value) -> Result<Value
 
 /// Decodes the last `count` records of the topic `t`.
 pub(super) async fn read(registry: &Registry, count: usize) -> Result<Vec<Value>> {
-    let (mut records, mut position) = (Vec::new(), format!("from=-{count}"));
+    let mut records = Vec::new();
+    let mut position = format!("from=-{count}");
     while records.len() < count {
         let request = format!("GET topics/t/records?decode=schema&{position}");
         let page = eventually("a read returns records", async || {
@@ -34,7 +35,8 @@ pub(super) async fn read(registry: &Registry, count: usize) -> Result<Vec<Value>
 /// Returns a page of the console.
 pub(super) async fn page(registry: &Registry, path: &str) -> Result<String> {
     let response = registry.http.raw(&format!("GET /console/{path}"), "\r\n").await?;
-    let (status, text) = (response.status, String::from_utf8(response.bytes().await?)?);
+    let status = response.status;
+    let text = String::from_utf8(response.bytes().await?)?;
     ensure!(status == 200, "{path}: {text}");
     Ok(text)
 }
@@ -54,10 +56,8 @@ async fn decoded_records_encode_to_the_same_bytes() -> Result<()> {
         "references": [{"name": "item.proto", "subject": "item", "version": 1}],
     });
     let cart = registry.register("cart", &cart).await?;
-    let (fields, message) = (
-        json!({"z": i64::MAX, "a": 1}),
-        json!({"schema_id": cart, "message": "Cart", "json": {"item": {"count": 3}}}),
-    );
+    let fields = json!({"z": i64::MAX, "a": 1});
+    let message = json!({"schema_id": cart, "message": "Cart", "json": {"item": {"count": 3}}});
     let records = json!([
         {"key": {"schema": "latest", "json": null}, "value": {"schema": "latest", "json": fields}},
         {"value": message},

@@ -95,7 +95,8 @@ async fn first_schema_does_not_wait_for_the_next_backup() -> Result<()> {
 async fn quorum_recovery_skips_lost_ids() -> Result<()> {
     let fixture = fixture()?;
     let (mut cluster, [registry]) = start(&fixture, &[]).await?;
-    let (kept, data) = (registry.register("kept", &avro("Kept", &[])).await?, cluster.data(1)?);
+    let kept = registry.register("kept", &avro("Kept", &[])).await?;
+    let data = cluster.data(1)?;
     let lost = lose_a_schema(&mut cluster, &data).await?;
     run(&cluster, &["cluster", "recover", "--accept-data-loss", "--data-dir", &data.to_string_lossy()])?;
     block_in_place(|| cluster.start_all())?;

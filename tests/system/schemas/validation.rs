@@ -49,7 +49,8 @@ async fn wait_for_code(address: &str, id: u32, code: ErrorCode) -> Result<()> {
 async fn rejection_names_the_record_the_id_and_the_subject() -> Result<()> {
     let fixture = fixture()?;
     let (cluster, [registry]) = start(&fixture, &[]).await?;
-    let (client, address) = (cluster.client().await?, &cluster.kafka_addresses()[0]);
+    let client = cluster.client().await?;
+    let address = &cluster.kafka_addresses()[0];
     client.admin().create_topic(NewTopic::named("t").config(VALUES, "true")).await?;
     assert_eq!(send(address, 1).await?, ErrorCode::INVALID_RECORD, "the registry has no topic yet");
     let id = registry.register("t-value", &avro("Value", &[])).await?;
@@ -89,7 +90,8 @@ async fn new_ids_pass_in_order_without_a_retry() -> Result<()> {
     let client = cluster.client().await?;
     client.admin().create_topic(NewTopic::named("t").config(VALUES, "true")).await?;
     let mut kafka = KafkaConnection::open(&cluster.kafka_addresses()[0]).await?;
-    let (mut ids, mut sent) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut sent = Vec::new();
     for field in ["a", "b", "c", "d"] {
         ids.push(registry.register("t-value", &avro("Value", &[field])).await?);
         // The ids that the broker knows follow the one that it must look up.

@@ -28,7 +28,8 @@ async fn removed_records_are_listed_and_pass_only_with_their_flag() -> Result<()
     eventually("compaction", async || Ok((read_all(&client, "t").await?.len() < 150).then_some(()))).await?;
     assert_eq!(findings(&auditor.verify("", MISMATCH)?, 0)[1][0], "missing");
     let report = auditor.verify("--compacted", 0)?;
-    let (records, totals) = (&report["partitions"][0]["records"], &report["partitions"][0]["totals"]);
+    let records = &report["partitions"][0]["records"];
+    let totals = &report["partitions"][0]["totals"];
     let counts = [records, &totals["compacted"], &totals["removed"]].map(|count| count.as_u64());
     assert_eq!(counts.into_iter().sum::<Option<u64>>(), Some(300), "{report}");
 
@@ -57,7 +58,8 @@ async fn unclean_election_fails_for_the_lost_offsets_until_the_auditor_accepts_t
     let topic = NewTopic::named("t").partitions(1).replication_factor(2).config("min.insync.replicas", "1");
     admin.create_topic(topic).await?;
     let replicas = admin.describe_topic("t").await?.partitions.remove(0).replicas;
-    let (leader, follower) = (u8::try_from(replicas[0])?, u8::try_from(replicas[1])?);
+    let leader = u8::try_from(replicas[0])?;
+    let follower = u8::try_from(replicas[1])?;
     write(&client, (0..100).map(|number| record(0, number))).await?;
     auditor.seal()?;
     cluster.kill(follower)?;
@@ -69,7 +71,8 @@ async fn unclean_election_fails_for_the_lost_offsets_until_the_auditor_accepts_t
     cluster.start_one(follower)?;
     let elected = async || {
         let partition = admin.describe_topic("t").await?.partitions.remove(0);
-        let (replica, partition_epoch) = (follower.into(), partition.partition_epoch);
+        let replica = follower.into();
+        let partition_epoch = partition.partition_epoch;
         if partition.leader.is_none() {
             let election = LossyElection { topic: "t".into(), partition: 0, replica, partition_epoch };
             admin.elect_leader_and_accept_loss(&election).await?;

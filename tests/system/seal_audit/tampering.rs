@@ -25,7 +25,8 @@ fn edit_batch(data: &Path, text: &str, edit: impl FnOnce(&mut [u8], usize)) -> R
     let files =
         tree::files(&data.join("data/logs"))?.into_iter().map(|file| data.join("data/logs").join(file));
     for segment in files.filter(|file| file.extension().is_some_and(|extension| extension == "log")) {
-        let (mut rest, mut position) = (fs::read(&segment)?.into(), 0);
+        let mut rest = fs::read(&segment)?.into();
+        let mut position = 0;
         while let Ok(Some(batch)) = Batch::split_first(&mut rest) {
             if let Some(at) = find(batch.bytes()) {
                 let mut bytes = batch.bytes().to_vec();
@@ -89,7 +90,8 @@ async fn segments_edited_with_correct_checksums_fail_at_the_edited_offsets() -> 
     auditor.prove("t/0@421")?;
 
     cluster.stop(1)?;
-    let (data, mut producer) = (cluster.data(1)?, Vec::new());
+    let data = cluster.data(1)?;
+    let mut producer = Vec::new();
     edit_batch(&data, "pay 421", |batch, at| batch[at + 4] = b'9')?;
     edit_batch(&data, "was aborted", |batch, _| {
         batch[ATTRIBUTES_LOW_BYTE] &= !TRANSACTIONAL;

@@ -26,7 +26,8 @@ async fn wrong_certificates_and_plain_text_are_explained() -> Result<()> {
         write(files.0.join("broker-1/client-ca.pem"), &own.pem().certificate)?;
         Ok(command.argument("--listeners=grpc://0?name=machines&auth=mtls kafka://0?name=plain&tls=off"))
     });
-    let (secured, expired) = (secured.await?, own.issue("late", Purpose::Client, 0..1000)?);
+    let secured = secured.await?;
+    let expired = own.issue("late", Purpose::Client, 0..1000)?;
     let foreign = Directory::init(
         secured.fixture.path().join("foreign"),
         &["--hosts", "localhost", "--client", "machine"],
@@ -68,8 +69,8 @@ async fn internal_listener_admits_only_brokers() -> Result<()> {
     let internal =
         output.split("\"internal\":\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default();
     let probe = async |stem: &str| -> Result<bool> {
-        let (chain, key) =
-            (secured.files.read(format!("{stem}.pem"))?, secured.files.read(format!("{stem}.key"))?);
+        let chain = secured.files.read(format!("{stem}.pem"))?;
+        let key = secured.files.read(format!("{stem}.key"))?;
         let mut config =
             cairn_security::tls::client_config(secured.files.read("broker-1/internal-ca.pem")?.as_bytes())?;
         config.client_auth_cert_resolver = resolver(&config, &chain, &key)?;
@@ -99,10 +100,8 @@ fn resolver(
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
         sign::CertifiedKey,
     };
-    let (chain, key) = (
-        vec![CertificateDer::from_pem_slice(chain.as_bytes())?],
-        PrivateKeyDer::from_pem_slice(key.as_bytes())?,
-    );
+    let chain = vec![CertificateDer::from_pem_slice(chain.as_bytes())?];
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())?;
     Ok(std::sync::Arc::new(CertifiedKey::from_der(chain, key, config.crypto_provider())?.into()))
 }
 
@@ -117,8 +116,9 @@ async fn clients_that_never_log_in_are_closed() -> Result<()> {
         }
         stalled.push(KafkaConnection::open_tls(address, secured.files.raw_tls()?).await?);
     }
-    let (mut halfway, mut large, mut logged_in) =
-        (secured.kafka().await?, secured.kafka().await?, secured.user_kafka().await?);
+    let mut halfway = secured.kafka().await?;
+    let mut large = secured.kafka().await?;
+    let mut logged_in = secured.user_kafka().await?;
     sasl::handshake(&mut halfway, 1, "SCRAM-SHA-512").await?;
     large.send_bytes(&[0, 1, 0, 0, 0, 0]).await?;
     stalled.extend([halfway, large]);
@@ -130,8 +130,8 @@ async fn clients_that_never_log_in_are_closed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flood_of_wrong_passwords_locks_nobody_out() -> Result<()> {
     let secured = Secured::start(&["--handshake-timeout-ms", "2m"]).await?;
-    let (producer, before) =
-        (secured.client.producer().build().await?, anonymous_bytes(secured.broker.id())?);
+    let producer = secured.client.producer().build().await?;
+    let before = anonymous_bytes(secured.broker.id())?;
     secured.user_kafka().await?;
     let guess = async |number: u32| -> Result<()> {
         // A full queue closes the connection instead.
@@ -157,10 +157,8 @@ async fn flood_of_wrong_passwords_locks_nobody_out() -> Result<()> {
 fn unusable_settings_stop_the_broker_with_advice() -> Result<()> {
     let fixture = crate::fixture()?;
     let files = Directory::init(fixture.path().join("security"), &["--hosts", "localhost"])?;
-    let (root, folder) = (
-        format!("--security-dir={}", files.0.display()),
-        format!("--security-dir={}/broker-1", files.0.display()),
-    );
+    let root = format!("--security-dir={}", files.0.display());
+    let folder = format!("--security-dir={}/broker-1", files.0.display());
     let other_key = format!("--tls-key={}/broker-1/internal.key", files.0.display());
     let cases: [(&[&str], &str); 8] = [
         (&["--listeners=kafka://0?tls=on"], "needs --tls-cert"),

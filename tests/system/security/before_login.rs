@@ -32,7 +32,8 @@ async fn connections_without_a_login_share_bounded_memory() -> Result<()> {
     let mut secured = Secured::start(&arguments).await?;
     // An evicted connection keeps its memory until its tasks run, so a burst can briefly use up the budget.
     secured.broker.expect_warning("rejecting connections");
-    let (address, before) = (secured.listener("grpc/plain")?, anonymous_bytes(secured.broker.id())?);
+    let address = secured.listener("grpc/plain")?;
+    let before = anonymous_bytes(secured.broker.id())?;
     let mut unfinished_frame = [health_checks(1), frame(0, 0, 1, &vec![0; 1 << 20])].concat();
     unfinished_frame.pop();
     let mut connections = Vec::new();

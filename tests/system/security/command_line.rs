@@ -96,7 +96,8 @@ fn init_writes_private_files_and_never_overwrites() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_warns_of_an_expiring_certificate_and_needs_a_login() -> Result<()> {
-    let (now, authority) = (UNIX_EPOCH.elapsed()?.as_secs(), Authority::new("own", 0..u32::MAX.into())?);
+    let now = UNIX_EPOCH.elapsed()?.as_secs();
+    let authority = Authority::new("own", 0..u32::MAX.into())?;
     let brief = authority.issue("cairn-broker", Purpose::Broker, 0..now + 10 * 86_400 + 3600)?;
     let secured = Secured::start_with(|command, files| {
         fs::write(files.0.join("broker-1/internal.pem"), &brief.certificate)?;

@@ -17,7 +17,8 @@ async fn manuals_acls_suffice_for_a_worker_and_a_deployer() -> Result<()> {
     for name in ["worker", "deployer"] {
         secured.admin.create_user(name, PASSWORD).await?;
     }
-    let (admin, deployer) = (&user("admin", &secured.files.admin_password()?), &user("deployer", PASSWORD));
+    let admin = &user("admin", &secured.files.admin_password()?);
+    let deployer = &user("deployer", PASSWORD);
     let deploy = "cairn function deploy big --from orders --to big-orders --jq .id";
     run(admin, "cairn topic create orders big-orders")?;
     expect(deployer, deploy, 1, "cairn acl allow")?;

@@ -85,7 +85,8 @@ fn rule<const N: usize>(method: &str, request: impl Message, needs: [(Operation,
 }
 
 fn topic_rules(id: &Bytes) -> Result<Vec<Rule>> {
-    let (topic, cluster) = (&Pattern::topic(TOPIC), &Pattern::cluster());
+    let topic = &Pattern::topic(TOPIC);
+    let cluster = &Pattern::cluster();
     let batch = cairn_tests::wire::batch(BatchOptions::default(), &[b"value"])?;
     let subscribe = m!(Subscribe { topic_id: id.clone(), leader_epoch: -1, last_epoch: -1 });
     let query =
@@ -173,7 +174,8 @@ fn setting_rules() -> Vec<Rule> {
 }
 
 fn group_rules() -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(GROUP));
+    let topic = &Pattern::topic(TOPIC);
+    let group = &Pattern::group(GROUP);
     let partitions = [m!(TopicPartitions { topic: TOPIC, partitions: [1] })];
     let offset = m!(OffsetToCommit { topic: TOPIC, offset: 1 });
     let heartbeat = m!(GroupHeartbeatRequest { group: GROUP, member_id: "m", topics: [TOPIC.to_owned()] });
@@ -208,8 +210,10 @@ fn group_rules() -> Vec<Rule> {
 
 fn queue_rules() -> Vec<Rule> {
     const QUEUE: &str = "workers";
-    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(QUEUE));
-    let (topics, read) = ([TOPIC.to_owned()], [(Read, group), (Read, topic)]);
+    let topic = &Pattern::topic(TOPIC);
+    let group = &Pattern::group(QUEUE);
+    let topics = [TOPIC.to_owned()];
+    let read = [(Read, group), (Read, topic)];
     let add = [m!(TopicPartitions { topic: TOPIC, partitions: [0] })];
     let accept = v1::AcknowledgementType::Accept;
     let acknowledgements = [m!(Acknowledgement { receipt: m!(Receipt { topic: TOPIC }), r#type: accept })];
@@ -248,10 +252,11 @@ fn queue_rules() -> Vec<Rule> {
 }
 
 fn transaction_rules() -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(GROUP));
+    let topic = &Pattern::topic(TOPIC);
+    let group = &Pattern::group(GROUP);
     let id = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
-    let (named, producer) =
-        (m!(TransactionalIdRequest { transactional_id: "x" }), v1::ProducerIdentity::default());
+    let named = m!(TransactionalIdRequest { transactional_id: "x" });
+    let producer = v1::ProducerIdentity::default();
     let offsets = [m!(OffsetToCommit { topic: TOPIC, offset: 1 })];
     let partitions = [m!(TopicPartitions { topic: TOPIC, partitions: [0] })];
     vec![
@@ -362,7 +367,9 @@ fn cluster_rules() -> Vec<Rule> {
 }
 
 fn schema_rules() -> Vec<Rule> {
-    let (topic, cluster, subject) = (&Pattern::topic(TOPIC), &Pattern::cluster(), &format!("{TOPIC}-value"));
+    let topic = &Pattern::topic(TOPIC);
+    let cluster = &Pattern::cluster();
+    let subject = &format!("{TOPIC}-value");
     let schema = m!(Schema { text: r#""long""# });
     let filter = v1::list_schema_versions_request::Filter::Subject(subject.clone());
     let version = m!(GetSchemaVersionRequest { subject: subject });

@@ -52,7 +52,8 @@ async fn every_operation_needs_a_login_and_a_permission() -> Result<()> {
     let secured = Secured::start(&[]).await?;
     let [anonymous, user, admin] = secured.http()?;
     admin.ok("PUT groups/1/offsets", r#"{"reset": {"to": "end", "topics": ["present"]}}"#).await?;
-    let (document, mut checked) = (anonymous.ok("GET openapi.json", "").await?, 0);
+    let document = anonymous.ok("GET openapi.json", "").await?;
+    let mut checked = 0;
     for (path, item) in
         document["paths"].as_object().unwrap().iter().filter(|(path, _)| !path.ends_with("/session"))
     {
@@ -128,10 +129,8 @@ async fn quota_limits_http_producers() -> Result<()> {
     admin.ok("PATCH quotas", r#"{"entity": {"user": "app"}, "set": {"producer_byte_rate": 1000}}"#).await?;
     let quota = json!({"entity": {"user": "app"}, "values": {"producer_byte_rate": 1000.0}});
     assert_eq!(admin.ok("GET quotas", "").await?["items"], json!([quota]));
-    let (request, body) = (
-        format!("POST {RECORDS}"),
-        json!({"records": [{"value": {"text": "x".repeat(100_000)}}]}).to_string(),
-    );
+    let request = format!("POST {RECORDS}");
+    let body = json!({"records": [{"value": {"text": "x".repeat(100_000)}}]}).to_string();
     user.ok(&request, &body).await?;
     assert_eq!(user.error(&request, &body).await?, "429 THROTTLED");
     assert_eq!(admin.ok(&request, &body).await?["results"][0]["offset"], 1);

@@ -108,7 +108,8 @@ impl Issuer {
 }
 
 fn acceptor(files: &Directory) -> Result<TlsAcceptor> {
-    let (chain, key) = (files.read("broker-1/server.pem")?, files.read("broker-1/server.key")?);
+    let chain = files.read("broker-1/server.pem")?;
+    let key = files.read("broker-1/server.key")?;
     let identity = Identity::parse(chain.as_bytes(), key.as_bytes(), None, 0)?;
     Ok(Arc::new(identity.server_config(ClientCertificates::Ignored, false)?).into())
 }

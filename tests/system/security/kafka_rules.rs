@@ -85,7 +85,8 @@ impl Call {
 }
 
 fn record_rules(name: &str) -> Result<Vec<Rule>> {
-    let (topic, cluster) = (&Pattern::topic(name), &Pattern::cluster());
+    let topic = &Pattern::topic(name);
+    let cluster = &Pattern::cluster();
     let transaction = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
     let produce = produce_request(name, -1, wire::batch(BatchOptions::default(), &[b"value"])?.into());
     let fetch = Fetch {
@@ -141,7 +142,8 @@ fn record_rules(name: &str) -> Result<Vec<Rule>> {
 }
 
 fn topic_rules(name: &str) -> Vec<Rule> {
-    let (topic, cluster) = (&Pattern::topic(name), &Pattern::cluster());
+    let topic = &Pattern::topic(name);
+    let cluster = &Pattern::cluster();
     let create =
         m!(create_topics::CreatableTopic { name: name, num_partitions: 1, replication_factor: 1_i16 });
     let create = m!(create_topics::CreateTopicsRequest { topics: [create] });
@@ -196,7 +198,8 @@ fn topic_rules(name: &str) -> Vec<Rule> {
 }
 
 fn group_rules(name: &str) -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(name), &Pattern::group(GROUP));
+    let topic = &Pattern::topic(name);
+    let group = &Pattern::group(GROUP);
     let offset = m!(offset_commit::OffsetCommitRequestPartition { committed_offset: 7 });
     let commit = m!(offset_commit::OffsetCommitRequestTopic { name: name, partitions: [offset] });
     let fetch = m!(offset_fetch::OffsetFetchRequestTopic { name: name, partition_indexes: [0] });
@@ -249,7 +252,8 @@ fn extended<const N: usize>(
 }
 
 fn transaction_rules(name: &str) -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(name), &Pattern::group(GROUP));
+    let topic = &Pattern::topic(name);
+    let group = &Pattern::group(GROUP);
     let id = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
     let added = m!(transactions::TransactionTopic { name: name, partitions: [0] });
     let offsets =
@@ -282,7 +286,8 @@ fn transaction_rules(name: &str) -> Vec<Rule> {
 }
 
 fn consumer_group_rules(name: &str) -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(name), &Pattern::group("modern"));
+    let topic = &Pattern::topic(name);
+    let group = &Pattern::group("modern");
     let heartbeat = m!(consumer_group::ConsumerGroupHeartbeatRequest {
         group_id: "modern",
         member_id: "m",

@@ -40,7 +40,8 @@ async fn each_mechanism_accepts_only_the_password_and_no_secret_is_recorded() ->
     assert!(matches!(rejected, SecurityError::Authentication(_)), "{rejected}");
 
     let admin_password = secured.files.admin_password()?;
-    let (header, user_header) = (basic("admin", &admin_password), basic(USER, PASSWORD));
+    let header = basic("admin", &admin_password);
+    let user_header = basic(USER, PASSWORD);
     let (status, metrics) = secured.get("/metrics", &header).await?;
     ensure!(status == 200 && metrics.contains(r#"cairn_logins_total{outcome="failed"} 7"#), "{metrics}");
     let bundle = secured.fixture.path().join("bundle.tar.gz");
@@ -53,8 +54,8 @@ async fn each_mechanism_accepts_only_the_password_and_no_secret_is_recorded() ->
     std::io::copy(&mut flate2::read::GzDecoder::new(std::fs::File::open(bundle)?), &mut archive)?;
     let bundle = String::from_utf8_lossy(&archive).into_owned();
     ensure!(bundle.contains("security-dir"), "the bundle has the settings");
-    let (key, bootstrap) =
-        (secured.files.read("broker-1/server.key")?, secured.files.read("broker-1/bootstrap.json")?);
+    let key = secured.files.read("broker-1/server.key")?;
+    let bootstrap = secured.files.read("broker-1/bootstrap.json")?;
     let verifiers =
         bootstrap.lines().filter(|line| line.contains("_key")).filter_map(|line| line.split('"').nth(3));
     let secrets =
@@ -90,7 +91,8 @@ async fn handshake_reports_its_errors_and_version_0_takes_bare_messages() -> Res
     assert_eq!(anonymous.topics[0].error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     assert_eq!(format!("127.0.0.1:{}", anonymous.brokers[0].port), secured.listener("kafka/open")?);
 
-    let (mut connection, message) = (secured.kafka().await?, format!("\0{USER}\0{PASSWORD}"));
+    let mut connection = secured.kafka().await?;
+    let message = format!("\0{USER}\0{PASSWORD}");
     sasl::handshake(&mut connection, 0, "PLAIN").await?;
     connection
         .send_bytes(&[&u32::try_from(message.len())?.to_be_bytes(), message.as_bytes()].concat())
@@ -102,8 +104,9 @@ async fn handshake_reports_its_errors_and_version_0_takes_bare_messages() -> Res
 #[tokio::test]
 async fn session_ends_unless_the_same_user_authenticates_again() -> Result<()> {
     let secured = Secured::start(&["--auth-session-ms-max", "1s"]).await?;
-    let (mut renewed, mut lapsed, mut switched) =
-        (secured.user_kafka().await?, secured.user_kafka().await?, secured.user_kafka().await?);
+    let mut renewed = secured.user_kafka().await?;
+    let mut lapsed = secured.user_kafka().await?;
+    let mut switched = secured.user_kafka().await?;
     let other = sasl::plain(&mut switched, "admin", &secured.files.admin_password()?).await?;
     assert_eq!(other.error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
     tokio::time::sleep(Duration::from_millis(1100)).await;
@@ -115,7 +118,8 @@ async fn session_ends_unless_the_same_user_authenticates_again() -> Result<()> {
 #[tokio::test]
 async fn new_password_applies_at_once_and_deletion_closes_connections() -> Result<()> {
     let secured = Secured::start(&[]).await?;
-    let (mut idle, client) = (secured.user_kafka().await?, secured.user_client().await?);
+    let mut idle = secured.user_kafka().await?;
+    let client = secured.user_client().await?;
     secured.admin.set_password(USER, "another").await?;
     assert_eq!(code(client.admin().list_topics().await), "UNAUTHENTICATED");
     idle.call(12, &metadata_request(TOPIC, false)).await?;
@@ -128,8 +132,8 @@ async fn new_password_applies_at_once_and_deletion_closes_connections() -> Resul
 #[tokio::test]
 async fn certificate_names_the_principal_only_on_a_listener_that_asks_for_one() -> Result<()> {
     let secured = Secured::start(&["--listeners", "grpc://0?name=machines&auth=mtls"]).await?;
-    let (security, address) =
-        (secured.files.certificate(&secured.files, "clients/machine")?, secured.listener("grpc/machines")?);
+    let security = secured.files.certificate(&secured.files, "clients/machine")?;
+    let address = secured.listener("grpc/machines")?;
     assert!(matches!(secured.connect(security.clone()).await, Err(SecurityError::Authentication(_))));
     assert!(Client::builder(&address).security(secured.files.login(USER, PASSWORD)?).build().await.is_err());
     let client = Client::builder(&address).security(security).build().await?;
@@ -150,7 +154,8 @@ async fn hexadecimal_subject_keeps_its_acls_quotas_and_superuser_entry() -> Resu
         for (stem, name) in
             [("app", DnValue::TeletexString("app".try_into()?)), ("op", DnValue::BmpString("op".try_into()?))]
         {
-            let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+            let mut params = CertificateParams::default();
+            let key = KeyPair::generate()?;
             params.distinguished_name.push(DnType::CommonName, name);
             let certificate = params.self_signed(&key)?.pem();
             trusted.push_str(&certificate);

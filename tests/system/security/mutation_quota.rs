@@ -46,7 +46,8 @@ async fn create(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_in_debt_is_rejected_on_every_interface() -> Result<()> {
     let secured = start(0.001).await?;
-    let (kafka, throttled) = (&mut secured.user_kafka().await?, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
+    let kafka = &mut secured.user_kafka().await?;
+    let throttled = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     assert_eq!(create(kafka, 7, &["a"], true).await?, (vec![ErrorCode::NONE], false));
     assert_eq!(create(kafka, 7, &[TOPIC], false).await?, (vec![ErrorCode::TOPIC_ALREADY_EXISTS], false));
     assert_eq!(create(kafka, 7, &["a", "b"], false).await?, (vec![ErrorCode::NONE, throttled], true));
@@ -71,7 +72,8 @@ async fn client_in_debt_is_rejected_on_every_interface() -> Result<()> {
 #[tokio::test]
 async fn old_kafka_request_succeeds_and_the_next_one_waits() -> Result<()> {
     let secured = start(0.001).await?;
-    let (mut first, mut second) = (secured.user_kafka().await?, secured.user_kafka().await?);
+    let mut first = secured.user_kafka().await?;
+    let mut second = secured.user_kafka().await?;
     assert_eq!(create(&mut first, 4, &["a", "b"], false).await?, (vec![ErrorCode::NONE; 2], true));
     let mut next = Box::pin(create(&mut second, 4, &["c"], false));
     ensure!(tokio::time::timeout(Duration::from_millis(500), &mut next).await.is_err());
@@ -83,7 +85,8 @@ async fn old_kafka_request_succeeds_and_the_next_one_waits() -> Result<()> {
 #[tokio::test]
 async fn grpc_call_waits_for_a_small_debt() -> Result<()> {
     let secured = start(1.0).await?;
-    let (admin, started) = (secured.user_client().await?.admin(), Instant::now());
+    let admin = secured.user_client().await?.admin();
+    let started = Instant::now();
     admin.create_topic(NewTopic::named("a").partitions(12)).await?;
     admin.delete_topic("a").await?;
     ensure!(started.elapsed() >= Duration::from_secs(1));

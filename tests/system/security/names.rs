@@ -17,7 +17,8 @@ async fn group_descriptions_omit_topics_that_the_caller_may_not_describe() -> Re
     let needs = [Pattern::group("g"), Pattern::topic(TOPIC), Pattern::topic(SECRET)]
         .map(|pattern| (Operation::Read, pattern));
     secured.grant(&needs).await?;
-    let (mut kafka, user) = (secured.user_kafka().await?, secured.user_client().await?.admin());
+    let mut kafka = secured.user_kafka().await?;
+    let user = secured.user_client().await?.admin();
     let join = ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: "member".into(),
@@ -63,7 +64,8 @@ async fn errors_hide_topics_that_the_caller_may_not_describe() -> Result<()> {
         timeout_ms: 30_000,
         ..Default::default()
     };
-    let (mut kafka, user) = (secured.user_kafka().await?, secured.user_client().await?.admin());
+    let mut kafka = secured.user_kafka().await?;
+    let user = secured.user_client().await?.admin();
     let mut needs = [Operation::Create, Operation::Delete, Operation::AlterConfigs]
         .map(|operation| (operation, Pattern::cluster()))
         .to_vec();
@@ -90,8 +92,8 @@ async fn suggested_command_is_printable_and_a_shell_restores_its_operand() -> Re
     const GROUP: &str = "-a b; echo '$HOME' \\ \x1b[31m\u{9b}\nforged";
     let fixture = crate::fixture()?;
     let broker = fixture.broker().argument("--offsets-topic-partitions=1").start()?;
-    let (admin, cairn) =
-        (Client::connect(broker.grpc_address()).await?.admin(), cairn(broker.grpc_address()));
+    let admin = Client::connect(broker.grpc_address()).await?.admin();
+    let cairn = cairn(broker.grpc_address());
     admin.create_topic(NewTopic::named(TOPIC)).await?;
     admin.set_group_offsets(GROUP, [(TOPIC.to_owned(), 0, 0)]).await?;
 

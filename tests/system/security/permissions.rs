@@ -24,7 +24,8 @@ async fn lists_show_only_what_the_client_may_describe() -> Result<()> {
         ])
         .await?;
     secured.admin.create_acls(&[Acl::deny("User:*", Operation::All, Pattern::topic("team-secret"))]).await?;
-    let (admin, mut kafka) = (secured.user_client().await?.admin(), secured.user_kafka().await?);
+    let admin = secured.user_client().await?.admin();
+    let mut kafka = secured.user_kafka().await?;
     assert_eq!(admin.list_topics().await?.iter().map(|topic| &topic.name).collect::<Vec<_>>(), ["team-a"]);
     assert_eq!(admin.list_groups().await?.len(), 1);
     assert_eq!(admin.describe_group("team-a").await?.offsets.len(), 1);

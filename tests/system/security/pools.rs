@@ -25,7 +25,8 @@ async fn pool_that_the_caller_may_not_read_is_named_and_not_examined() -> Result
 
     let cluster = (Operation::Describe, Pattern::cluster());
     secured.grant(&[cluster.clone(), (Operation::Describe, pool_topics.clone())]).await?;
-    let (report, health) = (doctor()?, user.ok("GET cluster/health", "").await?);
+    let report = doctor()?;
+    let health = user.ok("GET cluster/health", "").await?;
     ensure!(!has_finding(&report) && report["unexamined_pools"]["default"].is_string(), "{report}");
     ensure!(!has_finding(&health) && health["unexamined_pools"][0]["pool"] == "default", "{health}");
     let listed = user.ok("GET functions", "").await?;

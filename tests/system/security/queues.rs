@@ -14,7 +14,8 @@ const HELD: Duration = Duration::from_millis(500);
 #[tokio::test]
 async fn quota_pauses_deliveries_and_revocation_ends_them() -> Result<()> {
     let secured = Secured::start(&[]).await?;
-    let (user, group) = (QuotaEntity::user(USER), (Operation::Read, Pattern::group("workers")));
+    let user = QuotaEntity::user(USER);
+    let group = (Operation::Read, Pattern::group("workers"));
     secured.grant(&[(Operation::All, Pattern::topic(TOPIC)), group]).await?;
     secured.admin.alter_quotas(&user, &[(QuotaKey::ConsumerByteRate, 1000.0)], &[]).await?;
     secured.admin.reset_queue("workers", [(TOPIC.to_owned(), 0, 0)]).await?;

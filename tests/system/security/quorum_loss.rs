@@ -36,8 +36,10 @@ fn cluster_status(files: &Directory, broker: &str) -> Result<String> {
 async fn broker_without_the_quorum_serves_only_open_connections_and_diagnosis() -> Result<()> {
     let fixture = crate::fixture()?;
     let (mut cluster, files) = block_in_place(|| start_cluster(&fixture))?;
-    let (grpc, kafka) = (cluster.addresses().remove(0), cluster.kafka_addresses().remove(0));
-    let (superuser, user) = (files.login("admin", &files.admin_password()?)?, files.login(USER, PASSWORD)?);
+    let grpc = cluster.addresses().remove(0);
+    let kafka = cluster.kafka_addresses().remove(0);
+    let superuser = files.login("admin", &files.admin_password()?)?;
+    let user = files.login(USER, PASSWORD)?;
     let admin = Client::builder(&grpc).security(superuser.clone()).build().await?.admin();
     admin.create_topic(NewTopic::named(TOPIC).partitions(3).replication_factor(1)).await?;
     assert_eq!(admin.change_access(AccessChange::CreateUser(USER, PASSWORD), false).await?.notes, [].into());
@@ -97,7 +99,8 @@ async fn broker_that_restarts_without_the_quorum_reports_that_instead_of_a_wrong
     let (mut cluster, files) = block_in_place(|| start_cluster(&fixture))?;
     let grpc = cluster.addresses().remove(0);
     cluster.kill_all()?;
-    let (command, address) = (cluster.command_of(1)?, grpc.clone());
+    let command = cluster.command_of(1)?;
+    let address = grpc.clone();
     let waiting = tokio::task::spawn_blocking(move || command.start_at(&address));
     let reported = eventually("the status names the lost quorum", async || {
         Ok(cluster_status(&files, &grpc)?.contains("has no majority").then_some(()))

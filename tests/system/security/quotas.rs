@@ -33,7 +33,8 @@ async fn kafka_client_gets_its_response_and_is_then_paused() -> Result<()> {
     let secured = start(QuotaKey::ProducerByteRate, 1000.0).await?;
     let request =
         produce_request(TOPIC, -1, wire::batch(BatchOptions::default(), &[&vec![0; 200_000]])?.into());
-    let (mut current, mut old) = (secured.user_kafka().await?, secured.user_kafka().await?);
+    let mut current = secured.user_kafka().await?;
+    let mut old = secured.user_kafka().await?;
     assert!((170_000..=200_000).contains(&current.call(9, &request).await?.throttle_time_ms));
     let metadata = metadata_request(TOPIC, false);
     let mut held = std::pin::pin!(futures_util::future::select(
@@ -79,7 +80,8 @@ async fn share_fetch_counts_against_the_consumer_quota() -> Result<()> {
         .grant(&[(Operation::All, Pattern::topic(TOPIC)), (Operation::All, Pattern::group("workers"))])
         .await?;
     secured.client.producer().build().await?.send_and_wait(Record::to(TOPIC).value(vec![0; 200_000])).await?;
-    let (mut kafka, topic) = (secured.user_kafka().await?, secured.admin.describe_topic(TOPIC).await?);
+    let mut kafka = secured.user_kafka().await?;
+    let topic = secured.admin.describe_topic(TOPIC).await?;
     configure_group(&mut kafka, "workers", &[("share.auto.offset.reset", "earliest")]).await?;
     let mut member = ShareMember::new("workers", "a", topic.summary.topic_id.parse()?);
     let response = kafka.call_extended(2, member.fetch(1, &[])).await?;
@@ -92,7 +94,8 @@ async fn share_fetch_counts_against_the_consumer_quota() -> Result<()> {
 #[tokio::test]
 async fn rust_producer_is_slowed_without_errors() -> Result<()> {
     let secured = start(QuotaKey::ProducerByteRate, 100_000.0).await?;
-    let (producer, started) = (secured.user_client().await?.producer().build().await?, Instant::now());
+    let producer = secured.user_client().await?.producer().build().await?;
+    let started = Instant::now();
     for _ in 0..2 {
         producer.send_and_wait(Record::to(TOPIC).value(vec![0; 500_000])).await?;
     }

@@ -10,7 +10,8 @@ async fn restore_brings_back_users_acls_and_quotas_and_keeps_the_administrator()
     let bucket = crate::fixture()?;
     let store = format!("--remote-store=file://{}", bucket.path().display());
     let flags = [store.as_str(), "--remote-upload-interval-ms=200"];
-    let (lost, new) = (Secured::start(&flags).await?, Secured::start(&flags).await?);
+    let lost = Secured::start(&flags).await?;
+    let new = Secured::start(&flags).await?;
     let password = "the reader's password";
     lost.admin.create_user("reader", password).await?;
     lost.admin.create_acls(&[Acl::allow("User:reader", Operation::Read, Pattern::topic(TOPIC))]).await?;

@@ -137,7 +137,8 @@ async fn waiting_reads_are_denied_after_their_acl_is_removed() -> Result<()> {
 async fn waiting_reads_end_with_their_session() -> Result<()> {
     let secured = Secured::start(&["--auth-session-ms-max", "2s"]).await?;
     secured.grant(&[(Operation::Read, Pattern::topic(TOPIC))]).await?;
-    let ([_, user, _], mut kafka) = (secured.http()?, secured.user_kafka().await?);
+    let [_, user, _] = secured.http()?;
+    let mut kafka = secured.user_kafka().await?;
     kafka.send(12, &WAITING_FETCH.request()).await?;
     assert_eq!(user.error("GET topics/present/records?wait_ms=20000", "").await?, "401 NOT_AUTHENTICATED");
     assert_eq!(receive_fetch(&mut kafka).await?.error_code, ErrorCode::NONE);

@@ -116,17 +116,16 @@ impl Rollout {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_is_secured_and_its_authorities_are_replaced_without_a_client_error() -> Result<()> {
     const SECURE: &str = "kafka://HOST:9192?name=secure grpc://HOST:9195?name=secure";
-    let (fixture, mut options) = (
-        crate::fixture()?,
-        ClusterOptions::of(3).expecting_warnings().argument("--offsets-topic-partitions", "3"),
-    );
+    let fixture = crate::fixture()?;
+    let mut options = ClusterOptions::of(3).expecting_warnings().argument("--offsets-topic-partitions", "3");
     options.expected_warnings.extend(["not authorized".into(), "previous certificates".into()]);
     let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let hosts: Vec<String> = cluster.addresses().iter().map(|address| address.replace(":9095", "")).collect();
     let init = |name| {
         Directory::init(fixture.path().join(name), &["--hosts", &hosts.join(","), "--acl-mode", "audit"])
     };
-    let (files, next) = (init("security")?, init("next")?);
+    let files = init("security")?;
+    let next = init("next")?;
     let brokers = (1..)
         .zip(&hosts)
         .map(|(id, host)| Ok((host.clone(), cluster.command_of(id)?)))

@@ -63,10 +63,11 @@ pub(super) async fn scram(
     let field = |name| {
         challenge.split(',').find_map(|field| field.strip_prefix(name)).context("a field of the challenge")
     };
-    let (salt, iterations) = (STANDARD.decode(field("s=")?)?, field("i=")?.parse()?);
+    let salt = STANDARD.decode(field("s=")?)?;
+    let iterations = field("i=")?.parse()?;
     let salted = scram::salted_password(mechanism, iterations, &salt, password);
-    let (verifier, last) =
-        (scram::credential(mechanism, iterations, salt, &salted), format!("c=biws,r={}", field("r=")?));
+    let verifier = scram::credential(mechanism, iterations, salt, &salted);
+    let last = format!("c=biws,r={}", field("r=")?);
     let signed = format!("{first},{challenge},{last}");
     let signature = scram::sign(mechanism, &verifier.stored_key, signed.as_bytes());
     let proof: Vec<u8> = scram::sign(mechanism, &salted, b"Client Key")

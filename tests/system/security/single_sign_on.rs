@@ -36,7 +36,9 @@ fn parameter<'a>(query: &'a str, name: &str) -> &'a str {
 
 impl Setup {
     async fn start() -> Result<Self> {
-        let (key, secret, mut tasks) = (Key::new("first")?, NamedTempFile::new()?, JoinSet::new());
+        let key = Key::new("first")?;
+        let secret = NamedTempFile::new()?;
+        let mut tasks = JoinSet::new();
         std::fs::write(&secret, format!("{CLIENT_SECRET}\n"))?;
         let issuer = Issuer::new(&key).await?;
         let arguments = [
@@ -80,7 +82,8 @@ impl Attempt {
 }
 
 async fn expect_page(response: Response, status: u16, text: &str) -> Result<()> {
-    let (found, cookies) = (response.status, response.cookies());
+    let found = response.status;
+    let cookies = response.cookies();
     let page = String::from_utf8(response.bytes().await?)?;
     ensure!(found == status && page.contains(text), "expected {status} with {text:?}, got {found}: {page}");
     ensure!(cookies.contains("cairn_session") == (status == 200), "{cookies}");
@@ -131,7 +134,8 @@ async fn failed_or_foreign_response_is_explained_on_the_login_page() -> Result<(
     let setup = Setup::start().await?;
     expect_page(setup.browser.raw("GET /console/login/start", "\r\n").await?, 503, "responded with 404")
         .await?;
-    let (own, other) = (setup.attempt("").await?, setup.attempt("").await?);
+    let own = setup.attempt("").await?;
+    let other = setup.attempt("").await?;
     for (browser, reason) in [(setup.browser.clone(), "another browser"), (other.browser, "latest login")] {
         expect_page(Attempt { url: own.url.clone(), browser }.call_back("code=a").await?, 403, reason)
             .await?;

@@ -23,7 +23,8 @@ fn token(key: &Key, roles: Value) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_of_small_and_large_tokens_decide_on_every_interface() -> Result<()> {
-    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
+    let key = Key::new("first")?;
+    let mut tasks = JoinSet::new();
     let arguments = ["--oauth-issuer=issuer", "--oauth-groups-claim=realm.roles"];
     let secured = Issuer::new(&key).await?.start(&arguments, &mut tasks).await?;
     let acls = [
@@ -64,7 +65,8 @@ async fn groups_of_small_and_large_tokens_decide_on_every_interface() -> Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forwarded_calls_keep_their_groups() -> Result<()> {
-    let (fixture, key) = (crate::fixture()?, Key::new("first")?);
+    let fixture = crate::fixture()?;
+    let key = Key::new("first")?;
     let keys = fixture.path().join("keys.json");
     std::fs::write(&keys, json!({ "keys": [key.public()?] }).to_string())?;
     let mut options = ClusterOptions::of(3)
@@ -103,7 +105,8 @@ async fn acl_for_a_group_needs_feature_level_three() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn last_administrator_cannot_give_the_subject_of_its_token_to_a_user() -> Result<()> {
-    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
+    let key = Key::new("first")?;
+    let mut tasks = JoinSet::new();
     let arguments = ["--oauth-issuer=issuer", "--oauth-groups-claim=realm.roles"];
     let secured = Issuer::new(&key).await?.start(&arguments, &mut tasks).await?;
     secured.admin.create_acls(&[Acl::allow("Group:staff", Operation::All, Pattern::cluster())]).await?;

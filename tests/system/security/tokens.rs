@@ -24,7 +24,8 @@ async fn every_usual_signature_algorithm_is_verified() -> Result<()> {
     const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/system/security/algorithms.json");
     let secured =
         Secured::start(&["--oauth-issuer=issuer", "--oauth-audience=cairn", "--oauth-jwks", VECTORS]).await?;
-    let (vectors, mut cases): (Value, _) = (serde_json::from_slice(&std::fs::read(VECTORS)?)?, Vec::new());
+    let vectors: Value = serde_json::from_slice(&std::fs::read(VECTORS)?)?;
+    let mut cases = Vec::new();
     for list in ["valid", "invalid"] {
         for (name, token) in vectors[list].as_object().context("tokens")? {
             let token = token.as_str().context("a token")?;
@@ -43,7 +44,9 @@ async fn every_usual_signature_algorithm_is_verified() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<()> {
-    let (key, next, mut tasks) = (Key::new("first")?, Key::new("next")?, JoinSet::new());
+    let key = Key::new("first")?;
+    let next = Key::new("next")?;
+    let mut tasks = JoinSet::new();
     let (secured, issuer) = start(&key, &mut tasks).await?;
     let valid = key.token("service", "cairn", 600);
     let response = sasl::bearer(&mut secured.kafka().await?, &valid).await?;
@@ -92,15 +95,15 @@ async fn only_valid_tokens_log_in_and_unknown_keys_cause_one_fetch() -> Result<(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_outlives_its_tokens_until_it_gets_no_new_one() -> Result<()> {
-    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
-    let ((secured, _), is_issuing) = (start(&key, &mut tasks).await?, Arc::new(Mutex::new(true)));
+    let key = Key::new("first")?;
+    let mut tasks = JoinSet::new();
+    let (secured, _) = start(&key, &mut tasks).await?;
+    let is_issuing = Arc::new(Mutex::new(true));
     let issuing = Arc::clone(&is_issuing);
     let token = move || Ok(key.token("service", "cairn", if *issuing.lock() { 3 } else { -600 }));
     let client = secured.connect(Security::default().tls(secured.files.tls()?).token(token)).await?;
-    let (producer, mut consumer) = (
-        client.producer().build().await?,
-        client.consumer().assign_all(TOPIC).from(StartAt::Beginning).build().await?,
-    );
+    let producer = client.producer().build().await?;
+    let mut consumer = client.consumer().assign_all(TOPIC).from(StartAt::Beginning).build().await?;
     for offset in 0..20 {
         producer.send_and_wait(Record::to(TOPIC).value("v")).await?;
         assert_eq!(consumer.next_record().await.context("a record")??.offset, offset);
@@ -118,10 +121,12 @@ async fn client_outlives_its_tokens_until_it_gets_no_new_one() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_api_takes_a_token_as_a_header_or_for_a_cookie() -> Result<()> {
-    let (key, mut tasks) = (Key::new("first")?, JoinSet::new());
+    let key = Key::new("first")?;
+    let mut tasks = JoinSet::new();
     let (secured, _) = start(&key, &mut tasks).await?;
     let http = cairn_tests::http::Http::new(secured.broker.http_address(), Some(secured.files.raw_tls()?));
-    let (valid, foreign) = (key.token("service", "cairn", 600), key.token("service", "other", 600));
+    let valid = key.token("service", "cairn", 600);
+    let foreign = key.token("service", "other", 600);
     http.with("Authorization", &format!("Bearer {valid}")).ok("GET cluster", "").await?;
     let login = http.send("POST session", &json!({ "token": valid }).to_string()).await?;
     let cookie = login.header("set-cookie").and_then(|text| text.split(';').next()).context("a cookie")?;

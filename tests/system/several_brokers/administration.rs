@@ -38,7 +38,9 @@ fn numbers(value: &Value) -> Vec<u64> {
 fn topic_is_created_reassigned_and_drained_through_any_broker() -> Result<()> {
     let fixture = fixture()?;
     let cluster = start_three(&fixture)?;
-    let [cli1, cli2, cli3] = [cairn(&cluster, 1)?, cairn(&cluster, 2)?, cairn(&cluster, 3)?];
+    let cli1 = cairn(&cluster, 1)?;
+    let cli2 = cairn(&cluster, 2)?;
+    let cli3 = cairn(&cluster, 3)?;
     json(&cli1, "topic create t --partitions 4 --replication-factor 2")?;
     cli2.run_with_input(["produce", "t", "--partition", "0"], b"a\nb\n")?.expect_code(0)?;
     let first = wait_for_partition(&cli3, "t", |state| state["high_watermark"] == 2)?;
@@ -184,7 +186,8 @@ fn startup_without_a_majority_names_the_missing_voters() -> Result<()> {
     let mut cluster = start_three(&fixture)?;
     let cli1 = cairn(&cluster, 1)?;
     cluster.kill_all()?;
-    let (command, address) = (cluster.command_of(1)?, cluster.addresses()[0].clone());
+    let command = cluster.command_of(1)?;
+    let address = cluster.addresses()[0].clone();
     let first = std::thread::spawn(move || command.start_at(&address));
     let started = Instant::now();
     let status = loop {

@@ -115,7 +115,8 @@ async fn cut_off_broker_sends_clients_away_and_serves_again_afterwards() -> Resu
     let codes = responses_from_memory(&cluster).await?;
     ensure!(codes == ([ErrorCode::NOT_LEADER_OR_FOLLOWER; 4], [ErrorCode::NOT_COORDINATOR; 2]), "{codes:?}");
 
-    let (started, metadata) = (Instant::now(), metadata_request("t", false));
+    let started = Instant::now();
+    let metadata = metadata_request("t", false);
     while old_connection.call(9, &metadata).await.is_ok() {
         ensure!(started.elapsed() < TIMEOUT, "the broker keeps serving old metadata");
     }
@@ -177,7 +178,8 @@ async fn redirected_requests(cluster: &Cluster) -> Result<[(&'static str, bool);
         async { anyhow::Ok(groups.clone().commit_offsets(commit).await?.into_inner().error()) },
         async { anyhow::Ok(groups.clone().commit_offsets(reset).await?.into_inner().error()) },
     )?;
-    let (kafka, grpc) = (ErrorCode::NOT_COORDINATOR, v1::ErrorCode::NotCoordinator);
+    let kafka = ErrorCode::NOT_COORDINATOR;
+    let grpc = v1::ErrorCode::NotCoordinator;
     Ok([
         ("join", join.error_code == kafka),
         ("sync", sync.error_code == kafka),

@@ -48,7 +48,8 @@ async fn acknowledgements_resume_soon_after_a_leader_is_killed() -> Result<()> {
     }
     gaps.sort();
     println!("from the kill to the next acknowledgement: {gaps:?}");
-    let (median, worst) = (gaps.get(gaps.len() / 2).context("gaps")?, gaps.last().context("gaps")?);
+    let median = gaps.get(gaps.len() / 2).context("gaps")?;
+    let worst = gaps.last().context("gaps")?;
     // The limits are generous because tests share the machine. The benchmarks have the measured times.
     ensure!(*median < Duration::from_secs(2) && *worst < Duration::from_secs(10), "{gaps:?}");
 

@@ -222,7 +222,8 @@ async fn leader_always_redirects_consumers_to_their_rack_but_only_for_valid_offs
             "epoch {epoch}: {response:?}"
         );
         session.topics.clear();
-        (session.session_id, session.session_epoch) = (response.session_id, epoch);
+        session.session_id = response.session_id;
+        session.session_epoch = epoch;
     }
 
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
@@ -379,7 +380,8 @@ async fn produce_within(connection: &mut KafkaConnection, timeout: Duration) -> 
     let request = ProduceRequest { timeout_ms: i32::try_from(timeout.as_millis())?, ..produce_request()? };
     let started = Instant::now();
     let response = connection.call(11, &request).await?;
-    let (code, elapsed) = (response.responses[0].partition_responses[0].error_code, started.elapsed());
+    let code = response.responses[0].partition_responses[0].error_code;
+    let elapsed = started.elapsed();
     ensure!(
         code != ErrorCode::REQUEST_TIMED_OUT || elapsed >= timeout,
         "a timeout of {timeout:?} expired after {elapsed:?}"

@@ -80,13 +80,14 @@ async fn brokers_with_exchanged_addresses_reconnect() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_changes_clusters_only_with_half_of_its_bootstrap_addresses() -> Result<()> {
     let fixture = fixture()?;
-    let (own, other) = (fixture.broker().start()?, fixture.broker_on(fixture.path().join("other")).start()?);
+    let own = fixture.broker().start()?;
+    let other = fixture.broker_on(fixture.path().join("other")).start()?;
     Client::connect(other.grpc_address()).await?.admin().create_topic(NewTopic::named("foreign")).await?;
     let relays = [Relay::start()?, Relay::start()?, Relay::start()?];
     point(&relays, &[own.grpc_address().to_owned()], 0)?;
     let addresses: Vec<String> = relays.iter().map(|relay| relay.address().to_string()).collect();
-    let (admin, writer) =
-        (Client::connect(addresses.clone()).await?.admin(), Client::connect(addresses).await?);
+    let admin = Client::connect(addresses.clone()).await?.admin();
+    let writer = Client::connect(addresses).await?;
     let producer = writer.producer().build().await?;
 
     own.kill()?;

@@ -119,7 +119,8 @@ async fn broker_is_not_ready_and_does_not_lead_until_its_peers_reach_it() -> Res
     let fixture = fixture()?;
     // Without the controller's help, the leader would resign only after two hours.
     let options = ClusterOptions::of(3).expecting_warnings().argument("--replica-lag-time-ms", "1h");
-    let (mut cluster, relay) = (Cluster::stopped(&fixture, &options)?, Relay::start()?);
+    let mut cluster = Cluster::stopped(&fixture, &options)?;
+    let relay = Relay::start()?;
     relay.set_target(&cluster.addresses()[2].replace(":9095", ":9096"))?;
     relay.set_silent(true);
     cluster.set_command(
@@ -177,7 +178,8 @@ async fn majority_becomes_ready_after_a_cold_start_without_the_last_broker() -> 
     client.admin().create_topic(NewTopic::named("single").partitions(3).replication_factor(1)).await?;
     client.close().await;
     cluster.kill_all()?;
-    let (first, address) = (cluster.command_of(1)?, cluster.addresses().swap_remove(0));
+    let first = cluster.command_of(1)?;
+    let address = cluster.addresses().swap_remove(0);
     let first = tokio::task::spawn_blocking(move || first.start_at(&address));
     tokio::time::sleep(Duration::from_secs(1)).await;
     block_in_place(|| cluster.start_one(2))?;

@@ -11,12 +11,13 @@ use tokio::task::block_in_place;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_of_a_dead_broker_are_rebuilt_on_the_others() -> Result<()> {
-    let (fixture, mut options) =
-        (fixture()?, ClusterOptions::of(3).expecting_warnings().argument("--rebuild-after-ms", "3s"));
+    let fixture = fixture()?;
+    let mut options = ClusterOptions::of(3).expecting_warnings().argument("--rebuild-after-ms", "3s");
     options.expected_warnings.push("broker_dead".into());
     let mut cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let client = cluster.client().await?;
-    let (admin, producer) = (client.admin(), client.producer().build().await?);
+    let admin = client.admin();
+    let producer = client.producer().build().await?;
     admin.create_topic(NewTopic::named("orders").partitions(6).replication_factor(2)).await?;
     for number in 0..60 {
         producer.send_and_wait(Record::to("orders").partition(number % 6).value("v")).await?;

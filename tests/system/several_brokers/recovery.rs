@@ -276,7 +276,8 @@ async fn backup_of_all_brokers_restores_partitions_that_the_survivor_does_not_ho
 async fn records_that_are_newer_than_the_survivors_metadata_stay_readable() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = Cluster::start(&fixture, &ClusterOptions::of(1).expecting_warnings())?;
-    let (metadata, stale) = (cluster.data(1)?.join("metadata"), fixture.path().join("stale"));
+    let metadata = cluster.data(1)?.join("metadata");
+    let stale = fixture.path().join("stale");
     cluster.client().await?.admin().create_topic(NewTopic::named("t").partitions(PARTITIONS)).await?;
     write(&cluster, "t", "known").await?;
     cluster.stop(1)?;

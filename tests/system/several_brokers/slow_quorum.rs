@@ -79,7 +79,8 @@ impl Quorum {
         let voter =
             |(id, relay): (u32, &Relay)| Voter { broker: BrokerId(id), address: relay.address().to_string() };
         let listed: Vec<Voter> = (1..).zip(&relays).map(voter).collect();
-        let (mut voters, mut listeners) = (Vec::new(), JoinSet::new());
+        let mut voters = Vec::new();
+        let mut listeners = JoinSet::new();
         for (Voter { broker, address }, relay) in listed.iter().cloned().zip(relays) {
             let setup = MetadataSetup {
                 disk: OsDisk::shared(),
@@ -136,7 +137,8 @@ async fn catch_up(options: &MetadataOptions) -> Result<()> {
     let find = |is_leader: bool| {
         quorum.voters.iter().position(|(voter, _)| voter.quorum().borrow().is_leader == is_leader)
     };
-    let (leader, lagging) = (find(true).context("a leader")?, find(false).context("a follower")?);
+    let leader = find(true).context("a leader")?;
+    let lagging = find(false).context("a follower")?;
     let other = 3 - leader - lagging;
     let [(leader, to_leader), (lagging, to_lagging), (other, _)] =
         [leader, lagging, other].map(|index| &quorum.voters[index]);

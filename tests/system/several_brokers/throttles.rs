@@ -85,7 +85,8 @@ async fn throttle_slows_new_replicas_but_not_producers() -> Result<()> {
 async fn health_and_doctor_name_the_throttle_that_pauses_a_catch_up() -> Result<()> {
     let fixture = fixture()?;
     let mut cluster = start_three(&fixture)?;
-    let (client, cairn) = (cluster.client().await?, cairn(&cluster, 1)?);
+    let client = cluster.client().await?;
+    let cairn = cairn(&cluster, 1)?;
     let topic =
         NewTopic::named("t").replication_factor(3).config("follower.replication.throttled.replicas", "0:3");
     client.admin().create_topic(topic).await?;

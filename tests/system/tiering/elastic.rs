@@ -60,7 +60,8 @@ async fn unclean_election_keeps_every_uploaded_record() -> Result<()> {
     let admin = tiered.client.admin();
     eventually("the outdated replica leads", async || {
         let partition = admin.describe_topic("t").await?.partitions.remove(0);
-        let (replica, partition_epoch) = (follower.into(), partition.partition_epoch);
+        let replica = follower.into();
+        let partition_epoch = partition.partition_epoch;
         if partition.leader.is_none() {
             let election = LossyElection { topic: "t".into(), partition: 0, replica, partition_epoch };
             admin.elect_leader_and_accept_loss(&election).await?;

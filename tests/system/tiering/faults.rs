@@ -61,8 +61,10 @@ pub(super) async fn expect_page(tiered: &Tiered, path: &str, text: &str) -> Resu
 
 /// Checks that the bundle describes the store, and that neither it nor the broker's output has a key.
 fn check_bundle(tiered: &Tiered, server: &ObjectServer) -> Result<()> {
-    let (directory, mut text) = (tiered.fixture.path(), tiered.cluster.broker(1)?.output());
-    let (archive, unpacked) = (directory.join("bundle.tar.gz"), directory.join("cairn-bundle"));
+    let directory = tiered.fixture.path();
+    let mut text = tiered.cluster.broker(1)?.output();
+    let archive = directory.join("bundle.tar.gz");
+    let unpacked = directory.join("cairn-bundle");
     tiered.cairn().run(["doctor", "--bundle", &*archive.to_string_lossy()])?.expect_code(1)?;
     tree::unpack(&archive, directory)?;
     for file in tree::files(&unpacked)? {
@@ -80,7 +82,8 @@ fn check_bundle(tiered: &Tiered, server: &ObjectServer) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_store_fault_is_named_and_neither_blocks_producers_nor_skips_records() -> Result<()> {
     let (tiered, server) = start_with_server().await?;
-    let (client, doctor) = (&tiered.client, Doctor::new(tiered.cairn()));
+    let client = &tiered.client;
+    let doctor = Doctor::new(tiered.cairn());
     expect_status(&tiered, json!({ "/brokers/0/condition": "ok" })).await?;
     // Each fault has its own topic, whose records are not cached yet.
     for (_, topic, ..) in FAULTS {
@@ -119,7 +122,8 @@ async fn each_store_fault_is_named_and_neither_blocks_producers_nor_skips_record
 
 /// `local` has one replica with three records, and `tiered` has eight uploaded records.
 async fn create_two_topics(tiered: &Tiered) -> Result<()> {
-    let (client, admin) = (tiered.client.clone(), tiered.client.admin());
+    let client = tiered.client.clone();
+    let admin = tiered.client.admin();
     admin.create_topic(NewTopic::named("local").partitions(1).replication_factor(1)).await?;
     admin.create_topic(tiered_topic("tiered")).await?;
     produce(&client, "local", 0, 0..3).await?;
@@ -184,7 +188,8 @@ async fn doctor_names_an_empty_mount_point_and_a_pending_adoption() -> Result<()
     Doctor::new(source.cairn()).resolve("tier-wrong-store", mount).await?;
     source.cluster.kill_all()?;
 
-    let (fixture, bucket) = (crate::fixture()?, source.bucket.clone());
+    let fixture = crate::fixture()?;
+    let bucket = source.bucket.clone();
     let cluster = block_in_place(|| Cluster::start(&fixture, &options(1, &bucket)))?;
     let restored = Tiered { client: cluster.client().await?, cluster, bucket, fixture };
     let run =

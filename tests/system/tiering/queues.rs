@@ -13,7 +13,8 @@ const RECORDS: i64 = 80;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queue_waits_for_the_store_and_loses_no_remote_record() -> Result<()> {
     let tiered = Tiered::start(1, &[("--offsets-topic-partitions", "1")]).await?;
-    let (client, admin) = (&tiered.client, tiered.client.admin());
+    let client = &tiered.client;
+    let admin = tiered.client.admin();
     admin.create_topic(tiered_topic(TOPIC)).await?;
     admin.create_topic(NewTopic::named("dead").config("errors.deadletterqueue.group.enable", "true")).await?;
     produce(client, TOPIC, 0, 0..RECORDS).await?;

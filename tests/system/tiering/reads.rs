@@ -72,8 +72,8 @@ async fn expect_kafka_batches(kafka: &mut KafkaConnection, topic: &str, partitio
             let mut bytes = data.records.unwrap_or_default();
             while let Some(batch) = Batch::split_first(&mut bytes)? {
                 assert!(batch.crc_ok() && batch.header().base_offset == position.fetch_offset);
-                (position.fetch_offset, position.last_fetched_epoch) =
-                    (batch.header().next_offset(), batch.header().leader_epoch);
+                position.fetch_offset = batch.header().next_offset();
+                position.last_fetched_epoch = batch.header().leader_epoch;
             }
         }
     }
@@ -229,7 +229,8 @@ async fn consumers_that_stop_reading_lose_the_cache_to_a_batch_that_needs_all_of
     ];
     let tiered = Tiered::start(1, &flags).await?;
     tiered.client.admin().create_topic(tiered_topic("t").config("max.message.bytes", "10000000")).await?;
-    let (broker, mut kafka) = (tiered.cluster.broker(1)?, tiered.connect_kafka().await?);
+    let broker = tiered.cluster.broker(1)?;
+    let mut kafka = tiered.connect_kafka().await?;
     for bytes in [3 << 20, 3 << 20, 8 << 20, 1] {
         let batch = wire::batch(BatchOptions::default(), &[&vec![1; bytes]])?;
         assert_eq!(kafka.produce(9, "t", batch.into()).await?.error_code, ErrorCode::NONE);

@@ -31,7 +31,8 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 impl Tiered {
     /// Starts a new cluster of one broker with the same store.
     async fn sibling(&self) -> Result<Self> {
-        let (fixture, bucket) = (crate::fixture()?, self.bucket.clone());
+        let fixture = crate::fixture()?;
+        let bucket = self.bucket.clone();
         let options = options(1, &bucket).argument(FLAGS[0].0, FLAGS[0].1);
         let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
         Ok(Self { client: cluster.client().await?, cluster, bucket, fixture })
@@ -132,7 +133,8 @@ async fn write_continuously(client: Client, topic: &str, acknowledged: &AtomicI6
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Result<()> {
     let mut tiered = Tiered::start(3, FLAGS).await?;
-    let (client, admin) = (tiered.client.clone(), tiered.client.admin());
+    let client = tiered.client.clone();
+    let admin = tiered.client.admin();
     for topic in [tiered_topic("events"), compacted_topic("table"), NewTopic::named("local").partitions(1)] {
         admin.create_topic(topic.replication_factor(3)).await?;
     }
@@ -141,14 +143,16 @@ async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Res
     admin.reset_queue("workers", [("local".to_owned(), 0, 3), ("events".to_owned(), 0, 7)]).await?;
     tiered.wait_stored(OFFSETS_TOPIC, 5).await?;
     let source = tiered.wait_backed_up().await?;
-    let (topics, acknowledged) = (["events", "table"], [AtomicI64::new(0), AtomicI64::new(0)]);
+    let topics = ["events", "table"];
+    let acknowledged = [AtomicI64::new(0), AtomicI64::new(0)];
     let counts = || acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
     let disaster = async {
         tiered.wait_remote_only("events", 0, 20).await?;
         tiered.wait_stored("table", 20).await?;
         // Uploads stop first, so that some acknowledged records are certain to be lost.
         tiered.set_store_up(false)?;
-        let (status, before) = (admin.tier_status().await?, counts());
+        let status = admin.tier_status().await?;
+        let before = counts();
         let has_more = || counts().iter().zip(before).all(|(now, before)| *now > before + 2);
         eventually("further writes", async || Ok(has_more().then_some(()))).await?;
         tiered.cluster.kill_all().map(|()| status)
@@ -193,7 +197,8 @@ async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Res
     ensure!(tiered.run_json("tier verify", 0)?["damaged"] == json!([]));
 
     // The restored cluster can be restored in turn, onto fewer brokers.
-    let (second, smaller) = (tiered.wait_backed_up().await?, tiered.sibling().await?);
+    let second = tiered.wait_backed_up().await?;
+    let smaller = tiered.sibling().await?;
     tiered.cluster.kill_all()?;
     let output = smaller.run_line(&format!("cluster restore --from {second}"), 0)?;
     ensure!(output.text()?.contains("too few brokers"), "{}", output.text()?);
@@ -207,7 +212,8 @@ async fn wiping_every_disk_under_load_loses_exactly_the_reported_ranges() -> Res
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_restore_resumes_and_completes_transactions_without_markers() -> Result<()> {
     let mut lost = Tiered::start(1, FLAGS).await?;
-    let (admin, topics) = (lost.client.admin(), ["events", "table"]);
+    let admin = lost.client.admin();
+    let topics = ["events", "table"];
     admin.create_topic(tiered_topic("events")).await?;
     admin.create_topic(compacted_topic("table")).await?;
     let mut producers = Vec::new();

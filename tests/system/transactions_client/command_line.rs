@@ -26,7 +26,8 @@ async fn transactions_are_listed_described_and_aborted() -> Result<()> {
     let scenario = Scenario::start().await?;
     assert_eq!(scenario.cairn("transaction list", 0)?.text()?, "no transactional ids\n");
     let _idle = scenario.producer("idle").await?;
-    let (mut older, mut newer) = (scenario.producer("older").await?, scenario.producer("newer").await?);
+    let mut older = scenario.producer("older").await?;
+    let mut newer = scenario.producer("newer").await?;
     let blocking = written(&mut older, &["older"]).await?;
     let blocked = written(&mut newer, &["a", "b"]).await?;
 

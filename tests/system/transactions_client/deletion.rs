@@ -7,7 +7,8 @@ use std::time::Duration;
 #[tokio::test]
 async fn deletion_directly_after_a_commit_removes_its_records() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (mut producer, admin) = (scenario.producer("id").await?, scenario.client.admin());
+    let mut producer = scenario.producer("id").await?;
+    let admin = scenario.client.admin();
     for round in 0..20 {
         written(&mut producer, &["a"]).await?.commit().await?;
         // Each transaction has one record and one marker.
@@ -32,7 +33,8 @@ async fn deletion_reports_a_transaction_that_stays_open() -> Result<()> {
 #[tokio::test]
 async fn deletion_waits_for_a_transaction_that_ends_soon() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (mut producer, admin) = (scenario.producer("id").await?, scenario.client.admin());
+    let mut producer = scenario.producer("id").await?;
+    let admin = scenario.client.admin();
     let transaction = written(&mut producer, &["a"]).await?;
     let commit = async {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -48,7 +48,8 @@ async fn expect_offsets(client: &Client, expected: &[i64]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn rewind_returns_the_records_of_an_aborted_transaction_again() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (client, mut producer) = (&scenario.client, scenario.producer("p").await?);
+    let client = &scenario.client;
+    let mut producer = scenario.producer("p").await?;
     let mut consumer = member(client).await?;
     // The first round has no committed offsets to rewind to.
     for round in 1..=2 {
@@ -75,7 +76,8 @@ async fn rewind_returns_the_records_of_an_aborted_transaction_again() -> Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn revoked_partition_aborts_the_transaction_even_if_it_is_regained() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (client, mut producer) = (&scenario.client, scenario.producer("p").await?);
+    let client = &scenario.client;
+    let mut producer = scenario.producer("p").await?;
     fill_input(client, 1).await?;
     let mut consumer = member(client).await?;
     take(&mut consumer, 2).await?;
@@ -108,7 +110,8 @@ async fn revoked_partition_aborts_the_transaction_even_if_it_is_regained() -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn next_owner_waits_for_the_offsets_of_an_open_transaction() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (client, mut producer) = (&scenario.client, scenario.producer("p").await?);
+    let client = &scenario.client;
+    let mut producer = scenario.producer("p").await?;
     fill_input(client, 1).await?;
     let mut first = member(client).await?;
     take(&mut first, 2).await?;
@@ -134,7 +137,8 @@ async fn next_owner_waits_for_the_offsets_of_an_open_transaction() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_ignores_trailing_markers_and_aborted_records() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (admin, mut producer) = (scenario.client.admin(), scenario.producer("p").await?);
+    let admin = scenario.client.admin();
+    let mut producer = scenario.producer("p").await?;
     written(&mut producer, &["a"]).await?.commit().await?;
     written(&mut producer, &["aborted"]).await?.abort().await?;
     wait_for_markers(&scenario.client).await?;
@@ -161,13 +165,15 @@ async fn lag_ignores_trailing_markers_and_aborted_records() -> Result<()> {
 async fn example_copies_each_record_once_while_instances_crash() -> Result<()> {
     let scenario = Scenario::start().await?;
     let start = async |instance: &'static str| {
-        let (client, mut task) = (Client::connect(scenario.broker.grpc_address()).await?, JoinSet::new());
+        let client = Client::connect(scenario.broker.grpc_address()).await?;
+        let mut task = JoinSet::new();
         let for_task = client.clone();
         task.spawn(async move { exactly_once::run(&for_task, "in", "out", instance).await });
         anyhow::Ok((client, task))
     };
     let (_steady, mut steady) = start("steady").await?;
-    let (producer, mut expected) = (scenario.client.producer().build().await?, Vec::new());
+    let producer = scenario.client.producer().build().await?;
+    let mut expected = Vec::new();
     for round in 0..6 {
         let (client, _task) = start("crashing").await?;
         for number in 0..30 + 7 * round {

@@ -9,7 +9,8 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread")]
 async fn only_committed_records_become_visible() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (client, mut producer) = (&scenario.client, scenario.producer("p").await?);
+    let client = &scenario.client;
+    let mut producer = scenario.producer("p").await?;
     written(&mut producer, &["a", "b"]).await?.commit().await?;
     written(&mut producer, &["aborted 1", "aborted 2"]).await?.abort().await?;
     drop(written(&mut producer, &["dropped"]).await?);
@@ -28,7 +29,8 @@ async fn only_committed_records_become_visible() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn open_transaction_holds_back_later_records() -> Result<()> {
     let scenario = Scenario::start().await?;
-    let (client, mut producer) = (&scenario.client, scenario.producer("p").await?);
+    let client = &scenario.client;
+    let mut producer = scenario.producer("p").await?;
     let transaction = written(&mut producer, &["a"]).await?;
     client.producer().build().await?.send_and_wait(record("out", 0, "plain")).await?;
     assert_eq!(readable(client, Isolation::ReadCommitted).await?, [""; 0]);

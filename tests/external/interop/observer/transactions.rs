@@ -114,7 +114,8 @@ impl Observer {
             ExtendedResponse::EndTxn(response) => Ok((response.error_code, response)),
             other => bail!("unexpected response {other:?}"),
         })?;
-        (producer.id, producer.epoch) = (response.producer_id, response.producer_epoch);
+        producer.id = response.producer_id;
+        producer.epoch = response.producer_epoch;
         producer.sequences.clear();
         Ok(())
     }

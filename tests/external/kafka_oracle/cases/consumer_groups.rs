@@ -110,7 +110,8 @@ pub(crate) async fn consumer_group_reconciliation(side: &mut Side) -> Result<()>
     create_assignable_topic(side, "reconciled-too", 2).await?;
     for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
         let group = &format!("reconciling-{version}");
-        let (mut a, mut b) = (Consumer::new(version, group, "a"), Consumer::new(version, group, "b"));
+        let mut a = Consumer::new(version, group, "a");
+        let mut b = Consumer::new(version, group, "b");
         a.send(side, "a joins", a.join(&["reconciled"])).await?;
         a.send(side, "a confirms", a.confirm()).await?;
         a.send(side, "a is stable", a.heartbeat()).await?;
@@ -147,7 +148,8 @@ pub(crate) async fn consumer_group_static_members(side: &mut Side) -> Result<()>
     create_assignable_topic(side, "held", 2).await?;
     for version in ExtendedApi::ConsumerGroupHeartbeat.served() {
         let group = &format!("holding-{version}");
-        let (mut a, mut b) = (Consumer::new(version, group, "a"), Consumer::new(version, group, "b"));
+        let mut a = Consumer::new(version, group, "a");
+        let mut b = Consumer::new(version, group, "b");
         let as_instance =
             |instance: &str, request| Heartbeat { instance_id: Some(instance.into()), ..request };
         a.send(side, "a joins", as_instance("one", a.join(&["held"]))).await?;

@@ -66,8 +66,9 @@ async fn single_member(
     (id, generation): (&str, i32),
 ) -> Result<()> {
     let at = |api| clamp_version(api, version);
-    let (sync_v, heartbeat_v, leave_v) =
-        (at(ApiKey::SyncGroup), at(ApiKey::Heartbeat), at(ApiKey::LeaveGroup));
+    let sync_v = at(ApiKey::SyncGroup);
+    let heartbeat_v = at(ApiKey::Heartbeat);
+    let leave_v = at(ApiKey::LeaveGroup);
     for (state, synced) in [("before its sync", false), ("with its share", true)] {
         if synced {
             let request = SyncGroupRequest {
@@ -177,7 +178,8 @@ pub(crate) async fn rebalancing(side: &mut Side) -> Result<()> {
     let joined = side.call("the leader joins again", 9, &again).await?.context("an answer")?;
     let follower = side.receive::<JoinGroupRequest>("the follower joins", 9, &mut other).await?;
     let follower = follower.context("an answer")?;
-    let (member, second) = ((first.as_str(), joined.generation_id), follower.member_id.as_str());
+    let member = (first.as_str(), joined.generation_id);
+    let second = follower.member_id.as_str();
 
     side.call("completing", 5, &describe(group)).await?;
     side.call("completing", 4, &heartbeat(group, member)).await?;

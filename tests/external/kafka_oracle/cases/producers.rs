@@ -48,7 +48,8 @@ pub(crate) async fn producer_ids(side: &mut Side) -> Result<()> {
             .call("a name before", version, &init_request(Some(&name), 60_000))
             .await?
             .context("an id")?;
-        let (producer_id, producer_epoch) = (first.producer_id, first.producer_epoch);
+        let producer_id = first.producer_id;
+        let producer_epoch = first.producer_epoch;
         let again =
             InitProducerIdRequest { producer_id, producer_epoch, ..init_request(Some(&name), 60_000) };
         side.call("its id", version, &again).await?;

@@ -201,7 +201,8 @@ async fn null_records(side: &mut Side) -> Result<()> {
 pub(crate) async fn keys_of_compacted_topics(side: &mut Side) -> Result<()> {
     side.create_topic("compacted", 1, &[("cleanup.policy", "compact")]).await?;
     side.create_topic("compacted-and-deleted", 1, &[("cleanup.policy", "compact,delete")]).await?;
-    let (now, key) = (now_ms(), Some(&b"key"[..]));
+    let now = now_ms();
+    let key = Some(&b"key"[..]);
     let batches = [
         ("with keys", vec![(now, key, Some(&b"one"[..])), (now, key, None)]),
         ("without a key", vec![(now, None, Some(&b"one"[..]))]),

@@ -164,7 +164,8 @@ async fn wait_until_applied(side: &mut Side) -> Result<()> {
         config.and_then(|config| config.value.as_ref()?.parse::<i64>().ok()).context("a number")
     };
     let next = value(&side.kafka.call(4, &query).await?)? + 1;
-    let (next_text, name) = (next.to_string(), "retention.ms");
+    let next_text = next.to_string();
+    let name = "retention.ms";
     let resources = vec![alter(TOPIC, MARKER, &[(name, SET, Some(&next_text))])];
     side.kafka.call(1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).await?;
     let deadline = Instant::now() + VISIBLE_TIMEOUT;

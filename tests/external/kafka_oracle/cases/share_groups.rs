@@ -58,13 +58,17 @@ fn describe(groups: &[&str]) -> ShareGroupDescribeRequest {
 }
 
 pub(crate) async fn share_group_membership(side: &mut Side) -> Result<()> {
-    let (topic, group) = ("jobs", "workers");
+    let topic = "jobs";
+    let group = "workers";
     let id = side.create_topic(topic, 2, &[]).await?;
     let member = |group, name| ShareMember::new(group, name, id);
-    let (a, stranger) = (member(group, "a"), member(group, "b"));
+    let a = member(group, "a");
+    let stranger = member(group, "b");
     let epoch = join_and_wait(side, &a, topic).await?;
-    let (mut no_topics, mut no_rack) = (stranger.heartbeat(0, &[]), stranger.heartbeat(0, &[topic]));
-    (no_topics.subscribed_topic_names, no_rack.rack_id) = (None, Some(String::new()));
+    let mut no_topics = stranger.heartbeat(0, &[]);
+    let mut no_rack = stranger.heartbeat(0, &[topic]);
+    no_topics.subscribed_topic_names = None;
+    no_rack.rack_id = Some(String::new());
     for (case, request) in [
         ("a heartbeat", a.heartbeat(epoch, &[])),
         ("an empty group id", member("", "a").heartbeat(0, &[topic])),
@@ -111,7 +115,8 @@ async fn other_group_types(side: &mut Side, group: &str, topic: &str) -> Result<
         side.call_with(&format!("the type {kind}"), 5, &request, only_this).await?;
     }
 
-    let (case, other) = ("a consumer group", "not-workers");
+    let case = "a consumer group";
+    let other = "not-workers";
     let mut consumer = Consumer::new(1, other, "c");
     consumer.send_unrecorded(side, consumer.join(&[topic])).await?;
     side.call_extended(case, 1, ShareMember::new(other, "a", Uuid::nil()).heartbeat(0, &[topic])).await?;
@@ -123,7 +128,8 @@ async fn other_group_types(side: &mut Side, group: &str, topic: &str) -> Result<
 }
 
 pub(crate) async fn share_group_offsets(side: &mut Side) -> Result<()> {
-    let (topic, group) = ("reset", "resetting");
+    let topic = "reset";
+    let group = "resetting";
     let id = create_filled_topic(side, topic, 2).await?;
     side.create_topic("never-read", 1, &[]).await?;
     // Apache Kafka creates its topic of share state on the first use.

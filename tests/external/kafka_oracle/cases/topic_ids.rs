@@ -48,7 +48,8 @@ fn commit_in(
 }
 
 pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
-    let (id, unknown) = (side.create_topic("by-id", 2, &[]).await?, Uuid::from_u128(77));
+    let id = side.create_topic("by-id", 2, &[]).await?;
+    let unknown = Uuid::from_u128(77);
     let cases: [(_, &[Uuid], _); 5] = [
         ("a known id", &[id], 0),
         ("an unknown partition", &[id], 9),
@@ -88,7 +89,8 @@ pub(crate) async fn topic_ids(side: &mut Side) -> Result<()> {
         });
         side.call_extended(case, 10, commit).await?;
         let mut commit = commit_in(&producer, offsets(&[id], 0, 4));
-        (commit.member_id, commit.generation_id) = ("member".into(), epoch);
+        commit.member_id = "member".into();
+        commit.generation_id = epoch;
         side.call_extended(case, 6, commit).await?;
     }
     producer.finish(side, false).await

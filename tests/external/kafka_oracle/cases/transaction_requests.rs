@@ -121,7 +121,8 @@ impl Producer {
         let ExtendedResponse::EndTxn(ended) = &response else { bail!("{response:?}") };
         ensure!(ended.error_code.is_none(), "{response:?}");
         if self.protocol == Protocol::V2 {
-            (self.id, self.epoch) = (ended.producer_id, ended.producer_epoch);
+            self.id = ended.producer_id;
+            self.epoch = ended.producer_epoch;
         }
         self.wait_until_complete(side).await
     }
@@ -193,7 +194,8 @@ impl Producer {
         base_sequence: i32,
         transactional: bool,
     ) -> Result<ProduceRequest> {
-        let (producer_id, producer_epoch) = (self.id, self.epoch);
+        let producer_id = self.id;
+        let producer_epoch = self.epoch;
         let options = BatchOptions {
             transactional,
             producer_id,

@@ -87,7 +87,8 @@ pub(crate) async fn transaction_end(side: &mut Side) -> Result<()> {
 /// Each group of cases has its own producer and partition, so that a difference in one does not affect the others.
 pub(crate) async fn transactional_produce(side: &mut Side) -> Result<()> {
     for version in [3, 10, 11, 12] {
-        let (topic, protocol) = (format!("transactional-{version}"), Protocol::of(version, 12));
+        let topic = format!("transactional-{version}");
+        let protocol = Protocol::of(version, 12);
         side.create_topic(&topic, 9, &[]).await?;
         let mut next_index = 0;
         let mut start = async |side: &mut Side| {

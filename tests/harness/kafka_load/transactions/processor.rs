@@ -47,7 +47,8 @@ async fn run_instance(shared: &Shared, partition: u32) -> Result<()> {
         }
         let number = shared.recorder.begin(&inputs);
         let written = limited(write(&mut instance, Output::all(number, &inputs), shared, next)).await;
-        let (is_abandoned, commits) = (number % 16 == 5, number % 8 != 1);
+        let is_abandoned = number % 16 == 5;
+        let commits = number % 8 != 1;
         if written.is_err() || is_abandoned {
             shared.recorder.set_outcome(number, Outcome::Aborted);
             return written;

@@ -134,8 +134,10 @@ impl Instance {
 
     /// Writes one batch to an output partition.
     pub(super) async fn produce(&mut self, partition: u32, values: &[String]) -> Result<()> {
-        let (topic, index) = (Arc::clone(&self.shared.options.output), i32::try_from(partition)?);
-        let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
+        let topic = Arc::clone(&self.shared.options.output);
+        let index = i32::try_from(partition)?;
+        let producer_id = self.producer_id;
+        let producer_epoch = self.producer_epoch;
         let transactional_id = self.transactional_id.clone();
         if !self.is_v2 {
             let topics = vec![TransactionTopic { name: topic.to_string(), partitions: vec![index] }];
@@ -175,9 +177,11 @@ impl Instance {
 
     /// Adds the offset of the input partition to the transaction.
     pub(super) async fn commit_offset(&mut self, committed_offset: i64) -> Result<()> {
-        let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
+        let producer_id = self.producer_id;
+        let producer_epoch = self.producer_epoch;
         if !self.is_v2 {
-            let (transactional_id, group_id) = (self.transactional_id.clone(), self.input());
+            let transactional_id = self.transactional_id.clone();
+            let group_id = self.input();
             let request = AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
             match self.coordinator.call_extended(3, request).await? {
                 ExtendedResponse::AddOffsetsToTxn(response) => {
@@ -221,7 +225,8 @@ impl Instance {
         };
         require_ok("EndTxn", response.error_code)?;
         if self.is_v2 {
-            (self.producer_id, self.producer_epoch) = (response.producer_id, response.producer_epoch);
+            self.producer_id = response.producer_id;
+            self.producer_epoch = response.producer_epoch;
             self.outputs.values_mut().for_each(|(_, sequence)| *sequence = 0);
         }
         Ok(())

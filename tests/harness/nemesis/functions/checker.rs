@@ -39,7 +39,8 @@ pub(super) fn check<'a>(
         ranks.map(|(rank, (partition, outcome))| (outcome, (rank, *partition))).collect();
     let mut anomalies = BTreeMap::<_, Vec<_>>::new();
     let mut report = |anomaly, outcome| anomalies.entry(anomaly).or_default().push(outcome);
-    let (mut seen, mut last_ranks) = (BTreeSet::new(), BTreeMap::new());
+    let mut seen = BTreeSet::new();
+    let mut last_ranks = BTreeMap::new();
     for (partition, outcome) in found {
         let Some(&(rank, input_partition)) = ranks.get(outcome) else {
             report(Anomaly::Unexpected, outcome);

@@ -48,7 +48,8 @@ impl State {
 
     fn record(&mut self, record: ConsumedRecord) -> Result<()> {
         if let Some(&(_, function, _)) = OUTPUTS.iter().find(|(topic, ..)| *topic == &*record.topic) {
-            let (number, now) = (model::number(&record)?, Instant::now());
+            let number = model::number(&record)?;
+            let now = Instant::now();
             let latest = self.latest.entry((function, model::partition(number))).or_insert((number, now));
             let pause = self.pauses.entry(function).or_default();
             *pause = (*pause).max(now - latest.1);
@@ -80,7 +81,8 @@ impl Load {
         }
         transaction.abort().await?;
         let reader = topics().fold(client.consumer(), |reader, topic| reader.assign_all(topic));
-        let (state, mut tasks) = (Arc::default(), JoinSet::new());
+        let state = Arc::default();
+        let mut tasks = JoinSet::new();
         tasks.spawn(read(reader.from(StartAt::Beginning).build().await?, Arc::clone(&state)));
         tasks.spawn(write(client.clone(), Arc::clone(&state)));
         Ok(Self { state, tasks })
@@ -92,7 +94,8 @@ impl Load {
         functions: &[&'static str],
         timeout: Duration,
     ) -> Result<()> {
-        let (first, started) = (self.state.lock().next_input, Instant::now());
+        let first = self.state.lock().next_input;
+        let started = Instant::now();
         let mut missing: Vec<_> =
             functions.iter().flat_map(|name| (0..PARTITIONS).map(|partition| (*name, partition))).collect();
         while !missing.is_empty() {

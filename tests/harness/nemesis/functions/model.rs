@@ -94,7 +94,9 @@ pub(super) fn expected(input: &ConsumedRecord) -> Result<Vec<InPartition>> {
     let mut outcomes = vec![output("echoes", 0)];
     match fault {
         Some(cause) => {
-            let (partition, offset, value) = (input.partition, input.offset, text(input.value.as_deref()));
+            let partition = input.partition;
+            let offset = input.offset;
+            let value = text(input.value.as_deref());
             outcomes.push(outcome(DEAD_LETTERS, format!("{INPUT}/{partition}/{offset} {cause} {value}")));
         }
         None => outcomes.extend((0..copies).map(|copy| output("copies", copy))),

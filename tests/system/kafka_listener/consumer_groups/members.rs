@@ -164,7 +164,8 @@ impl Classic {
             response = self.kafka.call(9, &request).await?;
         }
         expect_code(response.error_code, ErrorCode::NONE, "JoinGroup")?;
-        (self.id, self.generation) = (response.member_id, response.generation_id);
+        self.id = response.member_id;
+        self.generation = response.generation_id;
         Ok(response.leader == self.id)
     }
 
@@ -185,7 +186,8 @@ impl Classic {
     }
 
     pub(super) async fn heartbeat(&mut self) -> Result<ErrorCode> {
-        let (group_id, member_id) = (GROUP.into(), self.id.clone());
+        let group_id = GROUP.into();
+        let member_id = self.id.clone();
         let request =
             HeartbeatRequest { group_id, member_id, generation_id: self.generation, ..Default::default() };
         Ok(self.kafka.call(4, &request).await?.error_code)

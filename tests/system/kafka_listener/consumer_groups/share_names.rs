@@ -33,7 +33,8 @@ async fn delete(kafka: &mut KafkaConnection) -> Result<ErrorCode> {
 async fn share_group_keeps_its_name_and_members_until_it_is_deleted() -> Result<()> {
     let (mut server, address) = start().await?;
     let kafka = &mut server.kafka;
-    let (other_type, no_member) = (ErrorCode::GROUP_ID_NOT_FOUND, ("", -1));
+    let other_type = ErrorCode::GROUP_ID_NOT_FOUND;
+    let no_member = ("", -1);
     expect_code(commit(kafka, no_member, 0).await?, ErrorCode::NONE, "a commit")?;
     expect_code(heartbeat(kafka, 0, TOPIC).await?.error_code, other_type, "a join of a consumer group")?;
     expect_code(delete(kafka).await?, ErrorCode::NONE, "the consumer group's deletion")?;

@@ -91,7 +91,8 @@ fn partition_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBod
 /// APIs that name topics.
 fn topic_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
     let name = text.to_owned();
-    let (resource_type, resource_name) = (2, text.to_owned());
+    let resource_type = 2;
+    let resource_name = text.to_owned();
     Some(match api {
         ApiKey::Metadata => {
             let topic = metadata::MetadataRequestTopic { name: Some(name), ..Default::default() };
@@ -161,7 +162,8 @@ fn topic_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
 
 /// APIs that name groups, and those that name nothing else.
 fn group_request(api: ApiKey, version: i16, text: &str) -> Option<RequestBody> {
-    let (group_id, member_id) = (text.to_owned(), text.to_owned());
+    let group_id = text.to_owned();
+    let member_id = text.to_owned();
     Some(match api {
         ApiKey::ApiVersions if version >= 3 => {
             ApiVersionsRequest { client_software_name: group_id, client_software_version: member_id }.into()

@@ -66,7 +66,8 @@ async fn trap_04_group_works_with_the_oldest_versions() -> Result<()> {
     wait_for_coordinator(kafka).await?;
     let joined = kafka.call(0, &join(GROUP, "")).await?;
     expect_code(joined.error_code, ErrorCode::NONE, "JoinGroup 0")?;
-    let (member_id, generation_id) = (joined.member_id.clone(), joined.generation_id);
+    let member_id = joined.member_id.clone();
+    let generation_id = joined.generation_id;
     ensure!(joined.leader == member_id && joined.members.len() == 1 && generation_id > 0, "{joined:?}");
     let assignment = SyncGroupRequestAssignment {
         member_id: member_id.clone(),
@@ -209,7 +210,8 @@ async fn fetch_offsets(
     group: &str,
     indexes: &[i32],
 ) -> Result<Vec<FetchedOffset>> {
-    let (name, partition_indexes) = (TOPIC.to_owned(), indexes.to_vec());
+    let name = TOPIC.to_owned();
+    let partition_indexes = indexes.to_vec();
     if version >= 8 {
         let topics = Some(vec![OffsetFetchRequestTopics { name, partition_indexes }]);
         let groups = vec![OffsetFetchRequestGroup { group_id: group.into(), topics }];

@@ -5,7 +5,9 @@ use super::*;
 const QUEUE: &str = "workers";
 
 pub(super) fn rules(name: &str) -> Vec<Rule> {
-    let (topic, group, id) = (&Pattern::topic(name), &Pattern::group(QUEUE), || QUEUE.to_owned());
+    let topic = &Pattern::topic(name);
+    let group = &Pattern::group(QUEUE);
+    let id = || QUEUE.to_owned();
     let reset = m!(share_offsets::NewTopicOffsets { topic_name: name, partitions: [Default::default()] });
     let described = m!(share_offsets::RequestedTopic { topic_name: name, partitions: [0] });
     let described = m!(share_offsets::RequestedGroup { group_id: QUEUE, topics: vec![described] });
@@ -54,7 +56,8 @@ pub(super) fn rules(name: &str) -> Vec<Rule> {
 
 pub(super) fn fetch_rule(topic_id: uuid::Uuid) -> Rule {
     let topic = m!(share_fetch::ShareTopic { topic_id: topic_id, partitions: [Default::default()] });
-    let (group_id, member_id) = (QUEUE.to_owned(), "m".to_owned());
+    let group_id = QUEUE.to_owned();
+    let member_id = "m".to_owned();
     extended(
         m!(share_fetch::ShareFetchRequest { group_id: group_id, member_id: member_id, topics: [topic] }),
         [(Read, &Pattern::group(QUEUE)), (Read, &Pattern::topic(TOPIC))],

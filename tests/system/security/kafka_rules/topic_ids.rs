@@ -3,7 +3,8 @@
 use super::*;
 
 pub(super) fn rules(id: uuid::Uuid) -> Vec<Rule> {
-    let (topic, group) = (&Pattern::topic(TOPIC), &Pattern::group(GROUP));
+    let topic = &Pattern::topic(TOPIC);
+    let group = &Pattern::group(GROUP);
     let transaction = &Pattern::new(ResourceType::TransactionalId, "x", PatternType::Literal);
     let produce = m!(by_topic_id::TopicProduceData { topic_id: id, partition_data: [Default::default()] });
     let commit = m!(by_topic_id::OffsetCommitRequestTopic { topic_id: id, partitions: [Default::default()] });

@@ -40,7 +40,8 @@ async fn election_waits_for_the_missing_directory_of_an_intact_broker() -> Resul
     let mut options = ClusterOptions::of(3).expecting_warnings();
     options.expected_warnings.extend(["disk_failed".into(), "replica_offline".into()]);
     let mut cluster = Cluster::stopped(&fixture, &options)?;
-    let (extra, away) = (fixture.path().join("second-disk"), fixture.path().join("away"));
+    let extra = fixture.path().join("second-disk");
+    let away = fixture.path().join("away");
     cluster.set_command(2, cluster.command_of(2)?.argument("--extra-data-dirs").argument(&extra))?;
     cluster.start_all()?;
     move_unseen_and_lose_the_quorum(&mut cluster).await?;

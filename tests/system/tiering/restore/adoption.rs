@@ -17,8 +17,10 @@ async fn rehearsal_harms_neither_cluster_and_cannot_adopt() -> Result<()> {
         real.wait_stored(topic, 40).await?;
     }
     real.client.admin().delete_records("kept", 0, Some(3)).await?;
-    let (source, rehearsal) = (real.wait_backed_up().await?, real.sibling().await?);
-    let (admin, restore) = (rehearsal.client.admin(), format!("cluster restore --from {source}"));
+    let source = real.wait_backed_up().await?;
+    let rehearsal = real.sibling().await?;
+    let admin = rehearsal.client.admin();
+    let restore = format!("cluster restore --from {source}");
     admin.create_topic(tiered_topic("other")).await?;
     let errors = rehearsal.run_line(&restore, 1)?.errors;
     ensure!(
@@ -59,7 +61,8 @@ async fn adoption_after_a_recovery_brings_back_later_uploads() -> Result<()> {
     }
     tiered.client.admin().create_topic(compacted_topic("table")).await?;
     write_keyed(&tiered.client, "table", 0).await?;
-    let (data, copy) = (tiered.cluster.data(1)?, tiered.fixture.path().join("copy"));
+    let data = tiered.cluster.data(1)?;
+    let copy = tiered.fixture.path().join("copy");
     tiered.wait_backed_up().await?;
     tiered.cluster.stop(1)?;
     ensure!(Command::new("cp").arg("-a").args([&data, &copy]).status()?.success());

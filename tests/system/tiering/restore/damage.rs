@@ -105,7 +105,8 @@ async fn damaged_objects_are_named_and_restored_only_with_consent() -> Result<()
     flip_last_byte(&all.pop().context("no backup")?)?;
     all.iter().try_for_each(fs::remove_file)?;
     fs::write(early, early_content)?;
-    let (new, restore) = (lost.sibling().await?, format!("cluster restore --from {source}"));
+    let new = lost.sibling().await?;
+    let restore = format!("cluster restore --from {source}");
     assert_eq!(damaged(&new.run_json(&restore, 1)?), json!([missing, corrupt, [null, "corrupt", 0, 0]]));
     ensure!(new.client.admin().list_topics().await?.is_empty());
     let report = new.run_json(&format!("{restore} --accept-data-loss"), 0)?;

@@ -27,7 +27,8 @@ async fn lost_cluster() -> Result<(Tiered, String)> {
     // Only the backup gets the short limit, so that the source cannot apply it first.
     let path = files(&lost.bucket.join(&source).join("metadata"), "backup")?.pop().context("no backup")?;
     let object = fs::read(&path)?;
-    let (magic, format) = (&object[..8], &object[12..16]);
+    let magic = &object[..8];
+    let format = &object[12..16];
     let mut backup: Value = serde_json::from_slice(&object[16..])?;
     for topic in
         backup["topics"].as_array_mut().into_iter().flatten().filter(|topic| topic["name"] != "recent")
@@ -42,7 +43,8 @@ async fn lost_cluster() -> Result<(Tiered, String)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_records_are_reported_and_an_interrupted_second_restore_keeps_them() -> Result<()> {
     let (lost, source) = lost_cluster().await?;
-    let (first, restore) = (lost.sibling().await?, format!("cluster restore --from {source}"));
+    let first = lost.sibling().await?;
+    let restore = format!("cluster restore --from {source}");
     let expired = |kept: bool| {
         let row = |topic| json!({ "topic": topic, "retention_ms": 1, "all_records": true, "kept": kept });
         json!([row("old"), row("old-table")])
@@ -57,7 +59,8 @@ async fn expired_records_are_reported_and_an_interrupted_second_restore_keeps_th
     })
     .await?;
 
-    let (successor, second) = (first.wait_backed_up().await?, lost.sibling().await?);
+    let successor = first.wait_backed_up().await?;
+    let second = lost.sibling().await?;
     let plan = second.run_json(&format!("{restore} --keep-expired --dry-run"), 0)?;
     ensure!(plan["expired"] == expired(true) && plan["notes"].to_string().contains(&successor), "{plan}");
 
