@@ -64,11 +64,14 @@ impl TryFrom<v1::AclFilter> for AclFilter {
             name.map(|name| name.parse()).transpose()
         }
         let mut filter = Self::default();
-        (filter.principal, filter.host) = (given.principal, given.host);
-        (filter.name, filter.includes_covering) = (given.name, given.includes_covering);
-        (filter.resource_type, filter.pattern_type) =
-            (parse(given.resource_type)?, parse(given.pattern_type)?);
-        (filter.operation, filter.permission) = (parse(given.operation)?, parse(given.permission)?);
+        filter.principal = given.principal;
+        filter.host = given.host;
+        filter.name = given.name;
+        filter.includes_covering = given.includes_covering;
+        filter.resource_type = parse(given.resource_type)?;
+        filter.pattern_type = parse(given.pattern_type)?;
+        filter.operation = parse(given.operation)?;
+        filter.permission = parse(given.permission)?;
         Ok(filter)
     }
 }

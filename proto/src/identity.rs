@@ -101,7 +101,8 @@ where
         if let Some(broker) = self.broker {
             request.headers_mut().insert(BROKER_HEADER, broker.into());
         }
-        let (response, mismatch) = (self.inner.call(request), Arc::clone(&self.mismatch));
+        let response = self.inner.call(request);
+        let mismatch = Arc::clone(&self.mismatch);
         Box::pin(async move {
             let response = response.await?;
             if let Some(status) = Status::from_header_map(response.headers()).filter(is_misrouted) {

@@ -305,7 +305,8 @@ impl TierStatus {
             self.restored_from = Some(backup.restored_from);
         }
         if let Some(backup) = report.backup {
-            (self.backup_age_ms, self.backup_is_current) = (backup.age_ms, backup.is_current);
+            self.backup_age_ms = backup.age_ms;
+            self.backup_is_current = backup.is_current;
         }
         self.brokers.push(TierBroker {
             broker_id,

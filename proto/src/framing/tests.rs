@@ -31,7 +31,8 @@ proptest! {
     ) {
         let sent: Vec<_> = sizes.iter().zip(1..).map(|(size, id)| request(id, *size)).collect();
         let mut rest = Bytes::from(sent.iter().flat_map(framed).collect::<Vec<_>>());
-        let (mut chunks, mut received) = (Chunks::default(), Vec::new());
+        let mut chunks = Chunks::default();
+        let mut received = Vec::new();
         for cut in cuts.iter().cycle() {
             if rest.is_empty() {
                 break;

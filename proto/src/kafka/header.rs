@@ -240,7 +240,8 @@ impl ExtendedRequest {
         client_id: Option<&str>,
         api_version: i16,
     ) -> Result<Frame, EncodeError> {
-        let (mut sink, client_id) = (Sink::for_frame(), client_id.map(str::to_owned));
+        let mut sink = Sink::for_frame();
+        let client_id = client_id.map(str::to_owned);
         RequestHeader { api_key: self.api().number(), api_version, correlation_id, client_id }
             .encode(&mut sink)?;
         self.encode(api_version, &mut sink)?;

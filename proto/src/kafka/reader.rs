@@ -220,12 +220,15 @@ impl Reader {
         known: impl FnOnce(&mut Self) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         let value = self.claim(size)?;
-        let (after, end) = (self.position, self.end);
-        (self.position, self.end) = (value.start, value.end);
+        let after = self.position;
+        let end = self.end;
+        self.position = value.start;
+        self.end = value.end;
         if known(self)? && self.remaining() > 0 {
             return Err(self.error(DecodeProblem::TaggedFieldSize { extra_bytes: self.remaining() }));
         }
-        (self.position, self.end) = (after, end);
+        self.position = after;
+        self.end = end;
         Ok(())
     }
 }

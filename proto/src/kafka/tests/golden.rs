@@ -98,7 +98,9 @@ fn fetch() {
     request(4, 9, bytes, &body);
 
     body.cluster_id = Some("c1".to_owned());
-    (body.session_id, body.session_epoch, body.rack_id) = (9, 3, "r".to_owned());
+    body.session_id = 9;
+    body.session_epoch = 3;
+    body.rack_id = "r".to_owned();
     body.topics[0].partitions[0].current_leader_epoch = 4;
     body.topics[0].partitions[0].last_fetched_epoch = 3;
     let forgotten =

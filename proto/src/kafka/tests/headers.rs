@@ -52,7 +52,8 @@ fn api_versions_5_adds_two_request_fields_and_keeps_the_response() {
     assert_eq!(content(request.frame(9, None, 5).unwrap()), bytes);
 
     let body = ApiVersionsResponse::advertise([ApiKey::Fetch]);
-    let (bytes, body) = (content(response_frame(9, 4, &body).unwrap()), ExtendedResponse::from(body));
+    let bytes = content(response_frame(9, 4, &body).unwrap());
+    let body = ExtendedResponse::from(body);
     assert_eq!(content(body.frame(9, 5).unwrap()), bytes);
     let decoded =
         ExtendedResponse::decode_frame(ExtendedApi::ApiVersions, 5, &mut Reader::new(bytes, usize::MAX));
