@@ -40,6 +40,25 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::RestoreOptions;
+    ///
+    /// # async fn example(
+    /// #     admin: cairn_client::Admin,
+    /// #     lost_cluster_id: &str,
+    /// # ) -> Result<(), cairn_client::Error> {
+    /// // List the offsets that a restore would bring back.
+    /// let mut options = RestoreOptions::default();
+    /// options.dry_run = true;
+    /// let report = admin.restore_cluster(lost_cluster_id, options, |_| {}).await?;
+    /// for restored in report.partitions {
+    ///     println!("{}/{}: {:?}", restored.topic, restored.partition, restored.offsets);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn restore_cluster(
         &self,
         cluster_id: &str,
@@ -79,6 +98,19 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`]. Missing and corrupt objects are not errors: the report lists them.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::{BackupProgress, VerifyOptions};
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let show = |BackupProgress { done, total, step, .. }| println!("{done} of {total} {step}");
+    /// for damaged in admin.verify_store(VerifyOptions::default(), show).await?.damaged {
+    ///     println!("{} is missing or corrupt", damaged.object);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn verify_store(
         &self,
         options: VerifyOptions,

@@ -137,6 +137,18 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Rebalance only if the moves copy less than 10 GB.
+    /// let plan = admin.plan_rebalance().await?;
+    /// if plan.move_count > 0 && plan.copy_bytes < 10_000_000_000 {
+    ///     admin.start_rebalance().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn plan_rebalance(&self) -> Result<RebalancePlan, AdminError> {
         let request = v1::PlanRebalanceRequest {};
         // Not hedged: a second broker would repeat all measurements.

@@ -26,6 +26,18 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let status = admin.cluster_status().await?;
+    /// println!("{} of {} partitions have no leader", status.partitions_without_leader, status.partitions);
+    /// for problem in status.problems {
+    ///     println!("{problem}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn cluster_status(&self) -> Result<ClusterStatus, AdminError> {
         self.authorized_status().await.map(convert::cluster)
     }
@@ -112,6 +124,16 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Replace voter 3 with broker 4. Adding first keeps the quorum's fault tolerance.
+    /// admin.add_voter(4).await?;
+    /// admin.remove_voter(3).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn add_voter(&self, broker_id: u32) -> Result<QuorumDescription, AdminError> {
         let request = AddVoterRequest { broker_id };
         self.call_controller(|mut client| async move { client.add_voter(request).await }).await

@@ -64,6 +64,27 @@ impl Admin {
     ///
     /// # Errors
     /// A topic appears twice, the changes exceed 1 MiB, the broker predates this call, or see [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::{Change, NewTopic, TopicAlteration};
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let changes = [
+    ///     Change::CreateTopic(NewTopic::named("refunds")),
+    ///     Change::AlterTopic(TopicAlteration::of("orders").partitions(8)),
+    /// ];
+    /// let validation = admin.validate_changes(&changes).await?;
+    /// if validation.rejected.is_empty() {
+    ///     for change in &changes {
+    ///         admin.make_change(change).await?;
+    ///     }
+    /// } else {
+    ///     println!("the cluster would reject {:?}", validation.rejected);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn validate_changes(&self, changes: &[Change]) -> Result<Validation, AdminError> {
         let changes: Vec<_> = changes.iter().cloned().map(proposed).collect::<Result<_, _>>()?;
         let call = self.request_with_quorum(true, |channel| {

@@ -3,6 +3,16 @@
 use cairn_proto::v1;
 
 /// The cluster's feature level. It rises by itself once every broker runs a version that supports a higher one.
+///
+/// ```no_run
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// let (_, features) = admin.cluster_status_and_level().await?;
+/// for (broker_id, reason) in features.held_by {
+///     println!("broker {broker_id} keeps the cluster at level {}: {reason:?}", features.level);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeatureLevelStatus {

@@ -21,6 +21,18 @@ impl Admin {
     ///
     /// # Errors
     /// The broker predates this call, or see [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// for (group, settings) in admin.list_group_settings().await?.groups {
+    ///     for (name, value) in settings {
+    ///         println!("{group}: {name}={value}");
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn list_group_settings(&self) -> Result<GroupSettingsList, AdminError> {
         let core = &self.handle.core;
         let call = core.request_any(true, |channel| async move {

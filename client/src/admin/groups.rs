@@ -167,6 +167,16 @@ impl Admin {
     ///
     /// # Errors
     /// See [`GroupError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// for member in admin.describe_group("billing").await?.members {
+    ///     println!("{} on {} reads {:?}", member.client_id, member.client_host, member.partitions);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn describe_group(&self, name: &str) -> Result<GroupDescription, GroupError> {
         let response: DescribeGroupResponse = self
             .call_coordinator(name, |mut client| {
@@ -209,6 +219,19 @@ impl Admin {
     ///
     /// # Errors
     /// See [`GroupError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::OffsetAt;
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Make a stopped group read two partitions again from their oldest records.
+    /// let starts = admin.list_offsets("orders", &[0, 1], OffsetAt::Earliest).await?;
+    /// let offsets = starts.iter().filter_map(|at| Some(("orders".to_owned(), at.partition, at.offset?)));
+    /// admin.set_group_offsets("billing", offsets).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn set_group_offsets(
         &self,
         name: &str,

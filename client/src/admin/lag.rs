@@ -49,6 +49,19 @@ impl Admin {
     ///
     /// # Errors
     /// See [`ConsumeError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let group = admin.describe_group("billing").await?;
+    /// for lag in admin.group_lag(&group).await? {
+    ///     if let Some(records) = lag.records {
+    ///         println!("{}/{} is {records} records behind", lag.topic, lag.partition);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn group_lag(&self, group: &GroupDescription) -> Result<Vec<GroupLag>, ConsumeError> {
         let mut committed: BTreeMap<&str, BTreeMap<u32, &GroupOffset>> = BTreeMap::new();
         for (topic, _) in group.members.iter().flat_map(|member| &member.partitions) {

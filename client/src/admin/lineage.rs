@@ -69,6 +69,25 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(
+    /// #     admin: cairn_client::Admin,
+    /// #     stored_cluster_id: &str,
+    /// #     stored_offset: i64,
+    /// # ) -> Result<(), cairn_client::Error> {
+    /// // After a restore, the stored offset of partition 0 may lie after the restored records.
+    /// let offset = match admin.lineage(Some("orders")).await? {
+    ///     Some(lineage) if lineage.descends_from(stored_cluster_id) => {
+    ///         stored_offset.min(lineage.shared_end(stored_cluster_id, 0))
+    ///     }
+    ///     _ => stored_offset,
+    /// };
+    /// println!("resuming at offset {offset}");
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn lineage(&self, topic: Option<&str>) -> Result<Option<Lineage>, AdminError> {
         let topic = topic.unwrap_or_default();
         let request = |channel| async move {

@@ -74,6 +74,15 @@ use tonic::{Response, Status};
 pub(crate) use offsets::{Lookup, OffsetsError, leader_offsets, offsets_with_timeout, query_offsets};
 
 /// The admin client. Cheap to clone.
+///
+/// ```no_run
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// for partition in client.admin().describe_topic("orders").await?.partitions {
+///     println!("{}: leader {:?}, in sync {:?}", partition.partition, partition.leader, partition.isr);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Admin {
     handle: Arc<Handle>,
@@ -237,6 +246,15 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let start = admin.delete_records("orders", 0, Some(1000)).await?;
+    /// println!("orders/0 now starts at offset {start}");
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn delete_records(
         &self,
         name: &str,

@@ -102,6 +102,16 @@ impl Admin {
     ///
     /// # Errors
     /// See [`GroupError`]. A consumer group gives [`Refused`](GroupError::Refused) with the code `GROUP_OF_OTHER_KIND`.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// for state in admin.describe_queue("workers").await?.partitions {
+    ///     println!("{}/{}: {} unfinished, {} dead", state.topic, state.partition, state.unfinished, state.dead);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn describe_queue(&self, name: &str) -> Result<QueueDescription, GroupError> {
         let (coordinator, deadline) = self.coordinator(name);
         let call = coordinator.call(deadline, |channel| async move {
@@ -168,6 +178,15 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let settings = [("share.auto.offset.reset", "earliest"), ("share.delivery.count.limit", "10")];
+    /// admin.alter_queue_settings("workers", &settings, &[]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn alter_queue_settings(
         &self,
         name: &str,

@@ -102,6 +102,21 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`]; in that case nothing was changed. Errors for individual partitions are in their outcomes.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::{Placement, PlacementLimits, Reassignment};
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let request = Reassignment { topic: "orders".to_owned(), partition: 0, to: Placement::On(vec![2, 3, 4]) };
+    /// for outcome in admin.reassign(&[request], &PlacementLimits::default()).await? {
+    ///     if let Some(error) = outcome.refused {
+    ///         println!("cannot reassign {}/{}: {error}", outcome.topic, outcome.partition);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn reassign(
         &self,
         reassignments: &[Reassignment],
@@ -167,6 +182,18 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let progress = admin.drain_broker(4, true).await?;
+    /// println!("broker 4 still holds {} replicas", progress.held);
+    /// for outcome in progress.refused {
+    ///     println!("cannot reassign {}/{}: {:?}", outcome.topic, outcome.partition, outcome.refused);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn drain_broker(&self, broker_id: u32, drain: bool) -> Result<DrainProgress, AdminError> {
         let request = DrainBrokerRequest { broker_id, cancel: !drain };
         let reply =

@@ -24,6 +24,19 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`]. The caller must be allowed to describe the cluster.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(
+    /// #     admin: cairn_client::Admin,
+    /// #     stored_topic_id: String,
+    /// # ) -> Result<(), cairn_client::Error> {
+    /// if admin.sync_routes("orders").await? && admin.routed_topic_id("orders").await? != Some(stored_topic_id) {
+    ///     println!("the topic was deleted or recreated, so the stored offsets are invalid");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn sync_routes(&self, name: &str) -> Result<bool, AdminError> {
         let status = self.cluster_status().await?;
         if status.quorum_loss.is_some() || status.quorum.leader.is_none() {

@@ -37,6 +37,17 @@ impl<T> Answer for Reply<T> {
 /// A handle for the cluster's schema registry. Cheap to clone.
 ///
 /// A read tries each broker. A change is sent once. Every method fails with a [`SchemaError`].
+///
+/// ```no_run
+/// use cairn_client::Schema;
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// let text = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#;
+/// let registration = client.schemas().register("orders-value", &Schema::new("AVRO", text)).await?;
+/// println!("version {} has the id {}", registration.version, registration.id);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct SchemaRegistry {
     admin: Admin,
@@ -81,6 +92,20 @@ impl SchemaRegistry {
     }
 
     /// Returns the schema's conflicts with `version`, or else with the versions that a registration would check.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(
+    /// #     client: cairn_client::Client,
+    /// #     schema: cairn_client::Schema,
+    /// # ) -> Result<(), cairn_client::Error> {
+    /// // Find out why the registry would reject a new version.
+    /// for conflict in client.schemas().check("orders-value", &schema, None).await? {
+    ///     println!("{conflict}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn check(
         &self,
         subject: &str,

@@ -192,6 +192,22 @@ impl Admin {
     ///
     /// # Errors
     /// An ACL is invalid, ACLs are off, or see [`AdminError`]. Of several hundred ACLs, some may have been added.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::{Acl, Operation, Pattern};
+    ///
+    /// # async fn example(admin: cairn_client::Admin, password: &str) -> Result<(), cairn_client::Error> {
+    /// // Let a new user consume one topic as a member of one group.
+    /// admin.create_user("billing", password).await?;
+    /// let acls = [
+    ///     Acl::allow("User:billing", Operation::Read, Pattern::topic("orders")),
+    ///     Acl::allow("User:billing", Operation::Read, Pattern::group("billing")),
+    /// ];
+    /// admin.create_acls(&acls).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
         self.change_access(AccessChange::CreateAcls(acls), false).await.map(drop)
     }
@@ -236,6 +252,18 @@ impl Admin {
     ///
     /// # Errors
     /// A quota does not fit the entity, or see [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::{QuotaEntity, QuotaKey};
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Let the user produce 10 MB per second to each broker.
+    /// let limits = [(QuotaKey::ProducerByteRate, 10_000_000.0)];
+    /// admin.alter_quotas(&QuotaEntity::user("billing"), &limits, &[]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn alter_quotas(
         &self,
         entity: &QuotaEntity,

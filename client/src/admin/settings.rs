@@ -7,6 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::{Code, Response};
 
 /// A change for [`Admin::change_settings`].
+///
+/// ```no_run
+/// use cairn_client::{SettingsChange, TopicAlteration};
+///
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// // Count the records that a retention of one hour would delete.
+/// let alteration = TopicAlteration::of("orders").config("retention.ms", "3600000");
+/// for deletion in admin.change_settings(SettingsChange::topic(alteration).dry_run(true)).await? {
+///     println!("{} would lose up to {} records", deletion.topic, deletion.records);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "this has no effect until it is passed to `change_settings`"]
 pub struct SettingsChange {

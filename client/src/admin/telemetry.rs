@@ -69,6 +69,20 @@ pub struct LogLevel {
 pub type LogLevels = BTreeMap<u32, Result<LogLevel, AdminError>>;
 
 /// Reads the cluster's events incrementally. Created by [`Admin::event_reader`].
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// let mut reader = admin.event_reader(0);
+/// loop {
+///     for event in reader.poll().await?.events {
+///         println!("{} {}: {}", event.level, event.kind, event.message);
+///     }
+///     tokio::time::sleep(Duration::from_secs(1)).await;
+/// }
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct EventReader {
     admin: Admin,
@@ -147,6 +161,18 @@ impl Admin {
     ///
     /// # Errors
     /// No broker is reachable.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// for (broker_id, result) in admin.set_log_level(None, Some("info,cairn_replication=debug")).await? {
+    ///     if let Err(error) = result {
+    ///         println!("cannot set the log level of broker {broker_id}: {error}");
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn set_log_level(
         &self,
         broker_id: Option<u32>,

@@ -18,6 +18,16 @@ impl Admin {
     ///
     /// # Errors
     /// No broker responds, or the caller may not describe the cluster.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// let status = admin.tier_status().await?;
+    /// let bound = if status.is_complete() { "exactly" } else { "at least" };
+    /// println!("a restore would lose {bound} {} offsets", status.lost_offsets());
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn tier_status(&self) -> Result<TierStatus, AdminError> {
         let brokers = self.known_brokers().await?;
         let calls: Vec<_> =

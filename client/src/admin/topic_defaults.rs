@@ -71,6 +71,18 @@ impl Admin {
     ///
     /// # Errors
     /// A reset would delete records, which only [`Admin::change_settings`] can allow, or see [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Keep records for 30 days in every topic that has no retention of its own.
+    /// admin.alter_topic_defaults(&[("retention.ms", "2592000000")], &[]).await?;
+    /// for default in admin.topic_defaults().await?.defaults {
+    ///     println!("{}={} ({:?})", default.name, default.value, default.source);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn alter_topic_defaults(&self, set: &[(&str, &str)], reset: &[&str]) -> Result<(), AdminError> {
         let request = v1::AlterTopicDefaultsRequest {
             set: set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),

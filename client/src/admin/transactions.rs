@@ -121,6 +121,21 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use std::time::Duration;
+    ///
+    /// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+    /// // Abort the transactions that have been open for more than ten minutes.
+    /// for transaction in admin.list_transactions().await? {
+    ///     if transaction.open_for.is_some_and(|age| age > Duration::from_secs(600)) {
+    ///         admin.abort_transaction(&transaction.transactional_id).await?;
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn abort_transaction(&self, transactional_id: &str) -> Result<AbortOutcome, AdminError> {
         let mut was_sent = false;
         let response = self.call(Subject::TransactionalId, transactional_id, |mut client| {

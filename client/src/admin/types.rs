@@ -3,6 +3,19 @@
 use std::collections::BTreeMap;
 
 /// A topic to create.
+///
+/// ```no_run
+/// use cairn_client::{AdminError, NewTopic};
+///
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// let topic = NewTopic::named("prices").partitions(4).config("cleanup.policy", "compact");
+/// match admin.create_topic(topic).await {
+///     Ok(_) | Err(AdminError::TopicExists { .. }) => {}
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "this has no effect until it is passed to `create_topic`"]
 pub struct NewTopic {
@@ -62,6 +75,16 @@ pub struct CreatedTopic {
 }
 
 /// A set of changes to a topic, applied atomically.
+///
+/// ```no_run
+/// use cairn_client::TopicAlteration;
+///
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// let alteration = TopicAlteration::of("orders").partitions(8).config("max.message.bytes", "4194304");
+/// admin.alter_topic(alteration).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "this has no effect until it is passed to `alter_topic`"]
 pub struct TopicAlteration {
@@ -195,6 +218,17 @@ pub struct TopicDescription {
 }
 
 /// The offset to look up in a partition.
+///
+/// ```no_run
+/// use cairn_client::OffsetAt;
+///
+/// # async fn example(admin: cairn_client::Admin) -> Result<(), cairn_client::Error> {
+/// for end in admin.list_offsets("orders", &[0, 1], OffsetAt::Latest).await? {
+///     println!("partition {} ends at {:?}", end.partition, end.offset);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAt {
     /// The offset of the oldest record.

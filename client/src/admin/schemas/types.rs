@@ -50,6 +50,18 @@ impl SchemaError {
 }
 
 /// A schema's text and references.
+///
+/// ```no_run
+/// use cairn_client::Schema;
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // The import resolves to version 1 of the subject `customer`.
+/// let text = r#"syntax = "proto3"; import "customer.proto"; message Order { Customer customer = 1; }"#;
+/// let schema = Schema::new("PROTOBUF", text).reference("customer.proto", "customer", Some(1));
+/// client.schemas().register("orders-value", &schema).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Schema {
