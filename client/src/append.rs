@@ -97,6 +97,18 @@ impl Append {
 
     /// Sets the id by which the broker recognizes a retry: 1 to 128 bytes that no other write uses. The default is random. Set it
     /// if another process may have to repeat the write. The first record stores it in the header `cairn-append-id`.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::Record;
+    ///
+    /// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+    /// // If the application crashes and repeats this append, the broker recognizes the retry.
+    /// let withdrawal = Record::to("account").value("withdraw 10");
+    /// client.append_at(7, [withdrawal]).id("withdrawal-4711").send().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = id.into();
         self

@@ -203,6 +203,14 @@ impl Core {
 }
 
 /// Configures and connects a [`Client`].
+///
+/// ```no_run
+/// # async fn example() -> Result<(), cairn_client::Error> {
+/// let builder = cairn_client::Client::builder("a.example:9095,b.example:9095").client_id("billing");
+/// let client = builder.wait_for_broker(std::time::Duration::from_secs(30)).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ClientBuilder {

@@ -92,6 +92,17 @@ impl Security {
 }
 
 /// Connects a client that has [`Security`] settings.
+///
+/// ```no_run
+/// use cairn_client::{Client, Security};
+///
+/// # async fn example() -> Result<(), cairn_client::Error> {
+/// // The client reads the file before each request, so it picks up a renewed token.
+/// let security = Security::default().token(|| std::fs::read_to_string("billing.jwt"));
+/// let client = Client::builder("127.0.0.1:9095").client_id("billing").security(security).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct SecureClientBuilder(pub(crate) ClientBuilder);

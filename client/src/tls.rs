@@ -14,6 +14,18 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 pub(crate) const HANDSHAKE_INTERRUPTED: &str = "during the TLS handshake";
 
 /// The authorities that a client trusts, and its own certificate if it has one. Needs the crate's `tls` feature.
+///
+/// ```no_run
+/// use cairn_client::{Client, Security, Tls};
+/// use std::fs;
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let tls = Tls::trusting(&fs::read("ca.pem")?)?;
+/// let tls = tls.identity(&fs::read("billing.pem")?, &fs::read("billing.key")?)?;
+/// let client = Client::builder("a.example:9095").security(Security::default().tls(tls)).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Tls {
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,

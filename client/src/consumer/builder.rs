@@ -20,6 +20,17 @@ use std::{
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Configures and creates a [`Consumer`].
+///
+/// ```no_run
+/// use cairn_client::{OutOfRange, StartAt};
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // Start 100 offsets before the end of two partitions, and skip records that retention deletes first.
+/// let builder = client.consumer().assign("orders", [0, 1]).from(StartAt::FromEnd(100));
+/// let consumer = builder.out_of_range(OutOfRange::Earliest).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ConsumerBuilder {

@@ -144,6 +144,24 @@ impl Consumer {
     ///
     /// This is the most efficient way to read many records. The position advances past the whole run. A run is empty
     /// if its offsets hold only transaction markers and aborted records.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::StartAt;
+    ///
+    /// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+    /// // Read a partition up to its current end.
+    /// let mut consumer = client.consumer().assign("orders", [0]).from(StartAt::Beginning).build().await?;
+    /// let end = consumer.end_offset("orders", 0);
+    /// while consumer.position("orders", 0) < end {
+    ///     let Some(run) = consumer.next_batch().await else { break };
+    ///     for record in run? {
+    ///         println!("{:?}", record?.value_str()?);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn next_batch(&mut self) -> Option<Result<RecordRun, ConsumeError>> {
         if let Some(run) = self.current.take_if(|_| !self.shared.is_closed()) {
             self.set_offset(run.index, run.next_offset());

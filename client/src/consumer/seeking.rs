@@ -11,6 +11,22 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned or the offset lookup fails.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::StartAt;
+    ///
+    /// # async fn example(
+    /// #     mut consumer: cairn_client::Consumer,
+    /// #     outage_start_ms: i64,
+    /// # ) -> Result<(), cairn_client::Error> {
+    /// // Read every assigned partition again from the start of an outage.
+    /// for (topic, partition) in consumer.assignment() {
+    ///     consumer.seek(&topic, partition, StartAt::Timestamp(outage_start_ms)).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn seek(&mut self, topic: &str, partition: u32, at: StartAt) -> Result<(), ConsumeError> {
         let index = self.assigned_index(topic, partition)?;
         let starts = self.resolve_start(topic, partition, at).await?;

@@ -31,6 +31,18 @@ impl ProducerOptions {
 }
 
 /// Configures and creates a [`Producer`].
+///
+/// ```no_run
+/// use cairn_client::Compression;
+/// use std::time::Duration;
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // Waiting for more records makes larger batches, which compress better.
+/// let builder = client.producer().linger(Duration::from_millis(20));
+/// let producer = builder.compression(Compression::Zstd).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ProducerBuilder {

@@ -136,6 +136,23 @@ impl Producer {
     ///
     /// # Errors
     /// Fails if the record cannot be queued; see [`ProduceError`]. The record was not appended.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::Record;
+    ///
+    /// # async fn example(producer: cairn_client::Producer) -> Result<(), cairn_client::Error> {
+    /// // Queue all records before awaiting a delivery, so that they can share batches.
+    /// let mut deliveries = Vec::new();
+    /// for order in ["two boxes", "one crate"] {
+    ///     deliveries.push(producer.send(Record::to("orders").value(order)).await?);
+    /// }
+    /// for delivery in deliveries {
+    ///     println!("stored at offset {}", delivery.await?.offset);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn send(&self, record: Record) -> Result<Delivery, ProduceError> {
         #[cfg(feature = "opentelemetry")]
         let record = record.with_current_context();

@@ -13,6 +13,14 @@ const PREFETCH_DEFAULT: u32 = 500;
 ///
 /// The lock duration, the delivery limit and the start of a new queue are the same for all members: see
 /// [`Admin::alter_queue_settings`](crate::Admin::alter_queue_settings). By default a new queue starts after the latest record.
+///
+/// ```no_run
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // Each broker delivers at most 10 records ahead of this worker.
+/// let queue = client.queue("workers").topics(["jobs", "urgent-jobs"]).prefetch(10).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct QueueConsumerBuilder {

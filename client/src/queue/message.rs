@@ -21,6 +21,24 @@ use tokio::sync::oneshot;
 const DELAY_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// One delivery of a record. The consumer renews its lock for as long as the application holds it. Dropping it releases it.
+///
+/// ```no_run
+/// # async fn send_email(address: &str) -> std::io::Result<()> { Ok(()) }
+/// use std::time::Duration;
+///
+/// # async fn example(message: cairn_client::QueueMessage) -> Result<(), cairn_client::Error> {
+/// // Retry a job that failed, but give up on a record that can never succeed.
+/// let ack = match message.record().value_str() {
+///     Ok(Some(address)) => match send_email(address).await {
+///         Ok(()) => message.accept(),
+///         Err(_) => message.release_after(Duration::from_secs(30)),
+///     },
+///     Ok(None) | Err(_) => message.reject(),
+/// };
+/// ack.await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct QueueMessage {
     record: ConsumedRecord,

@@ -14,6 +14,18 @@ use std::{sync::Arc, time::Duration};
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Configures and creates a [`TransactionalProducer`].
+///
+/// ```no_run
+/// use cairn_client::Compression;
+/// use std::time::Duration;
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // The options of the ordinary producer come before `transactional`.
+/// let builder = client.producer().compression(Compression::Lz4).transactional("transfers-1");
+/// let producer = builder.transaction_timeout(Duration::from_secs(10)).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct TransactionalProducerBuilder {

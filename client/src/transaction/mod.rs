@@ -87,6 +87,24 @@ impl<'a> Transaction<'a> {
     /// Fails with [`Aborted`](TransactionError::Aborted) if the consumer has given up a partition with uncommitted
     /// records since its last [`rewind`](GroupConsumer::rewind), even if it has regained the partition. Fails with
     /// [`InvalidOptions`](TransactionError::InvalidOptions) if the consumer commits automatically.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use cairn_client::Record;
+    ///
+    /// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+    /// let mut producer = client.producer().transactional("archiver-1").build().await?;
+    /// let mut consumer = client.consumer().group("archiver").topics(["orders"]).manual_commit().build().await?;
+    /// while let Some(order) = consumer.next_record().await {
+    ///     // The copy and the order's offset commit together, so each order is archived exactly once.
+    ///     let mut transaction = producer.begin();
+    ///     transaction.send(Record::to("archive").value(order?.value.unwrap_or_default())).await?;
+    ///     transaction.commit_offsets(&consumer).await?;
+    ///     transaction.commit().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn commit_offsets(&mut self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
         self.commit_offsets_before(consumer, &[]).await
     }

@@ -9,6 +9,17 @@ const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
 const AUTO_COMMIT_INTERVAL_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Configures and creates a [`GroupConsumer`].
+///
+/// ```no_run
+/// use cairn_client::OffsetReset;
+///
+/// # async fn example(client: cairn_client::Client) -> Result<(), cairn_client::Error> {
+/// // A static member keeps its partitions across a restart. A new group skips the existing records.
+/// let builder = client.consumer().group("billing").topics(["orders", "refunds"]);
+/// let consumer = builder.instance_id("billing-1").offset_reset(OffsetReset::Latest).build().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct GroupConsumerBuilder {
