@@ -32,6 +32,9 @@ pub(crate) struct HeartbeatResponse {
     /// The index in each broker's last heartbeat. Builds below level 3 omit the field, and ignore it.
     #[serde(default)]
     pub(crate) applied_by_broker: BTreeMap<BrokerId, MetadataIndex>,
+    /// See [`cairn_metadata::plan::expects_higher_level`]. Builds below level 4 omit the field, and ignore it.
+    #[serde(default)]
+    pub(crate) expects_higher_level: bool,
 }
 
 fn encode<T: Serialize>(message: &T) -> Bytes {

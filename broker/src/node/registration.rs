@@ -3,23 +3,18 @@
 //! quorum and logs why.
 
 use super::{StartError, stores::Stores};
-use cairn_base::{
-    ids::{BrokerEpoch, BrokerId, IncarnationId, LogId},
-    levels::FeatureLevel,
-};
+use cairn_base::ids::{BrokerEpoch, BrokerId, IncarnationId, LogId};
 use cairn_disk::{DataDirectory, LastShutdown, dir::ExtraDirectory};
-use cairn_metadata::{ClusterState, Endpoints, ProposeError, Registration, Rejection};
-use cairn_quorum::{Handle, JoinError, Joined};
+use cairn_metadata::{
+    ClusterState, Endpoints, ProposeError, Registration, Rejection, plan::must_wait_for_level,
+};
+use cairn_quorum::{Handle, Heartbeats, JoinError, Joined};
 use cairn_service::{AppliedImages, Phase, Readiness};
 use std::{sync::Arc, time::Duration};
 use uuid::Uuid;
 
 /// The interval between log lines while startup waits for the quorum.
 pub(super) const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
-
-/// How long a new broker waits for the feature level of a new cluster. It covers several elections of a controller, and
-/// otherwise expires only if another broker is down or holds the level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The broker is registered and may lead.
 pub(super) struct Registered {
@@ -93,17 +88,33 @@ pub(super) async fn register(
     Ok(Registered { directory, extra, epoch, is_first, image: opened.metadata.image() })
 }
 
-/// Waits until a new cluster has left the feature level at which it formed, so that the first clients are not told to
-/// upgrade it. Unfenced voters do not show that the level is final: a new controller unfences each broker at its first
-/// heartbeat, but raises the level only when it has had one from all of them.
-pub(super) async fn wait_for_level(metadata: &Handle, mut images: AppliedImages) {
-    if metadata.level_limit() == FeatureLevel::FIRST {
-        return;
+/// Waits until a new cluster has left the feature level at which it formed, unless it will stay there. It tests the applied
+/// image, because a feature check reads either that one or a newer one.
+pub(super) async fn wait_for_level(
+    metadata: &Handle,
+    registered: &Registered,
+    mut images: AppliedImages,
+    heartbeats: &Heartbeats,
+) {
+    let broker = registered.directory.meta().broker;
+    let limit = metadata.level_limit();
+    let mut expectation = heartbeats.expects_higher_level();
+    loop {
+        let applied = Arc::clone(&images.borrow_and_update());
+        let is_expected = *expectation.borrow_and_update();
+        // A failed or replaced broker gets no more heartbeat responses. `Node::failed` reports its failure.
+        let has_failed = metadata.fatal().borrow().is_some() || applied.has_ended(broker, registered.epoch);
+        if has_failed || !must_wait_for_level(&applied, limit, is_expected) {
+            return;
+        }
+        tokio::select! {
+            Ok(()) = images.changed() => {}
+            Ok(()) = expectation.changed() => {}
+            () = tokio::time::sleep(WAIT_LOG_INTERVAL) => {
+                tracing::info!("waiting for the new cluster's feature level, which rises once all brokers are running");
+            }
+        }
     }
-    // A cluster that has topics is not new: an older broker holds it at its level.
-    let is_settled =
-        |image: &Arc<ClusterState>| image.feature_level > FeatureLevel::FIRST || !image.topics.is_empty();
-    let _ = tokio::time::timeout(LEVEL_TIMEOUT, images.wait_for(is_settled)).await;
 }
 
 /// Waits until another process registers as this broker or the broker is removed, and returns the message for the

@@ -250,8 +250,10 @@ impl Startup {
         }
         let member = Member { metadata, replicas, epoch, images: &images, stop: &self.stop_tasks };
         let heartbeats = self.cluster_tasks.start(&mut self.tasks, member).await;
+        // This precedes `serve_clients`, so it covers every listener and the calls that other brokers forward.
         if registered.is_first {
-            registration::wait_for_level(metadata, images.clone()).await;
+            self.report("waiting for the new cluster's feature level");
+            registration::wait_for_level(metadata, registered, images.clone(), &heartbeats).await;
         }
         if announcement.bootstrap.is_some() {
             self.report("storing the first users");

@@ -12,7 +12,6 @@ use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     http::Http,
     kafka::metadata_request,
-    waiting::eventually,
 };
 use serde_json::{Value, json};
 use tokio::task::{JoinSet, block_in_place};
@@ -80,8 +79,7 @@ async fn forwarded_calls_keep_their_groups() -> Result<()> {
     options.expected_warnings.push("not authorized".into());
     let cluster = block_in_place(|| Cluster::start(&fixture, &options))?;
     let admin = cluster.client().await?.admin();
-    eventually("the feature level allows ACLs", async || Ok(admin.set_acl_mode(AclMode::Enforce).await.ok()))
-        .await?;
+    admin.set_acl_mode(AclMode::Enforce).await?;
     for (permission, group) in [("allow", "Group:staff"), ("deny", "group:guests")] {
         let command = ["acl", permission, group, "--operation", "all", "--cluster"];
         fixture.cairn(cluster.broker(1)?).run(command)?.expect_code(0)?;

@@ -117,6 +117,7 @@ impl Session {
 pub struct Liveness {
     options: LivenessOptions,
     last_poll: Monotonic,
+    active_time: Duration,
     sessions: BTreeMap<BrokerId, Session>,
     /// Recent preferred leader elections.
     pub(crate) preferred_elections: PreferredElections,
@@ -130,6 +131,7 @@ impl Liveness {
         Self {
             options,
             last_poll: now,
+            active_time: Duration::ZERO,
             sessions: BTreeMap::new(),
             preferred_elections: PreferredElections::default(),
             slow_brokers: SlowBrokers::default(),
@@ -153,6 +155,11 @@ impl Liveness {
 
     pub(crate) fn rebuild_after(&self) -> Option<Duration> {
         self.options.rebuild_after
+    }
+
+    /// How long this controller had run at its last poll, without its pauses.
+    pub(crate) fn active_time(&self) -> Duration {
+        self.active_time
     }
 
     /// How long this controller has received no heartbeat from the broker.
@@ -238,8 +245,8 @@ impl Liveness {
     /// Call before every plan. Starts the timeouts of brokers that are new to this controller. If the controller was
     /// paused, restarts all timeouts, because heartbeats may still be queued.
     pub fn poll(&mut self, state: &ClusterState, now: Monotonic) {
-        let was_paused =
-            now.since(self.last_poll) > self.options.reconnect_grace.max(self.options.session_timeout / 2);
+        let gap = now.since(self.last_poll);
+        let was_paused = gap > self.options.reconnect_grace.max(self.options.session_timeout / 2);
         self.last_poll = now;
         if was_paused {
             let is_fenced = |broker: BrokerId| state.broker(broker).is_some_and(|record| record.fenced);
@@ -251,6 +258,8 @@ impl Liveness {
                 session.last_contact = now;
                 session.disconnected_at = session.disconnected_at.map(|_| now);
             }
+        } else {
+            self.active_time += gap;
         }
         for (broker, record) in &state.brokers {
             if self.sessions.get(broker).is_none_or(|session| session.epoch < record.epoch) {

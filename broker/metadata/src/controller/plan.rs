@@ -10,6 +10,7 @@
 //! topics to the default replication factor. Finally, complete reassignments that nothing else would complete.
 
 pub use super::feature_level::{plan_level, plan_level_alone};
+pub use super::new_cluster::{expects_higher_level, must_wait_for_level};
 pub use super::rebuild::dead_brokers;
 
 use super::{reachability::plan_handover, rebuild::plan_rebuilds, unclean_election::plan_unclean_elections};

@@ -5,7 +5,7 @@ use super::{HeartbeatRequest, HeartbeatResponse, decode_heartbeat, encode};
 use crate::{BoxStream, PeerStreamServer, QuorumView};
 use bytes::Bytes;
 use cairn_base::{clock::SharedClock, ids::BrokerId};
-use cairn_metadata::{ClusterState, Heartbeat, Liveness, SessionStatus};
+use cairn_metadata::{ClusterState, Heartbeat, Liveness, SessionStatus, plan::expects_higher_level};
 use parking_lot::Mutex;
 use std::sync::{
     Arc,
@@ -60,6 +60,7 @@ impl HeartbeatStream {
         if !receiver.quorum.borrow().is_leader {
             return Err("this broker is not the controller".into());
         }
+        let voters: Vec<_> = receiver.quorum.borrow().voters.iter().map(|voter| voter.broker).collect();
         let state = receiver.images.borrow().clone();
         check_epoch(&state, &heartbeat)?;
         let now = receiver.clock.now();
@@ -84,6 +85,7 @@ impl HeartbeatStream {
         Ok(encode(&HeartbeatResponse {
             applied_by_broker: applied.collect(),
             applied_everywhere: liveness.applied_everywhere(&state, now),
+            expects_higher_level: expects_higher_level(&state, &voters, liveness, now),
         }))
     }
 }

@@ -49,6 +49,7 @@ pub struct Heartbeats {
     load: watch::Sender<DiskLoad>,
     applied_everywhere: watch::Receiver<MetadataIndex>,
     applied_by_broker: watch::Receiver<BTreeMap<BrokerId, MetadataIndex>>,
+    expects_higher_level: watch::Receiver<bool>,
     last_error: watch::Receiver<String>,
 }
 
@@ -60,12 +61,14 @@ impl Heartbeats {
         let (last_error, error_receiver) = watch::channel("it has not answered yet".to_string());
         let (load, load_receiver) = watch::channel(DiskLoad::default());
         let (by_broker, applied_by_broker) = watch::channel(BTreeMap::new());
+        let (expectation, expects_higher_level) = watch::channel(true);
         let task = Task {
             setup,
             disk: disk_receiver,
             load: load_receiver,
             applied_everywhere,
             applied_by_broker: by_broker,
+            expects_higher_level: expectation,
             last_error,
         };
         let run = async move {
@@ -77,6 +80,7 @@ impl Heartbeats {
                 load,
                 applied_everywhere: applied_receiver,
                 applied_by_broker,
+                expects_higher_level,
                 last_error: error_receiver,
             },
             run,
@@ -103,6 +107,11 @@ impl Heartbeats {
         self.applied_everywhere.clone()
     }
 
+    /// Watches whether the controller expects the cluster to leave feature level 1. It is `true` until the first response.
+    pub fn expects_higher_level(&self) -> watch::Receiver<bool> {
+        self.expects_higher_level.clone()
+    }
+
     /// The registered brokers that have not reported to the controller that they have applied `index`.
     pub fn brokers_before(&self, index: MetadataIndex, image: &ClusterState) -> Vec<BrokerId> {
         let everywhere = *self.applied_everywhere.borrow();
@@ -122,6 +131,7 @@ struct Task {
     load: watch::Receiver<DiskLoad>,
     applied_everywhere: watch::Sender<MetadataIndex>,
     applied_by_broker: watch::Sender<BTreeMap<BrokerId, MetadataIndex>>,
+    expects_higher_level: watch::Sender<bool>,
     last_error: watch::Sender<String>,
 }
 
@@ -240,6 +250,9 @@ impl Task {
             serde_json::from_slice(response).map_err(|error| error.to_string())?;
         self.applied_by_broker.send_replace(response.applied_by_broker);
         self.applied_everywhere.send_replace(response.applied_everywhere);
+        let is_expected = response.expects_higher_level;
+        self.expects_higher_level
+            .send_if_modified(|known| std::mem::replace(known, is_expected) != is_expected);
         Ok(())
     }
 }

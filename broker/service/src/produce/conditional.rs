@@ -1,28 +1,18 @@
 //! Conditional appends on the partition's leader.
 
-use crate::{Access, AdmissionError, Broker, Context, with_timeout};
+use crate::{Access, AdmissionError, Broker, Context};
 use bytes::Bytes;
 use cairn_base::{
     ids::{Offset, TopicPartition},
     levels::Feature,
 };
 use cairn_replication::{Acks, ProduceError, ProduceRequest, Produced};
-use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long a request waits for a new cluster to raise its feature level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
-
 impl Broker {
-    /// Whether every broker that may lead a partition checks conditions.
+    /// Whether every broker that may lead a partition checks conditions. It never waits, and is `async` as released.
     pub async fn allows_conditional_appends(&self) -> bool {
-        let feature = Feature::ConditionalAppends;
-        let mut images = self.metadata().watch();
-        if self.level_limit().allows(feature) {
-            let _ = with_timeout(LEVEL_TIMEOUT, images.wait_for(|image| image.feature_level.allows(feature)))
-                .await;
-        }
-        images.borrow().feature_level.allows(feature)
+        self.metadata().image().feature_level.allows(Feature::ConditionalAppends)
     }
 
     /// Appends a batch with `acks=all` if its first record gets the offset `expected`. The caller has checked the permission.

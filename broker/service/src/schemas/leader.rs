@@ -1,7 +1,7 @@
 //! Runs one request on the registry's leader. Every read sees a state that is proved to be current.
 
 use super::{Result, decode, not_admitted, rejected, unreachable};
-use crate::{AdmissionError, Broker, Principal, TopicError, with_timeout};
+use crate::{AdmissionError, Broker, Principal, TopicError};
 use bytes::Bytes;
 use cairn_base::levels::Feature;
 use cairn_coordinator::schemas::{Plan, RegistryError, SchemaRegistry, Snapshot, Written};
@@ -11,8 +11,6 @@ use futures_util::future::BoxFuture;
 use prost::Message;
 use std::{sync::Arc, time::Duration};
 
-/// How long a change waits for the feature level, because a new cluster is ready just before it raises its level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 const NEEDS_LEVEL: &str = "the schema registry needs feature level 3: finish the upgrade of all brokers";
 
 /// One request's access to the registry on this broker.
@@ -90,20 +88,13 @@ impl Leader {
 
     /// Like [`Self::has_topic`], but fails if the feature level does not allow changes.
     pub(super) async fn prepare_change(&self) -> Result<bool> {
-        let mut images = self.broker.metadata().watch();
-        let may_rise = self.broker.level_limit().allows(Feature::Schemas);
-        if may_rise {
-            let _ = with_timeout(
-                LEVEL_TIMEOUT,
-                images.wait_for(|image| image.feature_level.allows(Feature::Schemas)),
-            )
-            .await;
-        } else if !images.borrow().feature_level.allows(Feature::Schemas) {
+        let is_allowed = || self.broker.metadata().image().feature_level.allows(Feature::Schemas);
+        if !is_allowed() && !self.broker.level_limit().allows(Feature::Schemas) {
             return Err(rejected(code::NOT_PERMITTED, NEEDS_LEVEL));
         }
+        // Below the level, this first brings the image up to date.
         let has_topic = self.has_topic().await?;
-        let is_allowed = images.borrow().feature_level.allows(Feature::Schemas);
-        if is_allowed { Ok(has_topic) } else { Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)) }
+        if is_allowed() { Ok(has_topic) } else { Err(rejected(code::STORE_FAILED, NEEDS_LEVEL)) }
     }
 
     /// Applies a change. The first valid change creates the topic and fails with `NotLeader`, so the caller routes it again.
