@@ -305,6 +305,7 @@ impl Store {
         for core in cores {
             drop(core.write_lock.lock());
         }
+        // Sync first: a checkpoint covers only synced frames, and the next startup would have to replay the rest.
         engine.wait_synced(engine.journal.next_sequence())?;
         engine.write_checkpoint()?;
         engine.journal.close()

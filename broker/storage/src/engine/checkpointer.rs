@@ -88,6 +88,8 @@ impl Engine {
         if let Some(failure) = self.journal.failure() {
             return Err(failure);
         }
+        // Read before the changed logs are taken. Otherwise the checkpoint could cover a frame that its
+        // entries lack, and recovery would not replay it.
         let mut covers = self.journal.synced();
         let touched = std::mem::take(&mut *self.dirty_logs.lock());
         // Frames that the last checkpoint already included may have been synced since, so a new one can cover them.
@@ -310,6 +312,7 @@ impl Engine {
         let opened = self.files.disk.open(&temporary, OpenMode::CreateOrTruncate, Caching::Buffered)?;
         opened.allocate(0, content.len() as u64)?;
         opened.write_at(0, &[content])?;
+        // Sync before the rename, or a power failure could replace a file that the last checkpoint needs with a torn one.
         opened.sync_data()?;
         self.files.disk.rename(&temporary, &directory.join(file.name()))
     }

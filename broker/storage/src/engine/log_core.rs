@@ -70,6 +70,7 @@ impl LogCore {
 
     /// Publishes the state's offsets and transactions to lock-free readers. Returns whether corruption went away.
     pub(super) fn publish(&self, state: &LogState) -> bool {
+        // Before the log end, so that a reader that sees a transactional batch also sees that its transaction is open.
         self.transactions.publish(state);
         self.start.store(state.start.get(), Ordering::Release);
         self.end.store(state.end.get(), Ordering::Release);

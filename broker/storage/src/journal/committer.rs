@@ -137,6 +137,7 @@ impl Committer {
                 queue.last_group_frames = self.group.len();
                 return Ok(Gathered::Group(bytes));
             }
+            // Sync before switching files, because a later sync covers only the new file.
             if !self.unsynced.is_empty() {
                 return Ok(Gathered::GenerationEnded);
             }
@@ -155,6 +156,7 @@ impl Committer {
 
     /// Writes the group and notifies a listener that counts written records. A failure here is permanent.
     fn write(&mut self, shared: &Shared, group: GroupBytes) -> DiskResult<()> {
+        // Sync the segments first: an in-place frame holds no copy of its batch for recovery to restore.
         if !self.in_place.is_empty() {
             shared.timer.sync(&*shared.clock, || self.in_place.sync(&*shared.disk))?;
         }

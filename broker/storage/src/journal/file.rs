@@ -105,6 +105,7 @@ impl UnfinishedFile {
         drop(self.file);
         let name = directory.join(journal_file_name(self.number));
         disk.rename(&directory.join(temporary_name(self.number)), &name)?;
+        // Before the file takes frames: a power failure could undo the rename, and startup removes temporary files.
         disk.sync_dir(directory)?;
         RingFile::open(disk, directory, self.number, OpenMode::ReadWrite)
     }

@@ -62,6 +62,7 @@ impl Log {
         resumes: bool,
         claim: Option<Claim>,
     ) -> Result<Appended, AppendError> {
+        // Wait before locking: making room may take a checkpoint, which locks this log's state.
         self.engine.wait_for_room(batch.total_bytes())?;
         let now_ms = self.engine.clock.wall_ms();
         let _write_guard = self.core.write_lock.lock();

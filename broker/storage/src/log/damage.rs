@@ -77,6 +77,7 @@ impl Log {
             // Persist the range: after a restart, a replica with corruption must rank lower without being read first.
             state.holes.push(Hole { from, to, segment, position });
             self.engine.mark_dirty(self.core.id, &mut state);
+            // Publish before notifying, or the listener could still find the replica intact and report nothing.
             self.engine.publish(&self.core, &state);
             drop(state);
             tracing::error!(event = "batches_quarantined", log = %self.core.id, from = %range.from, to = %range.to, file = %range.file.display(),

@@ -123,6 +123,7 @@ impl Log {
             }
         });
         written.map_err(|error| engine.fail(error))?;
+        // Queue the frames only after the sync, because those of a synced run hold no copy of their batches.
         for batch in run {
             let location =
                 if syncs { BatchLocation::Synced } else { BatchLocation::Written(Arc::downgrade(&open)) };

@@ -84,6 +84,7 @@ impl Log {
         if state.closed || engine.is_closed() {
             return Err(TruncateError::Closed);
         }
+        // Before the frame, so that no crash leaves a reset log with snapshots of its discarded records.
         self.remove_snapshots(&mut state).map_err(|error| engine.fail(error))?;
         drop(checkpoint_guard);
         let sequence = engine.enqueue(log, &mut state, FrameBody::Reset { start, cause, producers })?;
@@ -93,6 +94,7 @@ impl Log {
         tracing::info!(%log, %start, ?cause, "log reset to a new start offset");
         engine.schedule_deletion(log, &removed, sequence);
         engine.wait_synced(sequence + 1)?;
+        // Only after the sync, or a follower could report an offset that a crash would take back.
         self.core.journaled.reset_to(start);
         Ok(())
     }

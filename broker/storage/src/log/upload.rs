@@ -44,6 +44,7 @@ impl Log {
     pub fn read_upload(&self, offsets: Range<Offset>, bytes_max: usize) -> Result<UploadRange, ReadError> {
         let from = offsets.start;
         loop {
+            // Before the read. Compaction may meanwhile drop the index entries of aborted records that the read returns.
             let version = self.aborted_version();
             let (runs, end) = self.read_runs(offsets.clone(), bytes_max)?;
             if runs.is_empty() {

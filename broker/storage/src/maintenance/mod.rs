@@ -111,6 +111,7 @@ impl Maintenance {
         if !removed.is_empty() {
             // One directory sync covers all removed logs, however many partitions a topic had.
             engine.files.disk.sync_dir(&engine.files.path.join(LOGS_DIRECTORY))?;
+            // Only after the sync. The id may then be used again, and a crash must not bring the old files back under it.
             engine.forget_deleted_logs(|log| removed.contains(log));
         }
         Ok(engine.has_pending_deletions())

@@ -201,12 +201,15 @@ pub(crate) fn recover(
         logs.insert(*log, state);
     }
     let scan = Scan::read(&*files.disk, &files.path.join(JOURNAL_DIRECTORY), checkpoint.covers)?;
+    // Before replay, which writes to segments, so that the operator can still put the checkpoint back.
     if checkpoint_missing {
         check_missing_checkpoint(files, &scan)?;
     }
     let mut deleted: BTreeSet<LogId> = checkpoint.deleted.keys().copied().collect();
     let mut removals = PendingRemovals::default();
     let mut recreated = BTreeMap::new();
+    // Collect the removals first. Replay would otherwise recreate deleted files, or look for bytes that a
+    // later truncation removed.
     scan.replay(&mut |sequence, frame| {
         match frame.body {
             FrameBody::Delete { .. } => {

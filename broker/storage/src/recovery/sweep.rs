@@ -154,6 +154,7 @@ pub(crate) fn quarantine(
     }
     let from = directory.join(name);
     files.disk.rename(&from, &target)?;
+    // The new name first, or a power failure could leave the file in neither directory.
     files.disk.sync_dir(&quarantine)?;
     files.disk.sync_dir(directory)?;
     Ok(format!("{} was moved to {}: {reason}", from.display(), target.display()))

@@ -85,6 +85,7 @@ pub(super) fn set_aside(store: &Store, log: LogId, reason: &str) -> Result<Optio
         let logs = files.path.join(LOGS_DIRECTORY);
         message = Some(quarantine(files, reserve, &logs, &name.to_string_lossy(), reason)?);
     }
+    // Only after the move, because the deletion removes whatever is still in the log's directory.
     store.delete_log(log, DeletionCause::Moved).map_err(|cause| error(store, cause.to_string()))?;
     Ok(message)
 }

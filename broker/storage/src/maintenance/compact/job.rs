@@ -366,6 +366,7 @@ impl Job {
         let before: u64 = members.iter().map(|source| source.bytes).sum();
         let id = output.id();
         let first_append_ms = members.iter().map(|source| source.first_append_ms).min().unwrap_or(0);
+        // Sync before the swap: the next checkpoint lists the new file without syncing it, and removes the old ones.
         let finished = output.finish(engine, (first_append_ms, append_ms));
         let installed = finished.map(|segment| {
             let after = segment.bytes;

@@ -115,6 +115,7 @@ impl DirectWriteFile {
         let end = chunk.position + chunk.bytes().len() as u64;
         let written = self.file.write_uncached(chunk.position, chunk.blocks(block_bytes));
         self.after_write(&mut failure, chunk, written)?;
+        // Only after the write, because readers take everything below this position from the file without a lock.
         self.buffered_from.store(end - end % block_bytes as u64, Ordering::Release);
         Ok(())
     }
