@@ -361,6 +361,7 @@ impl Replicas {
         if let Some(workers) = &self.inner.workers {
             workers.close();
         }
+        // After the workers have stopped, or one could add a batch to the schema queues that nothing would complete.
         self.reject_waiting_batches();
         Ok(self.inner.stores.on_each(Store::sync)?)
     }

@@ -83,6 +83,7 @@ impl Replicas {
     /// followed from that leader restarts its stream with a new position.
     pub fn open_receiver(&self, leader: BrokerId, waker: Arc<dyn StreamWaker>) -> ReplicaReceiver {
         let queue = Arc::new(ReceiverQueue::new(leader, waker));
+        // Register before visiting the partitions, so that one which starts to follow meanwhile finds this connection.
         if let Some(earlier) = self.inner.shared.set_receiver(&queue) {
             earlier.end();
         }

@@ -205,6 +205,8 @@ impl Reconciler {
         let Some(replica) = replica.or_else(|| self.open_log(id, partition, settings, record)) else {
             return;
         };
+        // Update these before the role. A new leader compares its log with the pointer, which applies only
+        // under the new settings, and a follower must not report an unaligned log as replicated.
         replica.configure(settings);
         replica.update_tier(image);
         replica.update_alignment(image);

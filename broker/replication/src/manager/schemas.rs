@@ -30,6 +30,8 @@ impl Replicas {
     /// that validate their records.
     pub fn begin_schema_lookup(&self, is_refresh: bool) -> SchemaLookup {
         let cache = &self.inner.runner.schemas;
+        // Before the topics are collected. Otherwise a batch could wait for this lookup although it omits the
+        // batch's topic, and be rejected.
         let number = cache.begin_lookup();
         let mut partitions = cache.map_queues(|_, job| Arc::clone(&job.partition));
         if is_refresh {

@@ -91,6 +91,7 @@ impl Partition {
         }
         if update == MetadataUpdate::NewEpoch {
             self.drop_grants(appending);
+            // Before the epoch begins at the log end, because a reset moves that end.
             if !self.continue_tiered_prefix(log, record) {
                 return;
             }

@@ -293,6 +293,7 @@ impl Partition {
 
     /// Passes the high watermark to the log, for the next checkpoint.
     pub(crate) fn store_high_watermark(&self) {
+        // Clear the flag before reading, or an advance in between would not mark the partition again.
         self.advanced.store(false, Ordering::Release);
         let high_watermark = self.state.lock().high_watermark();
         if let (Some(log), Some(high_watermark)) = (&self.log, high_watermark) {

@@ -113,6 +113,7 @@ impl Partition {
             _ => return Err(TransactionRejection::Unavailable.into()),
         };
         let leader = self.leader_log(None)?;
+        // The coordinator's markers come first, or `abort_older` would abort a transaction that has committed.
         self.append_marks(grants, leader, producer_id, &marks)?;
         self.abort_older(leader, producer_id, epoch)?;
         let is_open = self.is_unmarked(leader.0, producer_id, number);
@@ -160,6 +161,7 @@ impl Partition {
         for mark in marks {
             let Mark { number, data_epoch, marker_epoch, commits, coordinator_epoch } = *mark;
             if self.lacks_marker(&leader.0.transactional_producer(producer_id), mark) {
+                // Abort first: the marker ends whatever the producer has open, and could commit an older transaction.
                 self.abort_older(leader, producer_id, data_epoch)?;
                 let marker = Marker { commits, coordinator_epoch, number };
                 self.append_marker(leader, producer_id, marker_epoch, marker)?;

@@ -112,6 +112,7 @@ impl Reconciler {
                 has_failed |= self.delete(*log, Evidence::TopicDeleted(topic)) != Removal::Deleted;
             }
         }
+        // Sync before confirming: once the metadata forgets the topic, nothing deletes a log that a crash brings back.
         // A failed directory is reported elsewhere. The record remains, so the next startup repeats the deletion.
         self.stores.on_each(Store::sync).ok().filter(|()| !has_failed)?;
         let topics = local.iter().map(|topic| topic.id).collect();

@@ -27,6 +27,7 @@ pub(super) fn read_with_aborted(
     residency: Residency,
 ) -> Result<(ReadRun, Vec<AbortedTransaction>), ReadError> {
     loop {
+        // Before the read. Compaction may meanwhile drop the index entries of aborted records that the read returns.
         let version = log.aborted_version();
         let run = read_records(log, request.offset, bound, request.bytes_max, residency)?;
         let is_committed = request.isolation == Isolation::ReadCommitted;

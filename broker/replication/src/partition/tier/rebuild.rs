@@ -20,6 +20,7 @@ impl Partition {
         let Some(reset) = self.required_reset(log, record) else { return true };
         let role = Role::Resetting(Box::new(record.clone()));
         let mut effects = Effects::default();
+        // Leave the old role before the reset, or it would serve reads with the discarded log's high watermark.
         leave_role(&mut self.state.lock(), role, &mut effects, "the partition's leadership changed");
         effects.run();
         !reset.has_snapshot && self.reset_log(log, reset.start, None).is_ok()

@@ -154,6 +154,7 @@ impl Partition {
 
     fn raise_local_start(self: &Arc<Self>, log: &Log, start: Offset) -> bool {
         let freeing = self.freeing.lock();
+        // Check under the lock: tiering may have been turned off meanwhile, and the store then serves nothing.
         if !self.is_tiered() {
             return false;
         }
