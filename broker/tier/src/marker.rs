@@ -64,6 +64,7 @@ async fn create(context: &Context) {
             written = result.is_ok().then_some(name);
             context.status.lock().marker_error = result.err().map(|error| error.to_string());
         }
+        // Record the marker only after it is written, or a crash would leave the metadata naming one that no broker creates.
         if written.is_some()
             && let Err(error) = host.propose(Command::AlterTiering(TieringChange::SetStore(id))).await
         {

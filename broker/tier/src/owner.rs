@@ -57,6 +57,8 @@ struct Prover {
 
 pub(crate) async fn run(context: Arc<Context>) {
     let Context { host, options, gate, .. } = &*context;
+    // Catch up before reading `inherited`. With a stale image, a claim from before this process started would
+    // pass as a proof.
     let cluster = loop {
         let image = host.image();
         match image.cluster.filter(|_| image.tiering.store.is_some()) {
@@ -206,6 +208,7 @@ impl Prover {
         let image = context.host.image();
         self.inherited = claim_number(context);
         self.unchanged = None;
+        // Close first: the commit may wait for the quorum or fail, and nothing may change the store meanwhile.
         close(context, reason);
         if uses_claims(&image) && !image.tiering.was_deposed {
             let nonce = image.tiering.claim.map(|claim| claim.nonce);
@@ -306,6 +309,7 @@ impl Prover {
             _ => None,
         };
         let next = context.new_claim(previous, previous.map_or(0, |claim| claim.number).saturating_add(1));
+        // Commit before writing: a stored claim that the metadata lacks looks foreign, and would depose this cluster.
         commit(context, OwnershipChange::Claim(next).into()).await?;
         // Another broker's proposal may have won. That broker writes its claim.
         if context.host.image().tiering.claim == Some(next) {

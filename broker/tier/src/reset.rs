@@ -72,6 +72,7 @@ async fn snapshot(
     for attempt in 1..=DOWNLOADS_MAX {
         match download(context, partition, pointer).await {
             Err(error @ TierError::Corrupt { .. }) => {
+                // Check the marker before giving the snapshot up, because it also looks missing in an unmounted folder.
                 context.check_marker().await?;
                 context.report(&error);
             }

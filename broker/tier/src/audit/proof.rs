@@ -107,6 +107,7 @@ async fn prove_whole(
     let Some(id) = pointer.manifest else { return Ok(request.offsets.end) };
     let offsets = request.offsets.start.max(pointer.start)..request.offsets.end.min(pointer.end);
     let found = Inspection::of(context, partition, id, offsets.start..pointer.end).await?;
+    // After the listing, because every object looks missing in a folder that was unmounted meanwhile.
     context.check_marker().await?;
     let image = context.host.image();
     let missing = found.lost_offsets().all();

@@ -220,6 +220,8 @@ impl Gate {
         if self.state.lock().confirmed_at.is_some_and(|at| self.clock.now().since(at) <= age_max) {
             return Ok(());
         }
+        // Read the store first. It may reveal a fence, and with an earlier image the cluster's own next claim
+        // would look foreign.
         let highest = self.observe().await?.highest;
         let chain = Chain::compare(self.host.image().tiering.claim, highest);
         let ownership = self.ownership();

@@ -145,6 +145,7 @@ pub(crate) async fn adopt(
         return adoption.take_own_prefix(adopted, may_apply).boxed().await;
     }
     if may_apply {
+        // Fence first, or an unfenced source could still delete objects that this cluster has adopted.
         ancestors.fence(context, cluster).await?;
         finish(context).await?;
     }
@@ -231,6 +232,8 @@ impl Adoption<'_> {
                 self.fence(keeps_logs).await?;
             } else if pointers.is_empty() {
                 if keeps_logs {
+                    // Before `finish`, which lets the leaders upload again. A restore would prefer the old
+                    // owner's manifests and backups to this cluster's.
                     takeover::discard_later_history(context, cluster, &substitutes).await?;
                 }
                 finish(context).await?;
@@ -247,6 +250,7 @@ impl Adoption<'_> {
 
     async fn fence(&self, keeps_logs: bool) -> Result<(), RestoreError> {
         let Self { context, cluster, .. } = *self;
+        // `begin` comes first, because `claim` does nothing until the cluster counts as recovered.
         if self.is_deposed {
             takeover::begin(context, cluster).await?;
         }

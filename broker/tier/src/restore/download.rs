@@ -39,6 +39,7 @@ pub(crate) async fn run(context: Arc<Context>) {
         let downloads = pending(&context);
         let results = stream::iter(downloads).map(Download::attempt).buffer_unordered(PARTITIONS_IN_FLIGHT);
         let results: Vec<_> = results.collect().await;
+        // Record the end only once the batches are committed, or the next leader could serve a log that lacks some.
         let replicated = results.iter().flatten().filter(|download| download.is_replicated());
         let finished: Vec<_> = replicated.map(|download| (download.partition, download.epoch)).collect();
         for partitions in finished.chunks(PARTITIONS_PER_COMMAND) {
@@ -111,6 +112,7 @@ impl Download {
         if log.end() >= self.end && open_transactions().await.is_empty() {
             return Ok(());
         }
+        // Before the inspection, or an unmounted folder would pass for a loss that the operator has accepted.
         context.check_marker().await?;
         let found = inspect_committed(context, self.partition).await?;
         let (objects, damaged) = found.map(|found| (found.objects, found.damaged)).unwrap_or_default();

@@ -87,6 +87,7 @@ pub(crate) async fn restore(
     check_store(context).await?;
     let applied = !options.dry_run && (damaged.is_empty() || options.accept_data_loss);
     if applied {
+        // Copy the backup before `begin` names it, because an interrupted restore resumes from that copy.
         if context.host.image().tiering.restore.is_none() {
             retry(context, || context.put_over_leftover(&copy, vec![backup.encode().into()])).await?;
         }
@@ -96,6 +97,7 @@ pub(crate) async fn restore(
             || RestoreError::Rejected("another restore has begun: repeat the command to follow it".into());
         if !begun.ok_or_else(concurrent)?.is_created {
             restore_settings(context, backup, &options, on_progress).await?;
+            // Before the topics, whose pointers name the copies. Their leaders would otherwise find the manifests missing.
             copy_manifests(context, cluster, &pointers, on_progress).await?;
             create_topics(context, cluster, backup, &pointers, on_progress).await?;
         }

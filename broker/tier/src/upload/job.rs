@@ -114,6 +114,7 @@ impl Job {
             }
             self.upload(&mut head, objects).await?;
         }
+        // Only after the objects are verified, because a restore takes the highest manifest even if it was never committed.
         self.write_manifest(&mut head).await?;
         Ok(Done::Written { head, dropped, has_gap })
     }
@@ -299,6 +300,7 @@ impl Job {
         if kind == Kind::Log {
             self.shared.limits.throttle(self.context(), bytes).await;
         }
+        // Record the name first: a request that fails may still have stored the object.
         self.attempted.lock().push(self.name(kind, id));
         self.context().put(kind.name(self.partition, id), parts).await
     }

@@ -57,6 +57,7 @@ impl Job {
             lost.corrupt = lost.union(&known.offsets).corrupt;
         }
         found.check_copies(context).await?;
+        // Between the inspection and the report, or a folder that was unmounted meanwhile would be reported as a loss.
         context.check_marker().await?;
         self.log_losses(&found, &lost, known);
         // The report comes first, so that the replicas keep their copies even if the repair fails.

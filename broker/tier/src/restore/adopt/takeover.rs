@@ -163,6 +163,7 @@ pub(super) async fn discard_later_history(
     substitutes: &[Manifest],
 ) -> Result<(), TierError> {
     let store = &*context.gate.ungated;
+    // Write the substitutes first: they are cut from the manifests that this deletes, so a retry could not rebuild them.
     for manifest in substitutes {
         for kind in [Kind::Spare, Kind::Manifest] {
             let name = kind.name(manifest.partition, manifest.id);
