@@ -37,6 +37,7 @@ impl Handle {
     pub async fn prove_current(&self) -> Result<(), ProposeError> {
         let Proofs { slot, rounds } = &self.inner.proofs;
         let clock = &self.inner.shared.clock;
+        // Read on arrival. A round that started earlier may have committed before this call, and proves nothing for it.
         let arrived_after = rounds.lock().last_started;
         // The quorum's leader needs no write.
         if self.confirm_leadership().await.is_ok() {

@@ -24,6 +24,7 @@ async fn write(shared: &Shared, mut group: CommandBatch, bytes: usize) {
             return;
         }
     }
+    // Reserve first: once the Raft core has the entry, a full disk blocks the core instead of rejecting the proposals.
     if let Err(error) = node.log.reserve_space(bytes) {
         let rejection = match error {
             AppendError::NoSpace(error) => ProposeError::NoSpace(error.to_string()),

@@ -25,6 +25,7 @@ pub(super) fn check_snapshot(shared: &Shared, peer_state: &AppliedState) -> Resu
     if own_cluster(shared).is_some_and(|own| peer_state.state.cluster != Some(own)) {
         return Err("it belongs to another cluster".into());
     }
+    // Write the file before failing. The failure ends the process, and without the file the voter could start again.
     let reason = shared.fencing.record(node.log.store(), later);
     view::fail(shared, MetadataFailure::Rival(reason.clone()));
     Err(reason)

@@ -77,6 +77,7 @@ pub(super) async fn replace(
         return Err(MembershipError::Rejected(reason));
     }
     let node = enable_replication(shared).await?;
+    // Catch up as a learner first. A voter without the log counts towards the majority, and could stall commits.
     let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, node.raft.add_learner(id, voter, true));
     caught_up.await.map_err(unknown_outcome)?.map_err(|error| change_error(&node, error))?;
     let members = node.members();
@@ -85,6 +86,7 @@ pub(super) async fn replace(
         next_voters(&members).filter(|voting| of_broker(voting) != Some(broker)).collect();
     voters.insert(id);
     change_voters(&node, voters).await.map_err(|error| change_error(&node, error))?;
+    // Last, because the broker needs its reserved seat to try again after a failure.
     release_reservation(&node, broker).await.map_err(|error| change_error(&node, error))
 }
 
@@ -233,6 +235,8 @@ async fn enable_replication(shared: &Arc<Shared>) -> Result<Arc<Node>, Membershi
     }
     let _write_guard = shared.write_lock.lock().await;
     let mut log = node.log.clone();
+    // A single voter keeps its vote in memory. Write it before there are peers, or the next startup would
+    // reject the directory.
     if let Some(vote) = log.record().vote {
         log.save_vote(&vote).await.map_err(unknown_outcome)?;
     }

@@ -116,6 +116,7 @@ impl Observer {
                     }
                     shared.publisher.apply(&mut self.machine, entry, &mut outcomes)?;
                 }
+                // Publish before completing the proposals: a proposer expects to find its command in the image.
                 shared.publisher.publish(&self.machine.state);
                 let term = self.machine.last.map_or(0, |last| last.leader_id.term);
                 shared.publisher.complete_proposals(outcomes, term);

@@ -161,6 +161,7 @@ async fn close(shared: &Arc<Shared>) {
     let started = shared.now();
     let timeout =
         if shared.node().is_single_voter { Duration::from_secs(10) } else { shared.options.election_timeout };
+    // Wait before stopping the tasks, because they forward and commit the pending proposals.
     while shared.publisher.proposals.lock().len() > 0 && shared.now().since(started) < timeout {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

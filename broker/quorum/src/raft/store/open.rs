@@ -154,6 +154,7 @@ pub(in crate::raft) fn load(
     let disk = &setup.disk;
     let path = &setup.path;
     disk.create_dir(path)?;
+    // First, because an interrupted reset leaves a mix of old and recovered files.
     reset_file::finish(setup, flushes)?;
     let copies = snapshot::read(&**disk, path)?;
     let record = VoterRecord::read(&**disk, path)?;
@@ -188,6 +189,7 @@ pub(in crate::raft) fn load(
             "metadata: the snapshot received from the leader is missing and will be sent again. {problems}"
         );
         log = reset_log_to_snapshot(&store, log, snapshot_last)?;
+        // Replace the record after the log. Until then, the old purge point makes a restart repeat this repair.
         voter_record = VoterRecord { node: new_node_id(), purged: snapshot_last, ..voter_record };
         store.with_reserve(|| voter_record.write(&**disk, path))?;
     }

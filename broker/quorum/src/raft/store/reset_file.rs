@@ -51,6 +51,7 @@ pub(super) fn finish(setup: &MetadataSetup, flushes: &Arc<Flushes>) -> Result<()
     store.close()?;
     VoterRecord { node, vote: Some(Vote::new(last.leader_id.term, node)), purged: Some(last) }
         .write(disk, path)?;
+    // Last, so that a crash at any earlier step repeats the reset instead of leaving a mix of old and new files.
     disk.remove_file(&path.join(FILE))?;
     Ok(disk.sync_dir(path)?)
 }

@@ -103,6 +103,7 @@ impl StateMachine {
         for entry in &entries {
             self.inner.publisher.apply(&mut machine, entry, &mut outcomes).map_err(apply_error)?;
         }
+        // Publish before completing the proposals: a proposer expects to find its command in the image.
         self.inner.publisher.publish(&machine.state);
         let last = machine.last;
         let next = next_index(machine.last.as_ref());

@@ -47,6 +47,7 @@ impl LogStore {
                 .filter(|pending_purge| pending_purge.index < next_index(state.snapshot_last.as_ref()))
         };
         let Some(id) = due else { return Ok(()) };
+        // Record the purge first. Otherwise a crash could leave the Raft core expecting entries that the log has deleted.
         self.update_record(|record| record.purged = Some(id)).map_err(write_error)?;
         let log = &self.inner.parts.log;
         let start = Offset(offset_of(&id).get() + 1).min(log.end());
