@@ -83,6 +83,7 @@ impl Coordinator {
     /// Waits until none of the `wanted` offsets is unstable, or until a request for them would fail.
     pub async fn wait_until_stable(&self, group: &str, wanted: Option<&[PartitionKey]>) {
         let Ok(shard) = self.shard(group) else { return };
+        // Subscribe before checking, so that a marker that arrives in between ends the wait.
         let mut changes = shard.state.lock().offsets_changed.subscribe();
         while self.stable_offsets(group, wanted).is_ok_and(|found| !found.unstable.is_empty()) {
             if changes.changed().await.is_err() {

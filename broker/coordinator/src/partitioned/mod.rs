@@ -252,6 +252,7 @@ impl<M: Machine> Shard<M> {
         action: M::AfterWrite,
         produce: impl FnOnce(ProduceRequest, OnProduced),
     ) {
+        // Count the write before submitting it, or the worker could load the shard again and miss these records.
         self.writes.fetch_add(1, Ordering::AcqRel);
         let shard = Arc::clone(self);
         let events = context.events.clone();

@@ -148,6 +148,7 @@ impl<M: Machine> ShardWorker<M> {
         let is_unloaded = self.unloaded.values().any(|(unloaded, _)| Arc::ptr_eq(unloaded, shard));
         if is_current(&self.context, shard) && !is_unloaded {
             let mut state = shard.state.lock();
+            // Apply these only now. A marker that preceded the replay of its records would leave their transaction open.
             for marker in std::mem::take(&mut state.early_markers) {
                 state.on_marker(marker, self.context.host.clock.wall_ms());
             }

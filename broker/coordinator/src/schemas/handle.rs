@@ -162,6 +162,7 @@ impl SchemaRegistry {
 
     /// Waits for the records that are appended but not committed, because a new batch would follow them.
     async fn read_to_log_end(&self) -> Result<Arc<Reader>, RegistryError> {
+        // Prove before reading, or a replaced leader could plan against a state that lacks its successor's changes.
         let leadership = self.prove().await?;
         let started = self.0.host.clock.now();
         while self.0.host.clock.now().since(started) < COMMIT_TIMEOUT {
@@ -189,6 +190,8 @@ impl SchemaRegistry {
         if !plan.is_change() {
             return Ok(Written { versions: plan.versions, is_changed: false, after: before.clone(), before });
         }
+        // Commit the id to the metadata before a record uses it. It then stays taken even if the topic loses
+        // that record (S1).
         if let Some(command) = plan.id_command.take() {
             plan.set_id(self.commit_id(command).await?);
         }
@@ -198,6 +201,8 @@ impl SchemaRegistry {
         let (request, after) = self.blocking(move |inner| inner.encode(&plan, &reader)).await??;
         let (sender, receiver) = oneshot::channel();
         let on_written = Arc::clone(&self.0.host.on_written);
+        // The callback holds the slot until the result, so that a cancelled call cannot let the next writer
+        // plan without this batch.
         let done = move |result| {
             on_written();
             drop(sender.send(result));

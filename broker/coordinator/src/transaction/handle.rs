@@ -121,6 +121,7 @@ impl TransactionCoordinator {
     /// See [`TransactionError`].
     pub async fn describe(&self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
         let shard = self.shard(id)?;
+        // Prove before reading, or a replaced coordinator could report a state that its successor has changed.
         if !self.context.prove(&shard).await {
             return Err(TransactionError::NotCoordinator);
         }

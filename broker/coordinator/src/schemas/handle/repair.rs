@@ -90,6 +90,7 @@ impl SchemaRegistry {
             self.0.host.replicas.produce(request, Box::new(move |result| drop((sender.send(result), slot))));
             receiver.await.map_err(unknown)??;
         }
+        // Only once every batch is committed. Until then, the log's only complete state is in the old records.
         self.delete_before(leadership, old_end).await?;
         (self.0.host.on_written)();
         let _no_load = acquire(&self.0.load_slot).await?;
