@@ -157,6 +157,8 @@ impl Node {
     pub async fn shutdown(self) -> Result<(), ShutdownError> {
         let Self { broker, metadata, replicas, directory, disk, mut listeners, mut tasks, .. } = self;
         broker.readiness().set(Phase::ShuttingDown);
+        // Hand over before anything stops: the heartbeats confirm the handover, and clients learn the new
+        // leaders from this broker's responses.
         let handover = cairn_quorum::controlled_shutdown(
             &metadata,
             &self.heartbeats,
@@ -180,6 +182,7 @@ impl Node {
             listeners.abort_all();
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_listeners(&mut listeners)).await;
         }
+        // After the listeners, because their requests in flight wait for the coordinators' writes and for replication.
         self.stop_tasks.cancel();
         while tasks.join_next().await.is_some() {}
         let clean = CleanShutdown { broker_epoch: self.epoch, boot_id: disk.boot_id() };
@@ -189,6 +192,7 @@ impl Node {
         let closing = tokio::task::spawn_blocking(move || {
             let _locks = extra_directories;
             tier.stop();
+            // Before maintenance stops, because only a checkpoint frees a full journal ring for the last appends.
             // The close below reports a failure here.
             let _ = replicas.finish_appends();
             maintenance.stop();
@@ -196,12 +200,14 @@ impl Node {
             // Make the partitions durable even if the metadata failed.
             replicas.close().map_err(ShutdownError::Replicas)?;
             metadata_closed.map_err(ShutdownError::Metadata)?;
+            // Last, because the next registration takes this file as proof that no replica lost unsynced records.
             replicas.with_reserve(|| directory.write_clean_shutdown(&clean)).map_err(ShutdownError::CleanFile)
         });
         let closed = closing.await.unwrap_or_else(|error| Err(ShutdownError::Cut(error.to_string())));
         if let Some(tracer) = broker.tracer().cloned() {
             let _ = tokio::task::spawn_blocking(move || tracer.shutdown()).await;
         }
+        // Only now, because followers' reports and the quorum's messages complete the last appends and proposals.
         self.cluster_tasks.stop_listener();
         let mut peers = self.peers;
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_listeners(&mut peers)).await;

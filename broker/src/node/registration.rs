@@ -74,6 +74,8 @@ pub(super) async fn register(
         .await
         .map_err(|error| StartError::Process(error.to_string()))?
         .map_err(StartError::Directory)?;
+    // Only once the epoch is durable. Unfencing records it as being on disk, so after a crash a directory
+    // with the old epoch would count as lost.
     opened.replicas.set_epoch(epoch);
     loop {
         match cairn_quorum::unfence_if_single_broker(&opened.metadata, broker, epoch, WAIT_LOG_INTERVAL).await

@@ -51,6 +51,7 @@ async fn run_phases(disk: SharedDisk, config: Arc<Config>) -> Result<Node, Start
     security_options.open_listeners = take(&mut sockets.open_listeners);
     let certificates = security_options.certificates.clone();
     let remote_store = tier::open_store(&config).await?;
+    // After the steps that load the configuration, so that their errors leave no new data directory behind.
     let (directory, extra, last_shutdown) =
         stores::open_directory(Arc::clone(&disk), Arc::clone(&config)).await?;
     let bound = sockets.bind().await?;
@@ -300,6 +301,8 @@ impl Startup {
         self.tasks.spawn(events::open(&self.disk, &directory).await?.run(self.stop_tasks.clone()));
         let tier = TierThreads::start(&broker, remote_store, &self.config)?;
         coordinators.spawn(&mut self.tasks, &broker, &self.stop, &self.stop_tasks);
+        // The restore needs the tier. It precedes the clients, which could otherwise read a partial restore
+        // or block it by creating a topic.
         Box::pin(restore::wait(&self.config, &broker, waiting, &self.bound.grpc, self.grpc_options.clone()))
             .await?;
         broker.spawn_tasks(&mut self.tasks, heartbeats.clone(), &self.stop_tasks);
@@ -349,6 +352,7 @@ impl Startup {
         // This is the only place that sets them.
         let _ = self.state.api.set(delegated.into());
         let _ = self.state.broker.set(broker.clone());
+        // Last, so that a client that waits for readiness finds the HTTP API open.
         self.state.readiness.set(Phase::Serving);
     }
 }
