@@ -50,6 +50,7 @@ pub(crate) async fn run(
         let resolve = async || Names::resolve(context, name.as_ref()).await;
         let Some(names) = retry(context, &mut failures, resolve).await? else { break };
         name = Some(names.name.clone());
+        // Fence before loading, or an earlier instance could still commit, and this one would copy those records again.
         let Some(mut producer) = retry(context, &mut failures, async || names.fence(context).await).await?
         else {
             break;
@@ -215,6 +216,7 @@ impl Copier<'_> {
         let context = self.context;
         if goal.is_some() {
             self.check_targets(routes).await?;
+            // Translate before the last commit, or the state would lack these translations.
             if groups::sync(context).await? {
                 return Err(Interruption::Retry("some groups were not translated".to_owned()));
             }
@@ -233,6 +235,7 @@ impl Copier<'_> {
     /// Brings the target's topics and the state up to date with the source, and starts reading.
     async fn start(&mut self) -> Result<Start, Interruption> {
         let context = self.context;
+        // Resolve first. If an interrupted commit succeeded, the old positions would copy its records again.
         self.store.resolve(context, &mut self.producer).await?;
         let listing = Listing::fetch(context).await?;
         context.require_clusters(&self.store.state.clusters)?;
@@ -255,6 +258,7 @@ impl Copier<'_> {
                 changes.topics.insert(topic.clone(), TopicState { is_dropped: true, ..known.clone() });
             }
         }
+        // Commit before the reader starts, because the changes may move the positions that it starts from.
         self.commit(changes).await?;
         self.announce(&listing, &routes);
         let mut goal = None;

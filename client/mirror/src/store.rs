@@ -280,6 +280,7 @@ impl<'a> Store<'a> {
         }
         // The positions and losses mean nothing in a cluster that has replaced the known one.
         context.require_clusters(&self.state.clusters)?;
+        // Keep the changes before committing, so that `resolve` can apply them if the outcome is unknown.
         self.in_flight = Some(changes);
         let result = transaction.commit().await;
         self.complete(context, result).map(|()| bytes)
