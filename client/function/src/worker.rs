@@ -78,6 +78,7 @@ pub async fn run_worker(
         }
         publish.send_modify(|definitions| definitions.functions.clear());
         while tasks.join_next().await.is_some() {}
+        // Stop the reporter last: a function's final commit may wait for it to store the count of skipped input.
         drop(finish);
     };
     tokio::join!(work, Box::pin(reporter::run(&shared, definitions.clone(), finished)));

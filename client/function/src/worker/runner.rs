@@ -112,6 +112,7 @@ async fn prepare(
     health: &mut Health<'_>,
     policy: &mut Policy,
 ) -> Result<(Spec, GroupConsumer), Failure> {
+    // Check before joining, which would recreate an expired group and so hide the loss of its offsets.
     let offsets = committed_offsets(function).await?;
     if let Some(failure) = health.failure() {
         let is_passed =

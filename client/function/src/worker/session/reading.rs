@@ -108,6 +108,7 @@ impl Session<'_, '_> {
 
     async fn skip_deleted(&mut self, loss: Loss) -> Result<Flow, Failure> {
         let Loss { partition, from, to, .. } = loss;
+        // Seek first: the commit stores the consumer's position, and with the old one the loss would be counted again.
         self.seek(partition, to).await?;
         let message = format!(
             "partition {partition}: offsets {from} to {} were deleted before the function read them",
