@@ -110,6 +110,7 @@ impl<'a> Batch<'a> {
     pub(crate) fn replace(&mut self, name: &str, texts: &[(String, PathBuf)]) -> Result<(), SealError> {
         let next = next_name(name);
         texts.iter().try_for_each(|(text, dir)| self.write(dir, &next, text.as_bytes()))?;
+        // Sync before the renames, or a power failure could replace an intact file with a torn one.
         self.sync()?;
         texts.iter().try_for_each(|(_, dir)| self.rename(dir, &next, name))
     }

@@ -69,6 +69,7 @@ impl Store {
         topic: &str,
     ) -> Result<Self, SealError> {
         let topic_dir = topic_dir(dir, topic)?;
+        // Lock before reading, or two sealers could each create an identity for a new directory.
         let lock = disk::lock(&topic_dir)?;
         let path = topic_dir.join(IDENTITY_FILE);
         let given = key.public_key().to_string();
@@ -197,6 +198,7 @@ impl Store {
             previous.into_iter().for_each(|previous| batch.include(&previous.published.dir, ""));
             trees.push((parent, tree));
         }
+        // Sync before the renames: after a power failure, `load` would reject a tree whose files are missing or torn.
         batch.sync()?;
         for (parent, tree) in &trees {
             batch.rename(parent, &staging, &tree.origin().tree.to_string())?;

@@ -97,12 +97,15 @@ impl Appender {
         for (partition, offsets) in std::mem::take(&mut self.compacted) {
             self.reporter.report(Event::loss(partition, offsets, LossCause::Compacted));
         }
+        // Only durable checkpoints go to the witnesses. After a crash, the sealer could otherwise sign other
+        // leaves in their place (E1).
         self.offer(self.store.trees.values().map(|tree| &tree.published));
         Ok(true)
     }
 
     /// Ends the current trees of these partitions and starts new ones. Reports those, and the trees that the sealer continues.
     pub(super) fn start_trees(&mut self, topic_id: &str, starts: &[Start]) -> Result<(), SealError> {
+        // Publish first, or the pending leaves of a replaced tree would never be sealed.
         self.publish()?;
         let lost = |start: &Start| {
             let old = self.store.trees.get(&start.partition)?;

@@ -74,6 +74,8 @@ impl<'a> Reader<'a> {
 
     /// Returns `Ok` at the end, or after a request to stop.
     pub(super) async fn run(mut self, stop: &watch::Receiver<bool>) -> Result<(), Interruption> {
+        // Before any read: a directory that was restored from a backup must start new trees, or its leaves
+        // could fork the old ones (E1).
         self.on_description()?;
         // The reader would not wait for a fetch to reveal that a partition without new offsets has been truncated.
         for (partition, end) in self.context.ends.clone().unwrap_or_default() {
@@ -303,6 +305,7 @@ impl<'a> Reader<'a> {
             let lag = sealed.iter().filter_map(lag).sum();
             self.sealer.reporter.report(Event::Progress { records, lag });
         }
+        // Only after publishing, because the next session takes a committed offset beyond the tree for a restored directory.
         if *self.context.sealed.borrow() != sealed {
             self.context.sealed.send_replace(sealed);
         }
