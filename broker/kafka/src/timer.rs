@@ -35,29 +35,15 @@ impl LazyTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_base::clock::Clock;
+    use cairn_base::testing::PausedClock;
     use futures_util::FutureExt as _;
     use std::sync::Arc;
-
-    /// Follows Tokio's paused time.
-    struct PausedClock(tokio::time::Instant);
-
-    impl Clock for PausedClock {
-        fn wall_ms(&self) -> i64 {
-            0
-        }
-
-        fn now(&self) -> Monotonic {
-            Monotonic(self.0.elapsed())
-        }
-
-        fn sleep(&self, _: Duration) {}
-    }
 
     #[tokio::test(start_paused = true)]
     async fn timer_expires_at_its_latest_deadline() {
         for deadline in [1, 5, 9].map(Duration::from_secs).map(Monotonic) {
-            let mut timer = LazyTimer::new(Arc::new(PausedClock(sleep(Duration::ZERO).deadline())));
+            let started = sleep(Duration::ZERO).deadline();
+            let mut timer = LazyTimer::new(Arc::new(PausedClock(move || started.elapsed())));
             assert!(timer.until(Monotonic(Duration::from_secs(5))).now_or_never().is_none());
             timer.until(deadline).await;
             assert_eq!(timer.clock.now(), deadline);

@@ -9,38 +9,19 @@ use crate::{
     shard::{AfterWrite, Shard},
 };
 use cairn_base::{
-    clock::{Clock, Monotonic},
+    clock::Clock,
     ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition},
+    testing::ManualClock,
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::Topic;
 use cairn_replication::{AppendWorkers, CommitDriver, ReplicasOptions, ReplicasSetup};
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-
-/// A clock whose wall and monotonic times the test advances separately.
-struct ManualClock(Mutex<(Duration, Duration)>);
-
-impl ManualClock {
-    fn advance(&self, wall: Duration, monotonic: Duration) {
-        let mut clock = self.0.lock();
-        *clock = (clock.0 + wall, clock.1 + monotonic);
-    }
-}
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        i64::try_from(self.0.lock().0.as_millis()).expect("a short test")
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(self.0.lock().1)
-    }
-    fn sleep(&self, _: Duration) {}
-}
+const DAY_MS: i64 = 24 * 3_600_000;
 
 /// A cluster with a topic of this name.
 fn cluster_with(name: &str) -> ClusterState {
@@ -120,31 +101,32 @@ fn finish_loading(worker: &Worker, shard: &Arc<Shard>) {
 #[test]
 fn forward_clock_jump_does_not_expire_offsets_early() {
     let directory = tempfile::tempdir().expect("a directory");
-    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
     finish_loading(&worker, &add_shard(&worker, unused_group(clock.wall_ms())));
-    let mut expires = |wall, monotonic| {
-        clock.advance(wall, monotonic);
+    let mut expires = |elapsed| {
+        clock.advance(elapsed);
         worker.0.expire();
         worker.0.events.try_recv().is_ok()
     };
-    assert!(!expires(EXPIRE_EVERY, EXPIRE_EVERY), "the group was used today");
-    assert!(!expires(DAY * 8, EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
+    assert!(!expires(EXPIRE_EVERY), "the group was used today");
+    clock.jump_wall(8 * DAY_MS);
+    assert!(!expires(EXPIRE_EVERY), "the wall clock jumped 8 days in 10 minutes");
     for _ in 0..7 {
-        assert!(!expires(EXPIRE_EVERY, EXPIRE_EVERY), "little more than an hour has passed");
+        assert!(!expires(EXPIRE_EVERY), "little more than an hour has passed");
     }
-    assert!(!expires(DAY * 6, DAY * 6), "the group was used less than a week ago");
-    assert!(expires(DAY, DAY), "a week has passed");
+    assert!(!expires(DAY * 6), "the group was used less than a week ago");
+    assert!(expires(DAY), "a week has passed");
 }
 
 /// Loading reads the oldest records first, so an active group can look unused until it finishes.
 #[test]
 fn groups_do_not_expire_while_loading() {
     let directory = tempfile::tempdir().expect("a directory");
-    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
     let shard = add_shard(&worker, unused_group(clock.wall_ms()));
-    clock.advance(DAY * 8, DAY * 8);
+    clock.advance(DAY * 8);
     worker.0.expire();
     assert!(worker.0.events.try_recv().is_err(), "later records may show that the group is in use");
     finish_loading(&worker, &shard);
@@ -155,7 +137,7 @@ fn groups_do_not_expire_while_loading() {
 #[test]
 fn only_offsets_of_deleted_topics_are_removed() {
     let directory = tempfile::tempdir().expect("a directory");
-    let clock = Arc::new(ManualClock(Mutex::new((DAY * 20_000, Duration::ZERO))));
+    let clock = Arc::new(ManualClock::at(20_000 * DAY_MS));
     let mut worker = worker(directory.path(), Arc::clone(&clock) as SharedClock);
     let mut groups = unused_group(clock.wall_ms());
     let committed = groups.offsets("idle").next().expect("an offset").1.clone();

@@ -12,8 +12,9 @@ use crate::{
     unfence_if_single_broker,
 };
 use cairn_base::{
-    clock::{Clock, SystemClock},
+    clock::SystemClock,
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId},
+    testing::ManualClock,
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::testing::{partition, topic_id};
@@ -410,19 +411,6 @@ async fn unreachable_controller_fences_no_broker_while_a_voter_is_down() {
     }
 }
 
-/// A clock that makes the partition review overdue.
-struct HourAheadClock;
-
-impl Clock for HourAheadClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(Duration::from_secs(3_600))
-    }
-    fn sleep(&self, _duration: Duration) {}
-}
-
 /// Otherwise a broker failure in the meantime would be detected late.
 #[tokio::test]
 async fn commands_of_one_plan_are_batched() {
@@ -440,7 +428,10 @@ async fn commands_of_one_plan_are_batched() {
     };
     let metadata = Handle::open(setup).expect("it opens");
     metadata.propose(Command::FormCluster { cluster: ClusterId(Uuid::nil()) }).await.expect("formed");
-    let clock: SharedClock = Arc::new(HourAheadClock);
+    let hour_ahead = ManualClock::default();
+    // This makes the partition review overdue.
+    hour_ahead.advance(Duration::from_secs(3_600));
+    let clock: SharedClock = Arc::new(hour_ahead);
     let never = Duration::from_secs(3_600);
     let options = LivenessOptions {
         session_timeout: never,

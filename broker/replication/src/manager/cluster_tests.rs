@@ -24,36 +24,16 @@ use crate::{
 use crate::{FetchWaker, OffsetQuery, Read, ReadRequest, Residency};
 use bytes::Bytes;
 use cairn_base::{
-    clock::Clock,
     ids::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, IncarnationId, PartitionIndex, TopicId},
     levels::FeatureLevel,
+    testing::ManualClock,
 };
 use cairn_disk::{OsDisk, SharedDisk};
 use cairn_metadata::ProposeError;
 use cairn_metadata::{Committed, Endpoints, PartitionRecord, Registration};
 use cairn_record::{BatchBuilder, BatchOptions};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::atomic::AtomicU64,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
-
-/// Advances only through [`Cluster::advance_time`].
-#[derive(Default)]
-struct TestClock(AtomicU64);
-
-impl Clock for TestClock {
-    fn wall_ms(&self) -> i64 {
-        1_700_000_000_000 + i64::try_from(self.0.load(Ordering::Relaxed)).expect("a short test")
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(Duration::from_millis(self.0.load(Ordering::Relaxed)))
-    }
-    fn sleep(&self, duration: Duration) {
-        let ms = u64::try_from(duration.as_millis()).expect("short");
-        self.0.fetch_add(ms.max(1), Ordering::Relaxed);
-    }
-}
 
 /// A no-op waker: the test polls every connection.
 struct NoopWaker;
@@ -79,7 +59,7 @@ struct Cluster {
     hung: BTreeSet<u32>,
     /// The disk for brokers that start from now on.
     disk: SharedDisk,
-    clock: Arc<TestClock>,
+    clock: Arc<ManualClock>,
     directory: tempfile::TempDir,
     options: ReplicasOptions,
     incarnations: u128,
@@ -103,7 +83,7 @@ impl Cluster {
             disconnected: BTreeSet::new(),
             hung: BTreeSet::new(),
             disk: OsDisk::shared(),
-            clock: Arc::default(),
+            clock: Arc::new(ManualClock::at(1_700_000_000_000)),
             directory: tempfile::tempdir().expect("a directory"),
             options,
             incarnations: 0,
@@ -294,7 +274,7 @@ impl Cluster {
     fn advance_time(&mut self, duration: Duration) {
         let steps = duration.as_millis() / 50;
         for _ in 0..steps {
-            self.clock.0.fetch_add(50, Ordering::Relaxed);
+            self.clock.advance(Duration::from_millis(50));
             self.members.values().for_each(|member| member.replicas.tick());
             self.run_until_idle();
         }

@@ -82,83 +82,49 @@ impl Baseline {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use parking_lot::Mutex;
-
-    /// A clock whose wall time and monotonic time the test advances separately.
-    pub(crate) struct ManualClock(pub(crate) Mutex<(i64, Duration)>);
-
-    impl ManualClock {
-        pub(crate) fn advance(&self, wall_ms: i64, monotonic: Duration) {
-            let mut times = self.0.lock();
-            *times = (times.0 + wall_ms, times.1 + monotonic);
-        }
-    }
-
-    impl Clock for ManualClock {
-        fn wall_ms(&self) -> i64 {
-            self.0.lock().0
-        }
-        fn now(&self) -> Monotonic {
-            Monotonic(self.0.lock().1)
-        }
-        fn sleep(&self, _: Duration) {}
-    }
+    use cairn_base::testing::ManualClock;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
     fn jump_in_either_direction_pauses_deletion_for_an_hour() {
         for jump_ms in [3_600_000, -3_600_000] {
-            let clock = ManualClock(Mutex::new((1_000_000_000, Duration::ZERO)));
+            let clock = ManualClock::at(1_000_000_000);
             let mut watch = ClockWatch::new(&clock);
-            clock.advance(60_000, MINUTE);
+            clock.advance(MINUTE);
             assert!(watch.trusts_age(&clock));
-            clock.advance(60_000 + jump_ms, MINUTE);
+            clock.advance(MINUTE);
+            clock.jump_wall(jump_ms);
             assert!(!watch.trusts_age(&clock));
             assert!(watch.problem().is_some());
             for _ in 0..59 {
-                clock.advance(60_000, MINUTE);
+                clock.advance(MINUTE);
                 assert!(!watch.trusts_age(&clock));
             }
-            clock.advance(60_000, MINUTE);
+            clock.advance(MINUTE);
             assert!(watch.trusts_age(&clock));
             assert_eq!(watch.problem(), None);
         }
     }
 
-    /// The clock of a machine that is suspended almost all the time.
-    struct SuspendedClock(ManualClock);
-
-    impl Clock for SuspendedClock {
-        fn wall_ms(&self) -> i64 {
-            self.0.wall_ms()
-        }
-        fn now(&self) -> Monotonic {
-            Monotonic::default()
-        }
-        fn now_with_suspend(&self) -> Monotonic {
-            self.0.now()
-        }
-        fn sleep(&self, _: Duration) {}
-    }
-
     #[test]
     fn suspend_is_not_a_clock_jump() {
-        let clock = SuspendedClock(ManualClock(Mutex::new((1_000_000_000, Duration::ZERO))));
+        let clock = ManualClock::at(1_000_000_000);
         let mut watch = ClockWatch::new(&clock);
-        clock.0.advance(8 * 3_600_000, 480 * MINUTE);
+        clock.suspend(480 * MINUTE);
         assert!(watch.trusts_age(&clock));
         assert_eq!(watch.errors().corrected_ms(1_000_000_000), 1_000_000_000);
     }
 
     #[test]
     fn clock_running_ten_percent_fast_is_detected() {
-        let clock = ManualClock(Mutex::new((0, Duration::ZERO)));
+        let clock = ManualClock::default();
         let mut watch = ClockWatch::new(&clock);
         let trusted = (0..60).filter(|_| {
-            clock.advance(66_000, MINUTE);
+            clock.advance(MINUTE);
+            clock.jump_wall(6_000);
             watch.trusts_age(&clock)
         });
         assert_eq!(trusted.count(), 10);

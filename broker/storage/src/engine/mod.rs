@@ -6,7 +6,7 @@
 
 pub(crate) mod checkpointer;
 pub(crate) mod clock_errors;
-pub(crate) mod clock_watch;
+mod clock_watch;
 pub(crate) mod copy_on_write;
 pub(crate) mod deletions;
 mod full_disk_warnings;

@@ -1,5 +1,4 @@
-//! Fixtures: a journal in a temporary directory that the test steps, a manual clock, and helpers that corrupt the
-//! journal's files.
+//! Fixtures: a journal in a temporary directory that the test steps, and helpers that corrupt the journal's files.
 
 mod damage;
 mod deferred_sync;
@@ -14,7 +13,7 @@ use super::{
     *,
 };
 use bytes::Bytes;
-use cairn_base::clock::{Clock, Monotonic};
+use cairn_base::testing::ManualClock;
 use cairn_disk::OsDisk;
 use cairn_record::{Batch, BatchBuilder, BatchOptions};
 use parking_lot::Mutex;
@@ -23,28 +22,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
-
-/// Advances only when the test says so.
-#[derive(Default)]
-struct ManualClock(Mutex<Duration>);
-
-impl ManualClock {
-    fn advance(&self, by: Duration) {
-        *self.0.lock() += by;
-    }
-}
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(*self.0.lock())
-    }
-    fn sleep(&self, duration: Duration) {
-        self.advance(duration);
-    }
-}
 
 /// A synced sequence and the log ends reported with it.
 type SyncNotification = (u64, Vec<(LogId, JournalEnd)>);

@@ -1,7 +1,7 @@
 //! Log starts, retention and deletion. Files are removed only once the cause is durable.
 
 use super::*;
-use crate::engine::clock_watch::tests::ManualClock;
+use cairn_base::testing::ManualClock;
 use std::time::Duration;
 
 fn files(path: &Path) -> usize {
@@ -86,7 +86,7 @@ fn records_written_under_a_slow_clock_do_not_expire_early() {
     const HOUR_MS: i64 = 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
     // The clock of a machine without a battery, before its time is set.
-    let clock = Arc::new(ManualClock(Mutex::new((1_000, Duration::ZERO))));
+    let clock = Arc::new(ManualClock::at(1_000));
     let setup = StoreSetup {
         disk: OsDisk::shared(),
         path: directory.path().join("data"),
@@ -99,13 +99,14 @@ fn records_written_under_a_slow_clock_do_not_expire_early() {
     let options = LogOptions { retention_ms: Some(24 * HOUR_MS), ..small_log() };
     let log = store.create_log(LOG, Offset::ZERO, options).expect("created");
     fill(&log, 50);
-    let retained = |wall_ms, monotonic| {
-        clock.advance(wall_ms, monotonic);
+    let retained = |elapsed| {
+        clock.advance(elapsed);
         log.apply_retention(log.end()).expect("applied")
     };
-    assert_eq!(retained(480_000 * HOUR_MS, HOUR), None, "the clock has just jumped");
-    assert_eq!(retained(22 * HOUR_MS, HOUR * 22), None, "they are 23 hours old");
-    assert_eq!(retained(2 * HOUR_MS, HOUR * 2), Some(Offset(50)));
+    clock.jump_wall(480_000 * HOUR_MS);
+    assert_eq!(retained(HOUR), None, "the clock has just jumped");
+    assert_eq!(retained(HOUR * 22), None, "they are 23 hours old");
+    assert_eq!(retained(HOUR * 2), Some(Offset(50)));
 }
 
 #[test]

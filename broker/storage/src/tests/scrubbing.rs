@@ -4,27 +4,11 @@ use super::{
     damage::{closed_store, flip, segments},
     *,
 };
-use cairn_base::clock::{Clock, Monotonic};
+use cairn_base::{clock::Clock, testing::ManualClock};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RATE: u64 = 100_000;
-
-/// A clock that only the test advances.
-#[derive(Default)]
-struct ManualClock(Mutex<Duration>);
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        1_000_000 + i64::try_from(self.0.lock().as_millis()).expect("small")
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(*self.0.lock())
-    }
-    fn sleep(&self, duration: Duration) {
-        *self.0.lock() += duration;
-    }
-}
 
 #[derive(Default)]
 struct DamageRecorder(Mutex<Vec<(LogId, Offset)>>, Mutex<Vec<LogId>>);
@@ -41,7 +25,7 @@ impl StoreListener for DamageRecorder {
 }
 
 fn open_with_scrubber(path: &Path) -> (Store, Arc<ManualClock>, Arc<DamageRecorder>) {
-    let clock = Arc::new(ManualClock::default());
+    let clock = Arc::new(ManualClock::at(1_000_000));
     let recorder = Arc::new(DamageRecorder::default());
     let scrub = ScrubOptions { bytes_per_second: RATE, interval: INTERVAL };
     let setup = StoreSetup {

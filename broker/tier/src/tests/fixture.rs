@@ -6,9 +6,10 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::{
-    clock::{Clock, Monotonic},
+    clock::Clock,
     ids::{BrokerId, TopicPartition},
     levels::Feature,
+    testing::ManualClock,
 };
 use cairn_disk::OsDisk;
 use cairn_metadata::{
@@ -34,25 +35,14 @@ pub(super) struct World {
     pub(super) cluster: Mutex<Cluster>,
     /// While this is `Some`, proposals collect here and have an unknown outcome.
     pub(super) delayed: Mutex<Option<Vec<Command>>>,
-    pub(super) wall_jump_ms: Mutex<i64>,
-    now: Mutex<Duration>,
+    pub(super) clock: Arc<ManualClock>,
     timers: Mutex<Vec<(Duration, oneshot::Sender<()>)>>,
-}
-
-impl Clock for World {
-    fn wall_ms(&self) -> i64 {
-        1_700_000_000_000 + *self.wall_jump_ms.lock() + i64::try_from(self.now().0.as_millis()).unwrap()
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(*self.now.lock())
-    }
-    fn sleep(&self, _: Duration) {}
 }
 
 impl Host for World {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         let (timer, dropped) = oneshot::channel();
-        self.timers.lock().push((self.now().0 + duration, timer));
+        self.timers.lock().push((self.clock.now().0 + duration, timer));
         dropped.map(drop).boxed()
     }
     fn image(&self) -> Arc<ClusterState> {
@@ -151,15 +141,19 @@ impl Node {
             &[&[("remote.storage.enable", "true"), ("segment.bytes", "65536")], settings].concat(),
             &[1],
         );
-        let (delayed, wall_jump_ms, now, timers) = Default::default();
-        let world = Arc::new(World { cluster: cluster.into(), delayed, wall_jump_ms, now, timers });
+        let world = Arc::new(World {
+            cluster: cluster.into(),
+            delayed: Mutex::default(),
+            clock: Arc::new(ManualClock::at(1_700_000_000_000)),
+            timers: Mutex::default(),
+        });
         let directory = tempfile::tempdir().unwrap();
         let setup = ReplicasSetup {
             disk: OsDisk::shared(),
             path: directory.path().join("data"),
             broker: BROKER,
             options: ReplicasOptions::default(),
-            clock: world.clone(),
+            clock: world.clock.clone(),
             driver: CommitDriver::Stepped,
             workers: AppendWorkers::Inline,
         };
@@ -177,7 +171,7 @@ impl Node {
         adjust(&mut options);
         let store = Arc::new(LossyStore::default());
         let host = world.clone();
-        let clock = world.clone();
+        let clock = world.clock.clone();
         let url = "memory".to_string();
         let tier = Tier::new(TierSetup {
             broker: BROKER,
@@ -231,8 +225,8 @@ impl Node {
     pub(super) fn run(&mut self, seconds: u32) {
         let replicas = self.tier.context().replicas.clone();
         for _ in 0..seconds {
-            let now = self.world.now().0 + SECOND;
-            *self.world.now.lock() = now;
+            self.world.clock.advance(SECOND);
+            let now = self.world.clock.now().0;
             self.world.timers.lock().retain(|(due, _)| *due > now);
             replicas.apply_image(&self.world.image()).into_iter().for_each(|command| self.apply(command));
             while replicas.step() {}
@@ -274,7 +268,7 @@ impl Node {
     pub(super) fn produce_to(&self, partition: TopicPartition, count: usize) {
         for _ in 0..count {
             let mut builder = BatchBuilder::new(BatchOptions::default());
-            builder.append(self.world.wall_ms(), Some(b"key"), Some(&[7; VALUE_BYTES]), &[]).unwrap();
+            builder.append(self.world.clock.wall_ms(), Some(b"key"), Some(&[7; VALUE_BYTES]), &[]).unwrap();
             let request = ProduceRequest {
                 partition,
                 leader_epoch: None,

@@ -181,7 +181,7 @@ fn clock_jump_expires_nothing() {
     let mut node = Node::start(&[NO_LOCAL]);
     node.upload(10);
     node.run_until(|node| node.local_start() == 10);
-    *node.world.wall_jump_ms.lock() = 365 * 86_400_000;
+    node.world.clock.jump_wall(365 * 86_400_000);
     node.run(3700);
     assert_eq!(node.range(), 0..10);
 }

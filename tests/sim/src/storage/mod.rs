@@ -3,7 +3,6 @@
 
 mod batches;
 mod check;
-mod clock;
 mod compaction;
 mod crashes;
 mod faults;

@@ -4,7 +4,6 @@
 use super::{
     Settings, SharedModel,
     check::match_states,
-    clock::ManualClock,
     model::{LogModel, ModelBatch},
     repair::repair,
     settings::log_options,
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use cairn_base::{
     clock::Clock,
     ids::{LeaderEpoch, LogId, Offset},
+    testing::ManualClock,
 };
 use cairn_disk::SharedDisk;
 use cairn_record::Batch;
@@ -28,6 +28,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     path::PathBuf,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 /// Which store errors are expected and do not fail the test.
@@ -50,7 +51,7 @@ pub struct Run {
     pub faulty_disk: Option<FaultyDisk>,
     pub(super) path: PathBuf,
     pub(super) settings: Settings,
-    pub(super) clock: ManualClock,
+    pub(super) clock: Arc<ManualClock>,
     pub(super) random: ChaCha8Rng,
     /// Shared with the power-loss checker.
     pub model: SharedModel,
@@ -79,7 +80,8 @@ impl Run {
         model: SharedModel,
         tolerance: Tolerance,
     ) -> Result<Self> {
-        let clock = ManualClock::new();
+        let clock = Arc::new(ManualClock::at(1_700_000_000_000));
+        clock.advance(Duration::from_secs(1));
         let store = open_store(&disk, &path, &settings, &clock, &model)?;
         let mut run = Self {
             store: Some(store),
@@ -298,14 +300,14 @@ fn open_store(
     disk: &SharedDisk,
     path: &std::path::Path,
     settings: &Settings,
-    clock: &ManualClock,
+    clock: &Arc<ManualClock>,
     model: &SharedModel,
 ) -> Result<Store> {
     let (store, report) = Store::open(StoreSetup {
         disk: Arc::clone(disk),
         path: path.to_path_buf(),
         options: settings.store.clone(),
-        clock: Arc::new(clock.clone()),
+        clock: Arc::clone(clock) as _,
         driver: CommitDriver::Stepped,
         listener: Arc::new(model.clone()),
     })

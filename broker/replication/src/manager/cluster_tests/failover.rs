@@ -1,6 +1,7 @@
 //! After a failover, committed records stay, uncommitted ones are truncated, and no client is told otherwise.
 
 use super::*;
+use std::sync::atomic::AtomicU64;
 
 /// Three replicas with one committed record. The leader is isolated with two more records that only it has, and is then
 /// fenced.

@@ -1,28 +1,15 @@
 //! Retention while the wall clock is not trusted.
 
 use super::*;
-use cairn_base::clock::Clock;
+use cairn_base::testing::ManualClock;
 use cairn_storage::{CompactorOptions, StoreOptions};
-
-/// Wall clock and monotonic time, both set by the test.
-struct ManualClock(Mutex<(i64, Duration)>);
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        self.0.lock().0
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(self.0.lock().1)
-    }
-    fn sleep(&self, _: Duration) {}
-}
 
 #[test]
 fn clock_jump_keeps_records_and_leaves_log_options_unchanged() {
     const WALL_MS: i64 = 1_700_000_000_000;
     const MONTH_MS: i64 = 30 * 24 * 3_600_000;
     let directory = tempfile::tempdir().expect("a directory");
-    let clock = Arc::new(ManualClock(Mutex::new((WALL_MS, Duration::ZERO))));
+    let clock = Arc::new(ManualClock::at(WALL_MS));
     // Setting a log's options queues it for a compaction check. With this interval, only the first round runs that
     // check.
     let compaction = CompactorOptions { interval: Duration::from_secs(3600), ..CompactorOptions::default() };
@@ -46,7 +33,8 @@ fn clock_jump_keeps_records_and_leaves_log_options_unchanged() {
     let waiting = || node.replicas.status().store.compaction.logs_waiting;
     node.replicas.maintain();
     assert_eq!(waiting(), 0);
-    *clock.0.lock() = (WALL_MS + MONTH_MS, Duration::from_secs(31));
+    clock.advance(Duration::from_secs(31));
+    clock.jump_wall(MONTH_MS);
     node.replicas.maintain();
     assert_eq!(node.replicas.describe(partition).expect("there").log_start, Offset(0));
     assert_eq!(waiting(), 0, "the log's options were set again, which could overwrite newer ones");

@@ -13,8 +13,8 @@ use crate::{
 };
 use bytes::Bytes;
 use cairn_base::{
-    clock::{Clock, Monotonic},
     ids::{ClusterId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition},
+    testing::PausedClock,
 };
 use cairn_metadata::{ClusterState, Command, Committed, ProposeError};
 use cairn_objects::{MemoryStore, Object, Store, StoreFuture};
@@ -31,7 +31,7 @@ use std::{
 };
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use uuid::Uuid;
 
@@ -39,14 +39,13 @@ pub(super) const DELAY: Duration = Duration::from_millis(50);
 pub(super) const ABORTED: AbortedTransaction =
     AbortedTransaction { producer_id: 7, first_offset: Offset(6), marker_offset: Offset(9) };
 
-/// The host, the clock and the store.
+/// The host and the store.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) objects: MemoryStore,
     pub(super) requests: AtomicUsize,
     /// How many of the next responses have a flipped bit.
     pub(super) corruptions: AtomicUsize,
-    pub(super) started: Instant,
 }
 
 impl World {
@@ -107,18 +106,6 @@ impl Host for World {
     }
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
-    }
-}
-
-impl Clock for World {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn now(&self) -> Monotonic {
-        Monotonic(self.started.elapsed())
-    }
-    fn sleep(&self, _duration: Duration) {
-        unreachable!("a reader does not block")
     }
 }
 
@@ -184,14 +171,15 @@ pub(super) struct Fixture {
 impl Fixture {
     pub(super) fn new(cache_bytes: usize) -> Self {
         let (objects, requests, corruptions) = Default::default();
-        let world =
-            Arc::new(World { objects, requests, corruptions, started: sleep(Duration::ZERO).deadline() });
+        let world = Arc::new(World { objects, requests, corruptions });
+        let started = sleep(Duration::ZERO).deadline();
+        let clock = Arc::new(PausedClock(move || started.elapsed()));
         let options = ReadOptions { cache_bytes, ..ReadOptions::default() };
         let fetcher = Fetcher::new(Loader::new(
             world.clone(),
-            Health::new(world.clone()),
+            Health::new(clock.clone()),
             world.clone(),
-            world.clone(),
+            clock,
             options,
         ));
         let mut task = JoinSet::new();

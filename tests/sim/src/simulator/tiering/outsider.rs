@@ -11,16 +11,16 @@ use crate::{
 };
 use anyhow::{Context as _, Result, bail};
 use cairn_base::{
-    clock::{Clock, Monotonic},
+    clock::Clock,
     ids::{BrokerId, ClusterId, DirectoryId, IncarnationId},
     levels::FeatureLevel,
+    testing::ManualClock,
 };
 use cairn_metadata::{ClusterState, Command, Committed, Endpoints, ProposeError, Registration};
 use cairn_objects::Error;
 use cairn_replication::{AppendWorkers, CommitDriver, Replicas, ReplicasSetup};
 use cairn_tier::{Tier, TierSetup};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use parking_lot::Mutex;
 use rand::Rng;
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
@@ -34,28 +34,11 @@ const STEPS_MAX: u32 = 1_000;
 /// Executes a request to the store. The outer error ends the step.
 pub(super) type Serve<'a> = &'a mut dyn FnMut(Operation) -> Result<Result<Reply, Error>>;
 
-struct SteppedClock {
-    started: Duration,
-    elapsed: Mutex<Duration>,
-}
-
-impl Clock for SteppedClock {
-    fn wall_ms(&self) -> i64 {
-        WALL_START_MS + i64::try_from((self.started + self.now().0).as_millis()).unwrap_or(0)
-    }
-
-    fn now(&self) -> Monotonic {
-        Monotonic(*self.elapsed.lock())
-    }
-
-    fn sleep(&self, _: Duration) {}
-}
-
 pub(super) struct Outsider {
     pub(super) tier: Tier,
     pub(super) state: Arc<ClusterState>,
     host: Arc<SimulatedHost>,
-    clock: Arc<SteppedClock>,
+    clock: Arc<ManualClock>,
     tasks: BoxFuture<'static, ()>,
     timers: Vec<(Duration, oneshot::Sender<()>)>,
 }
@@ -103,7 +86,7 @@ impl Outsider {
     }
 
     fn open(broker: BrokerId, disk: &FaultyDisk, state: Arc<ClusterState>, env: &mut Env) -> Result<Self> {
-        let clock = Arc::new(SteppedClock { started: env.now(), elapsed: Mutex::default() });
+        let clock = Arc::new(ManualClock::at(WALL_START_MS + i64::try_from(env.now().as_millis())?));
         let mut options = env.settings.replicas.clone();
         options.store.feature_level = FeatureLevel::LATEST;
         let (replicas, _) = Replicas::open(ReplicasSetup {
@@ -157,7 +140,7 @@ impl Outsider {
 
     /// Advances the clock, and runs the tier until it waits for a timer.
     pub(super) fn step(&mut self, serve: Serve<'_>) -> Result<()> {
-        *self.clock.elapsed.lock() += STEP;
+        self.clock.advance(STEP);
         let now = self.uptime();
         for (_, timer) in self.timers.extract_if(.., |(due, _)| *due <= now) {
             let _ = timer.send(());
