@@ -55,6 +55,12 @@ impl Http {
         }
     }
 
+    /// Returns the status and the text at a path such as `/metrics`.
+    pub async fn get(&self, path: &str) -> Result<(u16, String)> {
+        let response = self.raw(&format!("GET {path}"), "\r\n").await?;
+        Ok((response.status, String::from_utf8(response.bytes().await?)?))
+    }
+
     /// Sends a request such as `POST topics` to the API, with a JSON body unless `body` is empty.
     pub async fn send(&self, request: &str, body: &str) -> Result<Response> {
         let rest = match body.len() {

@@ -1,14 +1,14 @@
 //! Runs `cairn mirror` as a process, writes records for it to copy, and compares a copy with its source.
 
 use crate::{
-    command_line::CommandLine, process_output::ProcessOutput, reading::read_all, waiting::eventually,
+    command_line::CommandLine, http::Http, process_output::ProcessOutput, reading::read_all,
+    waiting::eventually,
 };
 use anyhow::{Context as _, Result, ensure};
 use cairn_client::{Client, ConsumedRecord, Record};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::{
-    io::{Read as _, Write as _},
     ops::Range,
     process::{Child, Command},
     sync::mpsc,
@@ -77,13 +77,10 @@ impl MirrorProcess {
     ///
     /// # Errors
     /// The mirror does not serve metrics.
-    pub fn metric(&self, name: &str) -> Result<Option<f64>> {
+    pub async fn metric(&self, name: &str) -> Result<Option<f64>> {
         let listening = self.events("listening");
         let address = listening.first().and_then(|event| event.get("metrics_address")?.as_str());
-        let mut connection = std::net::TcpStream::connect(address.context("no metrics address")?)?;
-        connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-        let mut text = String::new();
-        connection.read_to_string(&mut text)?;
+        let (_, text) = Http::new(address.context("no metrics address")?, None).get("/metrics").await?;
         let series = text.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
         Ok(series
             .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())

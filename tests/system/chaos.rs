@@ -6,6 +6,7 @@ use cairn_client::{NewTopic, Placement, PlacementLimits, Reassignment};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::{CommandLine, CommandOutput, finish},
+    http::Http,
     waiting::eventually,
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,11 +18,7 @@ use std::{
     process::Child,
     time::Duration,
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    task::block_in_place,
-};
+use tokio::task::block_in_place;
 
 const CAIRN: &str = env!("CARGO_BIN_EXE_test-cairn");
 const BROKER: &str = env!("CARGO_BIN_EXE_test-cairn-broker");
@@ -60,10 +57,7 @@ impl Drop for Running {
 
 /// Returns the value of one series of the canary at `address`.
 async fn sample(address: &str, series: &str) -> Result<f64> {
-    let mut connection = TcpStream::connect(address).await?;
-    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let mut text = String::new();
-    connection.read_to_string(&mut text).await?;
+    let (_, text) = Http::new(address, None).get("/metrics").await?;
     let value = text.lines().find_map(|line| line.strip_prefix("cairn_canary_")?.strip_prefix(series));
     Ok(value.with_context(|| format!("no {series} in {text}"))?.trim().parse()?)
 }

@@ -17,6 +17,7 @@ use cairn_client::{Client, NewTopic, Record, StartAt};
 use cairn_proto::record::{Batch, BatchOptions, DecompressLimit};
 use cairn_tests::{
     fixture::{Fixture, stop_cleanly},
+    http::Http,
     tree, wire,
 };
 use rand::RngCore as _;
@@ -28,10 +29,6 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
-};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
 };
 
 const VALUE_BYTES: usize = 64 << 10;
@@ -174,10 +171,7 @@ fn non_blocking_read_touches_no_cold_page() -> Result<()> {
 }
 
 async fn cold_reads(http: &str) -> Result<u64> {
-    let mut connection = TcpStream::connect(http).await?;
-    connection.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await?;
-    let mut response = String::new();
-    connection.read_to_string(&mut response).await?;
+    let (_, response) = Http::new(http, None).get("/metrics").await?;
     let line = response.lines().find_map(|line| line.strip_prefix("cairn_cold_reads_total "));
     Ok(line.with_context(|| format!("no such metric: {response}"))?.trim().parse()?)
 }

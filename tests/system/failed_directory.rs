@@ -9,12 +9,8 @@ use cairn_broker::{
 use cairn_client::{Client, NewTopic, Record};
 use cairn_proto::{record::BatchOptions, v1::ErrorCode};
 use cairn_sim::faulty_disk::{Fault, FaultKind, FaultyDisk};
-use cairn_tests::{reading::read_all, wire};
-use std::{net::SocketAddr, time::Duration};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-};
+use cairn_tests::{http::Http, reading::read_all, wire};
+use std::time::Duration;
 
 const TOPIC: &str = "kept";
 
@@ -30,27 +26,18 @@ async fn start_node(disk: &FaultyDisk) -> Result<Node> {
     Ok(Node::start_on(disk.shared(), config).await?)
 }
 
-async fn get(address: SocketAddr, path: &str) -> Result<String> {
-    let mut connection = TcpStream::connect(address).await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    connection.write_all(request.as_bytes()).await?;
-    let mut response = String::new();
-    connection.read_to_string(&mut response).await?;
-    Ok(response)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> Result<()> {
     let disk = FaultyDisk::new(1);
     let node = start_node(&disk).await?;
     let address = node.grpc_address().context("it listens")?.to_string();
-    let http = node.http_address().context("it listens")?;
+    let http = Http::new(&node.http_address().context("it listens")?.to_string(), None);
     let client = Client::connect(&address).await?;
     client.admin().create_topic(NewTopic::named(TOPIC)).await?;
     let producer = client.producer().build().await?;
     producer.send(Record::to(TOPIC).value("before")).await?.await?;
     producer.close(Duration::from_secs(5)).await?;
-    ensure!(get(http, "/readyz").await?.starts_with("HTTP/1.1 200"), "ready before");
+    ensure!(http.get("/readyz").await?.0 == 200, "ready before");
 
     let channel = wire::channel(&address).await?;
     let topic_id = wire::topic_id(&channel, TOPIC).await?;
@@ -70,11 +57,11 @@ async fn failed_directory_is_reported_with_its_file_and_still_serves_reads() -> 
     let rejection = rejection.context("the directory never failed")?;
     ensure!(rejection.contains("/cairn/data/") && rejection.contains("injected EIO"), "{rejection}");
 
-    let readiness = get(http, "/readyz").await?;
-    ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
+    let (code, readiness) = http.get("/readyz").await?;
+    ensure!(code == 503, "{code} {readiness}");
     ensure!(readiness.contains("/cairn/data/") && readiness.contains("injected EIO"), "{readiness}");
-    ensure!(get(http, "/livez").await?.starts_with("HTTP/1.1 200"), "the process is alive");
-    let metrics = get(http, "/metrics").await?;
+    ensure!(http.get("/livez").await?.0 == 200, "the process is alive");
+    let (_, metrics) = http.get("/metrics").await?;
     ensure!(metrics.contains("cairn_ready 0"), "{metrics}");
     let status = client.admin().cluster_status().await?;
     ensure!(format!("{status:?}").contains("injected EIO"), "{status:?}");

@@ -9,23 +9,19 @@ use cairn_proto::{
 };
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    http::Http,
     kafka::{Fetch, KafkaConnection, metadata_request},
     process::BrokerProcess,
     waiting::eventually,
 };
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    task::block_in_place,
-    time::timeout,
-};
+use std::time::{SystemTime, UNIX_EPOCH};
+use tokio::task::block_in_place;
 
 const MINUTE_MS: i64 = 60_000;
 
 /// An HTTP response from `/metrics`.
 struct Scrape {
-    head: String,
+    content_type: String,
     body: String,
 }
 
@@ -35,12 +31,10 @@ impl Scrape {
     }
 
     async fn with(broker: &BrokerProcess, path: &str, headers: &str) -> Result<Self> {
-        let mut connection = TcpStream::connect(broker.http_address()).await?;
-        connection.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).await?;
-        let mut response = String::new();
-        timeout(Duration::from_secs(30), connection.read_to_string(&mut response)).await??;
-        let (head, body) = response.split_once("\r\n\r\n").context("a body")?;
-        Ok(Self { head: head.to_owned(), body: body.to_owned() })
+        let http = Http::new(broker.http_address(), None);
+        let response = http.raw(&format!("GET {path}"), &format!("{headers}\r\n")).await?;
+        let content_type = response.header("content-type").context("a content type")?.to_owned();
+        Ok(Self { content_type, body: String::from_utf8(response.bytes().await?)? })
     }
 
     /// Returns the value of a series, which is written with single quotes.
@@ -108,12 +102,14 @@ async fn accept_header_and_query_select_the_format_and_the_series() -> Result<()
     let partition = "cairn_partition_log_end_offset{topic='t',partition='0'}";
 
     let default = wait_for_values(&broker, &[(partition, 0.0), ("cairn_controller_active", 1.0)]).await?;
-    assert!(default.head.contains("application/openmetrics-text") && default.body.ends_with("# EOF\n"));
+    assert!(
+        default.content_type.contains("application/openmetrics-text") && default.body.ends_with("# EOF\n")
+    );
     for series in ["process_resident_memory_bytes", "process_open_fds", "cairn_directory_size_bytes"] {
         assert!(default.value(series) > Some(0.0), "{series}: {}", default.body);
     }
     let plain = Scrape::with(&broker, "/metrics?partitions=false", "Accept: text/plain\r\n").await?;
-    assert!(plain.head.contains("text/plain; version=0.0.4"), "{}", plain.head);
+    assert!(plain.content_type.contains("text/plain; version=0.0.4"), "{}", plain.content_type);
     assert!(plain.body.contains("# TYPE cairn_requests_total counter\n"), "{}", plain.body);
     assert_eq!((plain.value(partition), plain.value("cairn_partitions")), (None, Some(1.0)));
     let start_time = |scrape: &Scrape| scrape.value("process_start_time_seconds");

@@ -31,6 +31,7 @@ use cairn_security::rustls::ClientConfig;
 use cairn_tests::{
     command_line::CommandLine,
     fixture::Fixture,
+    http::Http,
     kafka::KafkaConnection,
     process::{BrokerCommand, BrokerProcess},
 };
@@ -38,11 +39,6 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
 
 /// A user without any ACL, and a topic of one partition.
 const USER: &str = "app";
@@ -211,17 +207,10 @@ impl Secured {
         Ok(rest.split([' ', '"']).next().unwrap_or_default().to_owned())
     }
 
-    /// Returns the status and the whole response.
+    /// Returns the status and the body.
     async fn get(&self, path: &str, authorization: &str) -> Result<(u16, String)> {
-        let stream = TcpStream::connect(self.broker.http_address()).await?;
-        let mut stream =
-            TlsConnector::from(self.files.raw_tls()?).connect("localhost".try_into()?, stream).await?;
-        stream
-            .write_all(format!("GET {path} HTTP/1.0\r\nAuthorization: {authorization}\r\n\r\n").as_bytes())
-            .await?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await?;
-        Ok((response.split(' ').nth(1).context("a status")?.parse()?, response))
+        let http = Http::new(self.broker.http_address(), Some(self.files.raw_tls()?));
+        http.with("Authorization", authorization).get(path).await
     }
 }
 

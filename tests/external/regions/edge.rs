@@ -38,7 +38,8 @@ async fn watch_memory(processes: [u32; 2], peak: &AtomicU64) -> Infallible {
 }
 
 async fn wait_for_more_than(mirror: &MirrorProcess, records: f64) -> Result<f64> {
-    let copied = async || Ok(mirror.metric("cairn_mirror_records_total")?.filter(|count| *count > records));
+    let copied =
+        async || Ok(mirror.metric("cairn_mirror_records_total").await?.filter(|count| *count > records));
     eventually("more copied records", copied).await.with_context(|| mirror.output())
 }
 
@@ -72,9 +73,9 @@ async fn run(outages: &[Duration], backlog: u32) -> Result<()> {
             link.set_cut(true);
             let (added, ()) =
                 tokio::join!(add(if index + 1 == outages.len() { backlog } else { 100 }), sleep(*outage));
-            copied = mirror.metric("cairn_mirror_records_total")?.context("a count")?;
+            copied = mirror.metric("cairn_mirror_records_total").await?.context("a count")?;
             ensure!(
-                mirror.metric("cairn_mirror_lag_offsets")? >= Some(100.0),
+                mirror.metric("cairn_mirror_lag_offsets").await? >= Some(100.0),
                 "the lag must show the outage"
             );
             link.set_cut(false);

@@ -5,15 +5,12 @@ use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandLine,
     fixture::{Fixture, SMALL_JOURNAL_FLAGS},
+    http::Http,
     process::BrokerProcess,
     waiting::eventually,
 };
 use std::time::Duration;
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    task::block_in_place,
-};
+use tokio::{net::TcpStream, task::block_in_place};
 
 pub(super) struct GrowingCluster {
     pub(super) cluster: Cluster,
@@ -79,9 +76,6 @@ pub(super) fn json(cairn: &CommandLine, command: &str) -> Result<serde_json::Val
 
 /// Scrapes a metric that has no labels.
 pub(super) async fn metric(broker: &BrokerProcess, name: &str) -> Result<Option<u64>> {
-    let mut connection = TcpStream::connect(broker.http_address()).await?;
-    let mut text = String::new();
-    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    connection.read_to_string(&mut text).await?;
+    let (_, text) = Http::new(broker.http_address(), None).get("/metrics").await?;
     Ok(text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()))
 }

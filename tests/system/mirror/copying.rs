@@ -65,9 +65,9 @@ async fn committed_records_settings_and_later_partitions_and_topics_are_copied()
     assert_eq!(own_setting(&target, "east.t", "retention.ms").await?, None);
     ensure!(target.client.admin().describe_topic("east.new-tmp").await.is_err());
 
-    let no_lag = async || Ok(mirror.metric("cairn_mirror_lag_offsets")?.filter(|lag| *lag == 0.0));
+    let no_lag = async || Ok(mirror.metric("cairn_mirror_lag_offsets").await?.filter(|lag| *lag == 0.0));
     eventually("no lag", no_lag).await?;
-    ensure!(mirror.metric("cairn_mirror_caught_up_timestamp_seconds")? > Some(0.0));
+    ensure!(mirror.metric("cairn_mirror_caught_up_timestamp_seconds").await? > Some(0.0));
     assert_eq!(mirror.exit_code(true).await?, Some(0));
     assert_eq!(mirror.events("stopped")[0]["totals"]["records"], 1018);
     assert!(mirror.events("loss").is_empty() && target.client.admin().open_transactions().await?.is_empty());
@@ -82,8 +82,9 @@ async fn two_mirrors_in_opposite_directions_copy_each_record_once() -> Result<()
     let mirrors = [east.mirror_to(&west, "--regex .*")?, west.mirror_to(&east, "--regex .*")?];
     tokio::try_join!(write(&east.client, "t", 0..300, 10), write(&west.client, "t", 300..500, 10))?;
     for (mirror, returned) in mirrors.iter().zip([200.0, 300.0]) {
-        let seen =
-            async || Ok(mirror.metric("cairn_mirror_returned_records_total")?.filter(|n| *n >= returned));
+        let seen = async || {
+            Ok(mirror.metric("cairn_mirror_returned_records_total").await?.filter(|n| *n >= returned))
+        };
         eventually("records that came back", seen).await.with_context(|| mirror.output())?;
     }
     for site in [&east, &west] {

@@ -28,9 +28,10 @@ async fn load(client: Client, mut stop: oneshot::Receiver<()>) -> Result<usize> 
 }
 
 async fn wait_for_progress(mirror: &MirrorProcess) -> Result<()> {
-    let copied = || mirror.metric("cairn_mirror_records_total");
-    let before = eventually("metrics", async || copied()).await?;
-    let more = eventually("more copied records", async || Ok(copied()?.filter(|count| *count > before)));
+    let copied = async || mirror.metric("cairn_mirror_records_total").await;
+    let before = eventually("metrics", async || copied().await).await?;
+    let more =
+        eventually("more copied records", async || Ok(copied().await?.filter(|count| *count > before)));
     more.await.map(drop).with_context(|| mirror.output())
 }
 
@@ -86,7 +87,7 @@ async fn second_instance_fences_the_first_in_the_middle_of_a_transaction() -> Re
     write(&source.client, "t", 0..3000, 100).await?;
     let mut first = source.mirror_to(&target, "t --rate-limit 20KB")?;
     wait_for_progress(&first).await?;
-    ensure!(first.metric("cairn_mirror_lag_offsets")? > Some(1000.0), "the rate limit leaves a lag");
+    ensure!(first.metric("cairn_mirror_lag_offsets").await? > Some(1000.0), "the rate limit leaves a lag");
 
     let other = source.copy_to(&target, "t --prefix other.", 1).await?;
     ensure!(other.output().contains("choose another --name"), "{}", other.output());

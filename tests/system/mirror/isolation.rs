@@ -26,7 +26,7 @@ async fn rejected_record_suspends_only_its_topic_until_the_cause_is_removed() ->
     assert_eq!(mirror.wait_for("problem", 1).await?[0]["name"], "strict");
     write(&source.client, "t", 10..20, 10).await?;
     assert_eq!(mirror.wait_for_copy(source.topic("t"), target.topic("t")).await?, 20);
-    assert_eq!(mirror.metric("cairn_mirror_topic_failing")?, Some(1.0));
+    assert_eq!(mirror.metric("cairn_mirror_topic_failing").await?, Some(1.0));
     let lagging =
         async || Ok(Some(target.status("")?).filter(|status| status["topics"][0]["lag"].as_i64() > Some(0)));
     let status = eventually("a stored lag", lagging).await?;
@@ -36,7 +36,7 @@ async fn rejected_record_suspends_only_its_topic_until_the_cause_is_removed() ->
     target.client.admin().alter_topic(TopicAlteration::of("strict").reset_config(SETTING)).await?;
     assert_eq!(mirror.wait_for_copy(source.topic("strict"), target.topic("strict")).await?, 6);
     mirror.wait_for("problem_resolved", 1).await?;
-    assert_eq!(mirror.metric("cairn_mirror_topic_failing")?, None);
+    assert_eq!(mirror.metric("cairn_mirror_topic_failing").await?, None);
     Ok(())
 }
 

@@ -113,7 +113,7 @@ async fn running_mirror_uses_renewed_certificates_and_passwords() -> Result<()> 
     let mirror = MirrorProcess::spawn(command)?;
     let copied = async |count: f64| {
         let enough =
-            async || Ok(mirror.metric("cairn_mirror_records_total")?.filter(|total| *total >= count));
+            async || Ok(mirror.metric("cairn_mirror_records_total").await?.filter(|total| *total >= count));
         eventually("copied records", enough).await.with_context(|| mirror.output())
     };
     copied(1.0).await?;

@@ -6,6 +6,7 @@ use cairn_access::AclMode;
 use cairn_client::{AdminError, Client, NewTopic, Record};
 use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
+    http::Http,
     relay::Relay,
 };
 use rustix::process::Signal;
@@ -19,12 +20,8 @@ use tokio::{
 
 /// The status code and the body.
 async fn get(cluster: &Cluster, broker: u8, path: &str) -> Result<(u16, String)> {
-    let mut connection = TcpStream::connect(cluster.broker(broker)?.http_address()).await?;
-    connection.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    timeout(TIMEOUT / 3, connection.read_to_string(&mut response)).await.context("a response")??;
-    let (head, body) = response.split_once("\r\n\r\n").context("a body")?;
-    Ok((head.split(' ').nth(1).context("a status code")?.parse()?, body.to_owned()))
+    let http = Http::new(cluster.broker(broker)?.http_address(), None);
+    timeout(TIMEOUT / 3, http.get(path)).await.context("a response")?
 }
 
 async fn wait_until_ok(cluster: &Cluster, broker: u8, path: &str) -> Result<()> {

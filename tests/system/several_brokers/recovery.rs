@@ -9,17 +9,13 @@ use cairn_tests::{
     cluster::{Cluster, ClusterOptions},
     command_line::CommandOutput,
     doctor::Doctor,
+    http::Http,
     process::BrokerProcess,
     reading::read_all,
 };
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command, thread};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    task::block_in_place,
-    time::timeout,
-};
+use tokio::{task::block_in_place, time::timeout};
 
 const PARTITIONS: u32 = 3;
 
@@ -93,10 +89,7 @@ fn launch(cluster: &Cluster, id: u8) -> Result<BrokerProcess> {
 async fn wait_for_readyz(cluster: &Cluster, id: u8, text: &str) -> Result<()> {
     let address = cluster.addresses()[usize::from(id) - 1].replace(":9095", ":9644");
     eventually(text, async || {
-        let mut connection = TcpStream::connect(&address).await?;
-        connection.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
-        let mut response = String::new();
-        connection.read_to_string(&mut response).await?;
+        let (_, response) = Http::new(&address, None).get("/readyz").await?;
         ensure!(response.contains(text), "/readyz of broker {id}: {response}");
         Ok(Some(()))
     })
