@@ -33,11 +33,19 @@ use tokio::task::JoinSet;
 /// Parses the process's arguments, runs the command and returns its exit code.
 #[must_use]
 pub fn run() -> ExitCode {
+    run_with_threshold(None)
+}
+
+/// Like [`run`], for tests: `long_transaction_ms` replaces the age from which the doctor reports a transaction.
+#[doc(hidden)]
+#[must_use]
+pub fn run_with_threshold(long_transaction_ms: Option<u64>) -> ExitCode {
     cairn_sandbox::serve_if_child();
     let mut line = match CommandLine::from_process() {
         Ok(line) => line,
         Err(error) => return print_clap_output(&error),
     };
+    line.options.global.long_transaction_ms = long_transaction_ms;
     let output = Output::new(line.options.global.output);
     if line.options.global.output == OutputFormat::Nagios {
         return doctor::nagios_exit(match line.command {

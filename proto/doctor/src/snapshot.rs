@@ -34,6 +34,9 @@ pub struct Snapshot {
     pub pools: BTreeMap<String, Vec<FunctionReport>>,
     /// Why each other pool could not be read.
     pub unexamined_pools: BTreeMap<String, String>,
+    /// Replaces the age from which a transaction counts as long. Only tests set it.
+    #[serde(skip)]
+    pub long_transaction_ms: Option<u64>,
 }
 
 /// An open transaction, as its coordinator sees it.

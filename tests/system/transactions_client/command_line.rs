@@ -105,18 +105,18 @@ async fn doctor_names_a_long_transaction_and_the_command_that_ends_it() -> Resul
     let builder = scenario.client.producer().transactional("stuck");
     let mut producer = builder.transaction_timeout(Duration::from_secs(600)).build().await?;
     let _open = written(&mut producer, &["a", "b"]).await?;
-    let doctor = Doctor::new(scenario.fixture.cairn(&scenario.broker));
-    let long =
-        || anyhow::Ok(doctor.findings()?.into_iter().find(|finding| finding["id"] == "long-transaction"));
-    assert_eq!(long()?, None);
-    tokio::time::sleep(Duration::from_secs(31)).await;
-    let finding = long()?.expect("the transaction is reported");
-    assert!(finding["summary"].as_str().unwrap().contains("\"stuck\""), "{finding}");
+    let cairn = scenario.fixture.cairn(&scenario.broker);
+    let is_reported = |doctor: &Doctor| {
+        anyhow::Ok(doctor.findings()?.iter().any(|finding| finding["id"] == "long-transaction"))
+    };
+    assert!(!is_reported(&Doctor::new(cairn.clone()))?, "the default threshold is 30 s");
+    let doctor = Doctor::new(cairn.with_variable("TEST_LONG_TRANSACTION_MS", "1000"));
+    let finding = doctor.finds("long-transaction", "\"stuck\"").await?;
     let evidence = finding["evidence"].to_string();
     assert!(evidence.contains("out/0 at offset 0") && evidence.contains("out/1 at offset 0"), "{finding}");
     doctor.follow_advice("long-transaction").await?;
     expect_committed(&scenario.client, &[]).await?;
-    assert_eq!(long()?, None);
+    assert!(!is_reported(&doctor)?);
     Ok(())
 }
 

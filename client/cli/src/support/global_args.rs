@@ -60,4 +60,7 @@ pub(crate) struct GlobalArgs {
     /// The contents of the files that `credentials` names.
     #[arg(skip)]
     pub(crate) security: cairn_client::Security,
+    /// Replaces the doctor's threshold for a long transaction. Only tests set it.
+    #[arg(skip)]
+    pub(crate) long_transaction_ms: Option<u64>,
 }

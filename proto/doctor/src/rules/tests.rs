@@ -399,6 +399,7 @@ fn long_transaction_is_named_instead_of_the_consumer_that_it_stalls() {
         });
     };
     check(&[], |cluster| open(cluster, 29_000));
+    check(&["long-transaction"], |cluster| open(cluster, 30_000));
     let findings = check(&["long-transaction"], |cluster| {
         open(cluster, 50_000);
         cluster.lag(|lag| lag.stalled_ms = 50_000);

@@ -28,12 +28,13 @@ fn long_transactions(snapshot: &Snapshot) -> impl Iterator<Item = LongTransactio
     }
     let coordinated: BTreeMap<i64, _> =
         snapshot.transactions.iter().map(|open| (open.producer_id, open)).collect();
+    let long_ms_min = snapshot.long_transaction_ms.unwrap_or(LONG_MS_MIN);
     by_producer.into_iter().filter_map(move |(producer_id, mut partitions)| {
         partitions.sort_by_key(|open| (&open.topic, open.partition));
         let coordinated = coordinated.get(&producer_id).copied();
         let open_ms =
             partitions.iter().map(|open| open.open_ms).chain(coordinated.map(|open| open.open_ms)).max()?;
-        (open_ms >= LONG_MS_MIN).then_some(LongTransaction { producer_id, coordinated, partitions, open_ms })
+        (open_ms >= long_ms_min).then_some(LongTransaction { producer_id, coordinated, partitions, open_ms })
     })
 }
 

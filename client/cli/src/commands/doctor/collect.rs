@@ -103,7 +103,11 @@ fn request_timeout(global: &GlobalArgs) -> Duration {
 
 async fn collect_once(global: &GlobalArgs, include_metrics: bool) -> Snapshot {
     let mut collector = Collector {
-        snapshot: Snapshot { time_ms: now_ms(), ..Snapshot::default() },
+        snapshot: Snapshot {
+            time_ms: now_ms(),
+            long_transaction_ms: global.long_transaction_ms,
+            ..Snapshot::default()
+        },
         cluster_id: None,
         contacted: BTreeSet::new(),
         transactions: BTreeMap::new(),
