@@ -114,9 +114,9 @@ async fn stalled_streams_hold_little_memory_and_block_nobody() -> Result<()> {
     // This leaves room for four streams.
     let (cluster, [http]) = start(&fixture, &[("--connections-max", "16")]).await?;
     create(&http, "t", 1).await?;
-    let large = "x".repeat(500_000);
+    let large = json!({"records": [{"partition": 0, "value": {"text": "x".repeat(500_000)}}]}).to_string();
     for _ in 0..120 {
-        produce(&http, "t", 0, &[&large]).await?;
+        http.ok(PRODUCE, &large).await?;
     }
     let before = anonymous_bytes(cluster.broker(1)?.id())?;
     let mut stalled = Vec::new();
