@@ -352,8 +352,7 @@ impl Copier<'_> {
         let started = Instant::now();
         let mut transaction = self.producer.begin();
         let topics = Topics::default();
-        let mut transfer =
-            Transfer::new(self.context, (&self.store.state, changes), &mut transaction, &topics);
+        let mut transfer = Transfer::new(self.context, &self.store.state, changes, &mut transaction, &topics);
         let sent = async {
             transfer.fill(pipeline, &mut self.limiter, self.size_limit.bytes()).await?;
             Ok::<_, Interruption>((

@@ -63,7 +63,8 @@ impl Reader {
         &mut self,
         context: &Context,
         error: ConsumeError,
-        (state, changes): (&State, &mut Changes),
+        state: &State,
+        changes: &mut Changes,
     ) -> Result<bool, Interruption> {
         let (topic, partition, skipped) = match &error {
             ConsumeError::OffsetOutOfRange { topic, partition, offset, log_start, .. }
@@ -130,9 +131,10 @@ pub(crate) async fn rewind_if_truncated(
 /// Returns the first offset before the position that the source no longer has as the mirror read it.
 async fn divergence(
     context: &Context,
-    (topic, partition): &PartitionKey,
+    key: &PartitionKey,
     checkpoint: &Checkpoint,
 ) -> Result<Option<i64>, Interruption> {
+    let (topic, partition) = key;
     let look_up = async |at| {
         let found = context.source.admin().list_offsets(topic, &[*partition], at).await.on(Source)?;
         Ok::<_, Interruption>(found.first().map_or((None, None), |found| (found.leader_epoch, found.offset)))

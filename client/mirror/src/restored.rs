@@ -42,9 +42,9 @@ pub(crate) async fn correct(
         let is_usable = is_legacy || known.is_some_and(|known| known.clusters.target == lineage.source);
         for key in keys() {
             let end = lineage.restored_end(key.1);
-            if is_legacy && legacy::has_copied_since(context, state, (&key, route), end).await? {
+            if is_legacy && legacy::has_copied_since(context, state, &key, route, end).await? {
                 let checkpoint = changes.checkpoint(state, &key);
-                let loss = legacy::close_gap(context, state, (&key, end), checkpoint).await?;
+                let loss = legacy::close_gap(context, state, &key, end, checkpoint).await?;
                 changes.losses.extend(loss);
                 continue;
             }
@@ -55,7 +55,7 @@ pub(crate) async fn correct(
                 legacy::cap_groups(context, &key, route, end).await?;
             }
             context.translations.lock().cap(&key.0, key.1, end);
-            let loss = follow_target(context, (&key, route), end, changes.checkpoint(state, &key)).await?;
+            let loss = follow_target(context, &key, route, end, changes.checkpoint(state, &key)).await?;
             let position = changes.checkpoint(state, &key).position;
             if loss.is_none() && position != state.position(&key) {
                 context.report(Event::PositionRestored {
@@ -93,7 +93,8 @@ fn require_finished(lineage: &Lineage, side: &str) -> Result<(), Interruption> {
 /// Moves the checkpoint to the last copy below `end`. Returns a loss if the operator has accepted that records repeat instead.
 async fn follow_target(
     context: &Context,
-    (key, route): (&PartitionKey, &Route),
+    key: &PartitionKey,
+    route: &Route,
     end: i64,
     checkpoint: &mut Checkpoint,
 ) -> Result<Option<Loss>, Interruption> {

@@ -64,7 +64,8 @@ pub(crate) fn initial(source: &Settings, overrides: &Settings) -> Settings {
 /// The mirror applies what has changed on the source since `previous`, unless the target's value was changed separately.
 /// An operator's change on the target therefore stays, and two mirrors in opposite directions do not undo each other's.
 pub(crate) fn changes(
-    (previous, source): (&Settings, &Settings),
+    previous: &Settings,
+    source: &Settings,
     overrides: &Settings,
     target: &[ConfigEntry],
 ) -> BTreeMap<String, Option<String>> {
@@ -118,7 +119,7 @@ mod tests {
         let previous = settings("changed=1 removed=1 edited=1 pinned=1 same=1");
         let source = settings("changed=2 added=2 edited=2 pinned=2 same=1");
         let target = entries("changed=1 removed=1 edited=9 pinned=1 same=9 own=9", ConfigSource::Topic);
-        let changes = changes((&previous, &source), &settings("pinned=5"), &target);
+        let changes = changes(&previous, &source, &settings("pinned=5"), &target);
         let changes: Vec<_> = changes.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
         assert_eq!(
             changes,

@@ -105,7 +105,7 @@ async fn check_positions(
         let ends = admin.list_offsets(copy, &[partition], OffsetAt::Latest).await.on(Target)?;
         let end = ends.first().and_then(|found| found.offset).unwrap_or(0);
         let checkpoint = changes.checkpoint(state, &key);
-        let is_outdated = has_records(context, (copy, partition), checkpoint.target_end..end).await?;
+        let is_outdated = has_records(context, copy, partition, checkpoint.target_end..end).await?;
         checkpoint.checked_loss_events = state.loss_events;
         if is_outdated {
             let cause = LossCause::StateLost;
@@ -158,7 +158,7 @@ async fn prepare(
     // A topic that the mirror has not seen before keeps its settings: the source's retention could delete its records.
     let known = known.filter(|known| known.target_id == target.summary.topic_id);
     let previous = known.map_or(&topic.settings, |known| &known.settings);
-    let settings = settings::changes((previous, &topic.settings), &options.settings, &target.configs);
+    let settings = settings::changes(previous, &topic.settings, &options.settings, &target.configs);
     if target.summary.partitions < topic.partitions {
         admin.alter_topic(TopicAlteration::of(&name).partitions(topic.partitions)).await.on(Target)?;
     }
@@ -275,7 +275,8 @@ fn record_topic(state: &State, topic: &SourceTopic, target_id: &str, changes: &m
 /// hold only markers and aborted records, as an interrupted transaction of the mirror leaves them.
 pub(crate) async fn has_records(
     context: &Context,
-    (topic, partition): (&str, u32),
+    topic: &str,
+    partition: u32,
     offsets: Range<i64>,
 ) -> Result<bool, Interruption> {
     let earliest =

@@ -90,7 +90,8 @@ pub(crate) struct Transfer<'a, 'b> {
 impl<'a, 'b> Transfer<'a, 'b> {
     pub(crate) fn new(
         context: &'a Context,
-        (state, changes): (&'a State, Changes),
+        state: &'a State,
+        changes: Changes,
         transaction: &'a mut Transaction<'b>,
         topics: &'a Topics,
     ) -> Self {
@@ -124,7 +125,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 }
                 Err(error) => {
                     let recovery =
-                        pipeline.reader.recover(self.context, error, (self.state, &mut self.changes));
+                        pipeline.reader.recover(self.context, error, self.state, &mut self.changes);
                     self.needs_new_reader = !Box::pin(recovery).await?;
                 }
             }
@@ -330,7 +331,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         }
         let checkpoint = self.changes.checkpoint(self.state, key);
         if let Some(offsets) = checkpoint.unexplained_before(first)
-            && target::has_records(context, (topic, key.1), offsets).await?
+            && target::has_records(context, topic, key.1, offsets).await?
         {
             checkpoint.mark_shared();
         }

@@ -141,8 +141,14 @@ impl Admin {
     /// Returns a reader for the cluster's past and future events from `since_ms` on.
     #[must_use]
     pub fn event_reader(&self, since_ms: i64) -> EventReader {
-        let (brokers, cursors, seen) = Default::default();
-        EventReader { admin: self.clone(), since_ms, brokers, refresh_at: clock::now(), cursors, seen }
+        EventReader {
+            admin: self.clone(),
+            since_ms,
+            brokers: Vec::new(),
+            refresh_at: clock::now(),
+            cursors: HashMap::new(),
+            seen: Seen::default(),
+        }
     }
 
     /// Returns the log level of one broker, or of all if `broker_id` is `None`. The result is empty for an unknown broker.

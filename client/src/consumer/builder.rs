@@ -161,8 +161,8 @@ impl ConsumerBuilder {
                 entry
             }));
         }
-        for ((topic, partition), position) in &self.resumed {
-            partitions.push(resume_at(core, topic, *partition, *position).await?);
+        for ((topic, partition), (offset, leader_epoch)) in &self.resumed {
+            partitions.push(resume_at(core, topic, *partition, *offset, *leader_epoch).await?);
         }
         if partitions.is_empty() {
             let text = "no partition is assigned: call `assign` or `assign_all`".to_owned();
@@ -231,7 +231,8 @@ async fn resume_at(
     core: &Core,
     topic: &str,
     partition: u32,
-    (offset, leader_epoch): (i64, Option<i32>),
+    offset: i64,
+    leader_epoch: Option<i32>,
 ) -> Result<AssignedPartition, ConsumeError> {
     if offset < 0 {
         return Err(negative_offset(offset));

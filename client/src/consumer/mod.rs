@@ -252,7 +252,9 @@ impl Consumer {
                             progress.record_batch(header.base_offset, header.leader_epoch)
                         });
                     }
-                    let run = RecordRun::new(topic, partition, index, batches, aborted, offsets);
+                    let (position, next_offset) = offsets;
+                    let run =
+                        RecordRun::new(topic, partition, index, batches, aborted, position, next_offset);
                     return Poll::Ready(Some(Ok(run)));
                 }
             }

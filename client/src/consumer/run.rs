@@ -58,7 +58,8 @@ impl RecordRun {
         index: usize,
         mut batches: Vec<Batch>,
         aborted: Vec<AbortedTransaction>,
-        (position, next_offset): (i64, i64),
+        position: i64,
+        next_offset: i64,
     ) -> Self {
         let batch_bytes = batches.iter().map(Batch::total_bytes).sum();
         let mut leader_epochs = Vec::new();

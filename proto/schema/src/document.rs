@@ -102,10 +102,8 @@ impl Node {
             Value::Bool(value) => write!(f, "{value}"),
             Value::Number(digits) => f.write_str(digits),
             Value::String(text) => write_string(f, text),
-            Value::Array(items) => {
-                write_list(f, ['[', ']'], depth, items, |f, node| node.write(f, depth + 1))
-            }
-            Value::Object(members) => write_list(f, ['{', '}'], depth, members, |f, (key, node)| {
+            Value::Array(items) => write_list(f, '[', ']', depth, items, |f, node| node.write(f, depth + 1)),
+            Value::Object(members) => write_list(f, '{', '}', depth, members, |f, (key, node)| {
                 write_string(f, key)?;
                 f.write_str(if f.alternate() { ": " } else { ":" })?;
                 node.write(f, depth + 1)
@@ -126,7 +124,8 @@ fn write_string(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 
 fn write_list<T>(
     f: &mut fmt::Formatter<'_>,
-    [open, close]: [char; 2],
+    open: char,
+    close: char,
     depth: usize,
     items: &[T],
     write_item: impl Fn(&mut fmt::Formatter<'_>, &T) -> fmt::Result,

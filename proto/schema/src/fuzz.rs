@@ -49,7 +49,9 @@ pub fn record(data: &[u8]) -> bool {
 
 /// Returns valid inputs for [`schema`], [`descriptor`] and [`record`].
 pub fn seeds() -> [Vec<Vec<u8>>; 3] {
-    let [mut schemas, mut descriptors, mut records] = [const { Vec::new() }; 3];
+    let mut schemas = Vec::new();
+    let mut descriptors = Vec::new();
+    let mut records = Vec::new();
     for (schema, (_, text, json)) in SCHEMAS.iter().zip(SAMPLES) {
         let body = schema.encode(1, json, None).expect("the sample is valid").split_off(wire::HEADER_BYTES);
         schemas.push([text.as_bytes(), text.as_bytes(), &body].join(&SEPARATOR));

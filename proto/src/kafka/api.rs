@@ -34,7 +34,7 @@ pub trait Message: Wire + Default + Clone + PartialEq + std::fmt::Debug {
 
 /// Encodes a body after its header.
 pub(super) fn encode_body<M: Message>(body: &M, version: i16, sink: &mut Sink) -> Result<(), EncodeError> {
-    encode_in(body, (M::API.name(), version), M::API.form(version), sink)
+    encode_in(body, M::API.name(), version, M::API.form(version), sink)
 }
 
 /// A body that a client sends.

@@ -37,7 +37,8 @@ pub(super) fn decode_in<B: Wire>(
 /// Encodes a body of the named API. `form` is `None` if the version is not served.
 pub(super) fn encode_in<B: Wire>(
     body: &B,
-    (api, version): (&'static str, i16),
+    api: &'static str,
+    version: i16,
     form: Option<Form>,
     sink: &mut Sink,
 ) -> Result<(), EncodeError> {
@@ -175,7 +176,7 @@ macro_rules! api_table {
             pub(super) fn encode(&self, version: i16, sink: &mut super::sink::Sink) -> Result<(), super::EncodeError> {
                 let api = self.api();
                 match self {
-                    $(Self::$name(body) => super::api_table::encode_in(body, (api.name(), version), api.form(version), sink),)*
+                    $(Self::$name(body) => super::api_table::encode_in(body, api.name(), version, api.form(version), sink),)*
                 }
             }
 

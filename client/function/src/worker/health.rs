@@ -46,7 +46,10 @@ impl<'a> Health<'a> {
             let fault = Fault { message: failure.message.clone(), partition, offset, timestamp_ms: now_ms() };
             let message =
                 format!("{}: {fault}", if kind == EventKind::Stopped { "stopped" } else { "failing" });
-            self.function.update_status(|status| (status.state, status.error) = (state, Some(fault)));
+            self.function.update_status(|status| {
+                status.state = state;
+                status.error = Some(fault);
+            });
             self.function.report(kind, message);
             self.failure = Some(failure);
         }
@@ -57,7 +60,10 @@ impl<'a> Health<'a> {
     pub(super) fn recover(&mut self) {
         if self.failure.take().is_some() {
             self.failures = 0;
-            self.function.update_status(|status| (status.state, status.error) = (self.state, None));
+            self.function.update_status(|status| {
+                status.state = self.state;
+                status.error = None;
+            });
             self.function.report(EventKind::Recovered, "recovered".to_owned());
         }
     }

@@ -19,7 +19,8 @@ use std::ops::Range;
 pub(super) async fn has_copied_since(
     context: &Context,
     state: &State,
-    (key, route): (&PartitionKey, &Route),
+    key: &PartitionKey,
+    route: &Route,
     end: i64,
 ) -> Result<bool, Interruption> {
     let target_end = state.checkpoints.get(key).map_or(0, |checkpoint| checkpoint.target_end);
@@ -28,7 +29,7 @@ pub(super) async fn has_copied_since(
     }
     // A deposed leader's log would look too short.
     context.require_current_routes(Target, &route.target_topic).await?;
-    Ok(target_end <= look_up(context, Target, (&route.target_topic, key.1), OffsetAt::Latest).await?)
+    Ok(target_end <= look_up(context, Target, &route.target_topic, key.1, OffsetAt::Latest).await?)
 }
 
 /// Moves back to the restored `end` each group that the earlier release has since moved past it, by an outdated offset map. The
@@ -63,11 +64,12 @@ pub(super) async fn cap_groups(
 pub(super) async fn close_gap(
     context: &Context,
     state: &State,
-    (key, end): (&PartitionKey, i64),
+    key: &PartitionKey,
+    end: i64,
     checkpoint: &mut Checkpoint,
 ) -> Result<Option<Loss>, Interruption> {
     let Some(gap) = gap(&state.target_truncations, key, checkpoint, end) else { return Ok(None) };
-    let from = gap.start.max(look_up(context, Source, (&key.0, key.1), OffsetAt::Earliest).await?);
+    let from = gap.start.max(look_up(context, Source, &key.0, key.1, OffsetAt::Earliest).await?);
     if from >= gap.end {
         return Ok(None);
     }
@@ -91,7 +93,8 @@ fn gap(truncations: &[Loss], key: &PartitionKey, checkpoint: &Checkpoint, end: i
 async fn look_up(
     context: &Context,
     side: Side,
-    (topic, partition): (&str, u32),
+    topic: &str,
+    partition: u32,
     at: OffsetAt,
 ) -> Result<i64, Interruption> {
     let found =

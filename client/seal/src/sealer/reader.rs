@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
                     ticks.reset();
                 }
                 Ok(()) = self.context.descriptions.changed() => self.on_description()?,
-                Some(divergence) = self.lookups.next() => self.on_divergence(divergence)?,
+                Some((partition, found)) = self.lookups.next() => self.on_divergence(partition, found)?,
                 Some(item) = async { Some(self.consumer.as_mut()?.next_batch().await) } => {
                     self.require_cluster()?;
                     match item.unwrap_or(Err(ConsumeError::Closed)) {
@@ -256,7 +256,7 @@ impl<'a> Reader<'a> {
         self.reading.remove(&partition);
         self.diverged.insert(partition);
         self.lookups.push(Box::pin(async move {
-            let found = find_epoch_end(client, (&topic, &topic_id), partition, epochs.last()).await;
+            let found = find_epoch_end(client, &topic, &topic_id, partition, epochs.last()).await;
             let divergence = |(epoch, end): (Option<i32>, i64)| {
                 epoch
                     .filter(|_| is_rejected || end < position)
@@ -266,7 +266,11 @@ impl<'a> Reader<'a> {
         }));
     }
 
-    fn on_divergence(&mut self, (partition, found): Divergence) -> Result<(), Interruption> {
+    fn on_divergence(
+        &mut self,
+        partition: u32,
+        found: Result<i64, Interruption>,
+    ) -> Result<(), Interruption> {
         self.require_cluster()?;
         self.diverged.remove(&partition);
         match found {
@@ -328,7 +332,8 @@ async fn require_topic_id(client: &Client, topic: &str, topic_id: &str) -> Resul
 /// Returns the log's latest epoch up to `epoch`, and the offset at which it ends. Without `epoch`, returns the end of the log.
 async fn find_epoch_end(
     client: &Client,
-    (topic, topic_id): (&str, &str),
+    topic: &str,
+    topic_id: &str,
     partition: u32,
     epoch: Option<i32>,
 ) -> Result<(Option<i32>, i64), Interruption> {

@@ -20,7 +20,8 @@ const SKEW_MS_MIN: i64 = 2000;
 /// A probe, with the id of the broker that sent it.
 type Link<'a> = (u32, &'a PeerProbe);
 
-fn failure((from, probe): &Link<'_>) -> String {
+fn failure(link: &Link<'_>) -> String {
+    let (from, probe) = link;
     format!("from broker {from} to broker {} at {}: {}", probe.broker_id, probe.address, probe.error)
 }
 
@@ -30,7 +31,8 @@ fn connect_command(address: &str) -> String {
     format!("nc -vz -w 5 {} {}", shell_word(host.trim_matches(['[', ']'])), shell_word(port))
 }
 
-fn touches((from, probe): &Link<'_>, id: u32) -> bool {
+fn touches(link: &Link<'_>, id: u32) -> bool {
+    let (from, probe) = link;
     *from == id || probe.broker_id == id
 }
 

@@ -319,10 +319,20 @@ fn worst_disk_condition_hides_the_others() {
         move |cluster: &mut Snapshot| change(cluster.report(2).disk.as_mut().unwrap())
     };
     check(&["disk-low 2"], disk(|disk| disk.free_bytes = 1 << 29));
-    check(&["disk-full 2"], disk(|disk| (disk.free_bytes, disk.is_full) = (0, true)));
+    check(
+        &["disk-full 2"],
+        disk(|disk| {
+            disk.free_bytes = 0;
+            disk.is_full = true;
+        }),
+    );
     check(
         &["disk-failed 2"],
-        disk(|disk| (disk.free_bytes, disk.is_full, disk.failure) = (0, true, "sync".into())),
+        disk(|disk| {
+            disk.free_bytes = 0;
+            disk.is_full = true;
+            disk.failure = "sync".into();
+        }),
     );
     check(&["broker-problem 2"], disk(|disk| disk.problems = vec!["a log is missing".into()]));
     assert_eq!(
@@ -333,7 +343,13 @@ fn worst_disk_condition_hides_the_others() {
         check(&["disk-corrupt 2"], disk(|disk| disk.corruptions_found = 1))[0].severity,
         Severity::Warning
     );
-    check(&[], disk(|disk| (disk.corruptions_found, disk.last_corruption_age_ms) = (1, 700_000)));
+    check(
+        &[],
+        disk(|disk| {
+            disk.corruptions_found = 1;
+            disk.last_corruption_age_ms = 700_000;
+        }),
+    );
 }
 
 #[test]
@@ -366,10 +382,18 @@ fn traffic_that_moves_between_brokers_is_not_a_drop() {
 #[test]
 fn groups_are_judged_by_progress() {
     check(&["consumer-stalled"], |cluster| cluster.lag(|lag| lag.stalled_ms = 50_000));
-    check(&[], |cluster| cluster.lag(|lag| (lag.stalled_ms, lag.high_watermark) = (50_000, 60_000)));
+    check(&[], |cluster| {
+        cluster.lag(|lag| {
+            lag.stalled_ms = 50_000;
+            lag.high_watermark = 60_000;
+        })
+    });
     check(&["retention-risk"], |cluster| cluster.lag(|lag| lag.oldest_unread_age_ms = Some(3_000_000)));
     check(&[], |cluster| {
-        cluster.lag(|lag| (lag.oldest_unread_age_ms, lag.consumed) = (Some(3_000_000), Some(70_000)))
+        cluster.lag(|lag| {
+            lag.oldest_unread_age_ms = Some(3_000_000);
+            lag.consumed = Some(70_000);
+        })
     });
     check(&["rebalance-storm"], |cluster| {
         cluster.lag(|lag| lag.stalled_ms = 50_000);

@@ -254,7 +254,8 @@ proptest! {
     #[test]
     fn recompression_preserves_records_and_header(
         samples in vec(super::samples::sample(), 1..5),
-        (from, to) in (super::samples::codec(), super::samples::codec()),
+        from in super::samples::codec(),
+        to in super::samples::codec(),
     ) {
         let options = BatchOptions {
             compression: from,

@@ -66,7 +66,7 @@ struct Decoder<'o> {
 }
 
 impl Decoder<'_> {
-    fn nested(&mut self, [open, close]: [&str; 2], body: impl FnOnce(&mut Self) -> Decoded) -> Decoded {
+    fn nested(&mut self, open: &str, close: &str, body: impl FnOnce(&mut Self) -> Decoded) -> Decoded {
         if self.depth >= MAX_DEPTH {
             return Err(RecordError::new(format!("the record is nested more than {MAX_DEPTH} levels deep")));
         }
@@ -135,7 +135,7 @@ impl Decoder<'_> {
         match well_known::form(message) {
             Form::Unwrapped(field) => return self.field(&field, found.of(field.number())),
             Form::Value => return self.dynamic(message, &found),
-            Form::Any => return self.nested(["{", "}"], |this| this.any(message, &found)),
+            Form::Any => return self.nested("{", "}", |this| this.any(message, &found)),
             Form::Text(_) if parts.iter().map(|part| part.bytes.len()).sum::<usize>() <= MAX_TEXT_BYTES => {
                 let mut bytes = Vec::new();
                 message
@@ -148,7 +148,7 @@ impl Decoder<'_> {
             }
             Form::Text(_) | Form::Object => {}
         }
-        self.nested(["{", "}"], |this| this.members(message, &found, true))
+        self.nested("{", "}", |this| this.members(message, &found, true))
     }
 
     fn members(&mut self, message: &MessageDescriptor, found: &Occurrences<'_>, mut first: bool) -> Decoded {
@@ -173,9 +173,9 @@ impl Decoder<'_> {
     fn field(&mut self, field: &Field, occurrences: &[Raw<'_>]) -> Decoded {
         if let Some((key, value)) = field.map() {
             check_wire_type(field, occurrences)?;
-            self.nested(["{", "}"], |this| this.entries(&key, &value, occurrences))
+            self.nested("{", "}", |this| this.entries(&key, &value, occurrences))
         } else if field.is_repeated() {
-            self.nested(["[", "]"], |this| this.items(field, occurrences))
+            self.nested("[", "]", |this| this.items(field, occurrences))
         } else {
             self.single(field, occurrences)
         }

@@ -120,10 +120,10 @@ impl Encoder {
 
     fn field(&mut self, field: &Field, value: &Value, out: &mut Vec<u8>) -> Encoded {
         match (field.map(), value) {
-            (Some(parts), Value::Object(entries)) => {
+            (Some((key_field, value_field)), Value::Object(entries)) => {
                 let mut keys = HashSet::new();
                 entries.iter().try_for_each(|(name, node)| {
-                    let entry = self.entry(&parts, name, &node.value, &mut keys);
+                    let entry = self.entry(&key_field, &value_field, name, &node.value, &mut keys);
                     delimited(field.number(), &entry.map_err(|error| error.in_field(name))?, out);
                     Ok(())
                 })
@@ -174,7 +174,8 @@ impl Encoder {
 
     fn entry(
         &mut self,
-        (key_field, value_field): &(Field, Field),
+        key_field: &Field,
+        value_field: &Field,
         key: &str,
         value: &Value,
         encoded_keys: &mut HashSet<Vec<u8>>,

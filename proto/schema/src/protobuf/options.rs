@@ -15,13 +15,13 @@ pub(super) fn assignments(
     let mut all = Vec::new();
     let mut written = 0;
     for (field, value) in members(options) {
-        for element in elements(value) {
+        for (key, item) in elements(value) {
             let mut text = match field {
                 Field::Own(_) => format!("{} = ", field.name()),
                 Field::Extension(_) if shadowed(field.full_name()) => format!("(.{}) = ", field.full_name()),
                 Field::Extension(_) => format!("({}) = ", field.full_name()),
             };
-            write_element(&field, element, &mut text)?;
+            write_element(&field, key, item, &mut text)?;
             written += text.len();
             check_size(written)?;
             all.push(text);
@@ -59,10 +59,15 @@ fn elements(value: &Value) -> Vec<Element<'_>> {
     }
 }
 
-fn write_element(field: &Field, (key, value): Element<'_>, out: &mut String) -> Result<(), SchemaError> {
+fn write_element(
+    field: &Field,
+    key: Option<Value>,
+    value: &Value,
+    out: &mut String,
+) -> Result<(), SchemaError> {
     if let Some((key, (key_field, value_field))) = key.zip(field.map()) {
         out.push_str(&format!("{{ key: {}, value: ", constant(&key_field.kind(), &key)));
-        write_element(&value_field, (None, value), out)?;
+        write_element(&value_field, None, value, out)?;
         out.push_str(" }");
     } else if let Value::Message(message) = value {
         write_message(message, out)?;
@@ -84,9 +89,9 @@ fn write_message(message: &DynamicMessage, out: &mut String) -> Result<(), Schem
             (Field::Own(_), Kind::Message(group)) if field.is_group() => group.name(),
             _ => field.key(),
         };
-        for element in elements(value) {
+        for (key, item) in elements(value) {
             out.extend([std::mem::replace(&mut separator, ", "), name, ": "]);
-            write_element(&field, element, out)?;
+            write_element(&field, key, item, out)?;
         }
     }
     out.push_str(" }");

@@ -36,7 +36,8 @@ fn section<Entry>(entries: Vec<Entry>) -> Option<Vec<Entry>> {
     (!entries.is_empty()).then_some(entries)
 }
 
-fn topic((name, Topic { partitions, replication_factor, config }): (String, Topic)) -> TopicEntry {
+fn topic(entry: (String, Topic)) -> TopicEntry {
+    let (name, Topic { partitions, replication_factor, config }) = entry;
     let managed = config.iter().filter(|(key, _)| is_managed_setting(key));
     let config = managed.map(|(key, value)| (key.clone(), with_exact_unit(key, value).into())).collect();
     TopicEntry { name, partitions, replication_factor, config }
@@ -64,7 +65,8 @@ fn acl_entries(acls: BTreeSet<Acl>) -> Vec<AclEntry> {
     entries.into_values().collect()
 }
 
-fn limits((entity, values): (QuotaEntity, BTreeMap<QuotaKey, f64>)) -> QuotaEntry {
+fn limits(entry: (QuotaEntity, BTreeMap<QuotaKey, f64>)) -> QuotaEntry {
+    let (entity, values) = entry;
     let name = |name: EntityName| name.name().unwrap_or(quota::DEFAULT).to_owned();
     // The parser removes one such prefix.
     let escape = |name: String| if name.starts_with("User:") { format!("User:{name}") } else { name };

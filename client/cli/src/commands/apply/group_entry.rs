@@ -17,7 +17,8 @@ pub(super) struct GroupEntry {
     pub(super) config: Map<String, Value>,
 }
 
-pub(super) fn entry((name, config): (String, BTreeMap<String, String>)) -> GroupEntry {
+pub(super) fn entry(group: (String, BTreeMap<String, String>)) -> GroupEntry {
+    let (name, config) = group;
     let config = config.iter().map(|(key, value)| (key.clone(), with_exact_unit(key, value).into()));
     GroupEntry { name, config: config.collect() }
 }

@@ -161,13 +161,15 @@ impl Redrive<'_> {
                 }
                 _ => {}
             }
-            let place = (letter.partition, letter.offset);
+            let partition = letter.partition;
+            let offset = letter.offset;
             let is_origin =
                 |read: &&QueuePartition| (&read.topic, read.partition) == (&origin.topic, origin.partition);
             let Some(has_dead) =
                 self.origins.iter().find(is_origin).map(|read| read.dead + read.unfinished > 0)
             else {
-                self.skip(place, format!("the queue does not read {}/{}", origin.topic, origin.partition));
+                let reason = format!("the queue does not read {}/{}", origin.topic, origin.partition);
+                self.skip(partition, offset, reason);
                 continue;
             };
             let record = match (&letter.key, &letter.value) {
@@ -181,24 +183,26 @@ impl Redrive<'_> {
             match record {
                 None => self.missing += 1,
                 Some(_) if self.args.dry_run => self.redriven += 1,
-                Some(record) => deliveries.push((place, self.producer.send(origin.copy(record)).await)),
+                Some(record) => {
+                    deliveries.push((partition, offset, self.producer.send(origin.copy(record)).await))
+                }
             }
         }
-        for (place, delivery) in deliveries {
+        for (partition, offset, delivery) in deliveries {
             match async { delivery?.await }.await {
                 Ok(_) => self.redriven += 1,
                 Err(
                     error @ (ProduceError::RecordTooLarge { .. }
                     | ProduceError::InvalidRecord { .. }
                     | ProduceError::Refused { code: "BATCH_TOO_LARGE" | "INVALID_RECORD", .. }),
-                ) => self.skip(place, error.to_string()),
+                ) => self.skip(partition, offset, error.to_string()),
                 Err(error) => return Err(error.into()),
             }
         }
         Ok(())
     }
 
-    fn skip(&mut self, (partition, offset): (u32, i64), reason: String) {
+    fn skip(&mut self, partition: u32, offset: i64, reason: String) {
         self.skipped.push(Skipped { partition, offset, reason });
     }
 }

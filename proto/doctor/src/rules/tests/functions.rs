@@ -162,7 +162,10 @@ fn pool_lacks_workers_only_if_nothing_else_explains_the_missing_heartbeat() {
     check_function(&[], |function| function.heartbeat_ms = 0);
     check(&["clock-skew 3"], |cluster| {
         cluster.brokers.get_mut(&3).unwrap().clock = Some(ClockOffset { offset_ms: 0, error_ms: 1 });
-        add_function(cluster, |function| (function.heartbeat_ms, function.members) = (0, 0));
+        add_function(cluster, |function| {
+            function.heartbeat_ms = 0;
+            function.members = 0;
+        });
     });
     let mut cluster = healthy();
     add_function(&mut cluster, die);

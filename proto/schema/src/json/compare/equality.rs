@@ -60,7 +60,9 @@ impl<'a> Prover<'a> {
         is_alike.then(|| children(left).zip(children(right)).collect())
     }
 
-    pub(super) fn equal_rules(&mut self, (left, first): Fact<'a>, (right, second): Fact<'a>) -> bool {
+    pub(super) fn equal_rules(&mut self, left: Fact<'a>, right: Fact<'a>) -> bool {
+        let (left, first) = left;
+        let (right, second) = right;
         std::mem::discriminant(first) == std::mem::discriminant(second)
             && self.budget.spend(first.cost())
             && same_shape(first, second)
