@@ -14,9 +14,12 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::Backend;
 
-const S3: (&str, &str) = ("s3", "AWS_ACCESS_KEY_ID=hunter2id\nAWS_SECRET_ACCESS_KEY=hunter2secret");
-const AZURE: (&str, &str) = ("az", "AZURE_STORAGE_ACCOUNT=test\nAZURE_STORAGE_SAS_TOKEN=sv=1&sig=hunter2");
-const GCS: (&str, &str) =
+type SchemeAndCredentials = (&'static str, &'static str);
+
+const S3: SchemeAndCredentials = ("s3", "AWS_ACCESS_KEY_ID=hunter2id\nAWS_SECRET_ACCESS_KEY=hunter2secret");
+const AZURE: SchemeAndCredentials =
+    ("az", "AZURE_STORAGE_ACCOUNT=test\nAZURE_STORAGE_SAS_TOKEN=sv=1&sig=hunter2");
+const GCS: SchemeAndCredentials =
     ("gs", r#"{"private_key": "hunter2", "private_key_id": "", "client_email": "", "disable_oauth": true}"#);
 
 struct Fixture {
@@ -27,7 +30,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    async fn new((scheme, credentials): (&str, &str), options: &str) -> Self {
+    async fn new(provider: SchemeAndCredentials, options: &str) -> Self {
+        let (scheme, credentials) = provider;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, credentials).unwrap();

@@ -31,7 +31,7 @@ impl ClockErrors {
     }
 
     /// Records that the clock ran steadily from `from_ms` to `to_ms` and then jumped by `by_ms` (forward if positive).
-    pub(crate) fn record_jump(&mut self, (from_ms, to_ms): (i64, i64), by_ms: i64) {
+    pub(crate) fn record_jump(&mut self, from_ms: i64, to_ms: i64, by_ms: i64) {
         // A negative timestamp means that there is none.
         let from_ms = from_ms.saturating_sub_unsigned(DRIFT_MAX_MS).max(0);
         let readings_ms = from_ms..=to_ms.saturating_add_unsigned(DRIFT_MAX_MS);
@@ -50,15 +50,15 @@ mod tests {
     #[test]
     fn correction_sums_later_jumps_and_never_increases_age() {
         let mut errors = ClockErrors::default();
-        errors.record_jump((1_000_000, 2_000_000), 5_000_000);
-        errors.record_jump((7_000_000, 8_000_000), 300_000);
+        errors.record_jump(1_000_000, 2_000_000, 5_000_000);
+        errors.record_jump(7_000_000, 8_000_000, 300_000);
         let corrected =
             [-1, 900_000, 1_500_000, 7_500_000, 9_000_000].map(|stamp| errors.corrected_ms(stamp));
         assert_eq!(corrected, [-1, 900_000, 6_800_000, 7_800_000, 9_000_000]);
-        errors.record_jump((8_300_000, 9_000_000), -6_000_000);
+        errors.record_jump(8_300_000, 9_000_000, -6_000_000);
         assert_eq!(errors.corrected_ms(1_500_000), 1_500_000);
         for _ in 0..JUMPS_MAX {
-            errors.record_jump((20_000_000, 21_000_000), 1);
+            errors.record_jump(20_000_000, 21_000_000, 1);
         }
         assert_eq!((errors.0.len(), errors.corrected_ms(20_500_000)), (JUMPS_MAX, 20_500_100));
     }

@@ -43,7 +43,7 @@ impl ClockWatch {
                 BASELINE.as_secs() / 60
             );
             let by_ms = now.wall_ms.saturating_sub(expected_ms);
-            self.errors.record_jump((self.steady_since_ms, expected_ms), by_ms);
+            self.errors.record_jump(self.steady_since_ms, expected_ms, by_ms);
             self.paused_until = Some(Monotonic(now.at.0.saturating_add(BASELINE)));
             self.baseline = now;
             self.steady_since_ms = now.wall_ms;

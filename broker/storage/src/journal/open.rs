@@ -147,12 +147,12 @@ fn to_used_file(live: &LiveFile) -> UsedFile {
 }
 
 fn begin_generation(file: RingFile, scan: &Scan) -> DiskResult<(RingFile, FileHeader)> {
-    let header = first_header(scan, (file.bytes, file.block_bytes()));
+    let header = first_header(scan, file.bytes, file.block_bytes());
     file.begin(&header)?;
     Ok((file, header))
 }
 
-fn first_header(scan: &Scan, (file_bytes, block_bytes): (u64, u64)) -> FileHeader {
+fn first_header(scan: &Scan, file_bytes: u64, block_bytes: u64) -> FileHeader {
     FileHeader {
         generation: scan.generation_max + 1,
         file_bytes,
@@ -186,7 +186,7 @@ fn create_file(
 ) -> DiskResult<(RingFile, FileHeader)> {
     let mut unfinished = UnfinishedFile::create(disk, directory, number, bytes)?;
     while unfinished.write_zeros(bytes)? {}
-    let header = first_header(scan, (unfinished.bytes(), unfinished.block_bytes()));
+    let header = first_header(scan, unfinished.bytes(), unfinished.block_bytes());
     unfinished.write_header(&header)?;
     Ok((unfinished.finish(disk, directory)?, header))
 }

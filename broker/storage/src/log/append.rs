@@ -249,9 +249,10 @@ impl Log {
         if needs_free_space {
             engine.check_reserve()?;
         }
-        let steps = if on_reserve { (CHUNK_BYTES_MIN, CHUNK_BYTES_MIN) } else { engine.files.allocate_bytes };
+        let (step_min, step_max) =
+            if on_reserve { (CHUNK_BYTES_MIN, CHUNK_BYTES_MIN) } else { engine.files.allocate_bytes };
         let allocate = |segment: &mut Segment, open: &OpenSegment| {
-            segment.allocate(steps, open, bytes)?;
+            segment.allocate(step_min, step_max, open, bytes)?;
             segment.is_on_reserve = on_reserve;
             if needs_free_space {
                 engine.record_allocation();

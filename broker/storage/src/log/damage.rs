@@ -121,11 +121,11 @@ impl Log {
                 Err(WalkError::Bad(_)) if !may_wait => return Err(WalkError::WouldBlock),
                 Err(WalkError::Bad(bad)) => {
                     let bad = walk.first_damage(bad);
-                    let resume_at = self.find_next_readable(plan, &bad);
-                    if resume_at.0 > wanted {
+                    let (next_offset, next_position) = self.find_next_readable(plan, &bad);
+                    if next_offset > wanted {
                         return Err(WalkError::Bad(bad));
                     }
-                    walk.resume_at(resume_at);
+                    walk.resume_at(next_offset, next_position);
                 }
                 other => return other,
             }
@@ -222,7 +222,7 @@ impl Log {
                     if position < byte_range.limit {
                         index.force_entry(offset, position);
                     }
-                    walk.resume_at((offset, position));
+                    walk.resume_at(offset, position);
                 }
                 Err(error) => return Err(error),
             }

@@ -116,7 +116,7 @@ impl Log {
         let Some(segment) = state.segment_index(offset).and_then(|index| state.segments.get(index)) else {
             return Ok(None);
         };
-        let recent = segment.recent.lookup((segment.generation, segment.bytes), offset);
+        let recent = segment.recent.lookup(segment.generation, segment.bytes, offset);
         let lookup = |index: &Index| recent.unwrap_or_else(|| index.lookup(offset));
         Ok(Some(ReadPlan::new(&state, segment, paging, lookup, offset)))
     }

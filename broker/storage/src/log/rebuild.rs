@@ -44,8 +44,8 @@ pub(crate) fn rebuild_producers(
             }
             other => other?,
         };
-        let point = segment.index.lookup(from);
-        for_each_batch(segment, &open, point, |_, found| match found {
+        let (first_offset, first_position) = segment.index.lookup(from);
+        for_each_batch(segment, &open, first_offset, first_position, |_, found| match found {
             Found::Batch(batch, _) => {
                 let header = batch.header();
                 if header.base_offset >= from.get() && header.next_offset() <= end.get() {

@@ -272,11 +272,11 @@ fn position_in_segment(
             Ok(Some(header)) => return Ok((end.min(Offset(header.base_offset)), walk.position)),
             Ok(None) | Err(WalkError::WouldBlock) => return Ok((end, walk.position)),
             Err(WalkError::Bad(bad)) => {
-                let resume_at = next_readable(segment, &open, &bad);
-                if resume_at.0 > end {
+                let (next_offset, next_position) = next_readable(segment, &open, &bad);
+                if next_offset > end {
                     return Ok((end.min(bad.offset), bad.position));
                 }
-                walk.resume_at(resume_at);
+                walk.resume_at(next_offset, next_position);
             }
             Err(WalkError::Disk(error)) => return Err(error),
         }
@@ -311,7 +311,7 @@ pub(crate) fn truncate_index(files: &SegmentFiles, log: LogId, segment: &mut Seg
     let (offset, _) = segment.index.lookup_position(from);
     segment.index_complete = true;
     segment.index_on_disk = 0;
-    for_each_batch(segment, &open, (offset, from), |segment, found| {
+    for_each_batch(segment, &open, offset, from, |segment, found| {
         if let Found::Batch(batch, position) = found {
             let header = batch.header();
             segment.index.record(Offset(header.base_offset), position, header.max_timestamp_ms, append_ms);
@@ -331,7 +331,8 @@ pub(super) enum Found<'a> {
 pub(super) fn for_each_batch(
     segment: &mut Segment,
     open: &OpenSegment,
-    (offset, position): (Offset, u64),
+    offset: Offset,
+    position: u64,
     mut visit: impl FnMut(&mut Segment, Found<'_>),
 ) -> DiskResult<()> {
     let mut walk = Walk::new(&*open.file, byte_range_of(segment, offset, position));
@@ -343,7 +344,8 @@ pub(super) fn for_each_batch(
             }
             Ok(None) | Err(WalkError::WouldBlock) => return Ok(()),
             Err(WalkError::Bad(bad)) => {
-                walk.resume_at(next_readable(segment, open, &bad));
+                let (next_offset, next_position) = next_readable(segment, open, &bad);
+                walk.resume_at(next_offset, next_position);
                 visit(segment, Found::Damage(&bad, walk.offset));
             }
             Err(WalkError::Disk(error)) => return Err(error),

@@ -262,7 +262,8 @@ pub(crate) fn recover(
     Ok(Recovered { checkpoint, scan, logs, deleted, report })
 }
 
-fn describe_damaged_copy(path: &Path, (position, detail): &(u64, String)) -> String {
+fn describe_damaged_copy(path: &Path, damage: &(u64, String)) -> String {
+    let (position, detail) = damage;
     let file = path.join(CHECKPOINT_FILE);
     format!("{} has a damaged copy at byte {position} ({detail}); its other copy is used", file.display())
 }

@@ -105,12 +105,12 @@ impl Replay<'_> {
         match body {
             FrameBody::Truncate { end, .. } if self.removals.is_undone(log, sequence, end) => {}
             FrameBody::Append { segment_base, position, batch } => {
-                if self.check_continues(log, sequence, state, (segment_base, position), batch.header()) {
+                if self.check_continues(log, sequence, state, segment_base, position, batch.header()) {
                     self.append(log, state, segment_base, &batch)?;
                 }
             }
             FrameBody::InPlace { segment_base, position, header } => {
-                if self.check_continues(log, sequence, state, (segment_base, position), &header) {
+                if self.check_continues(log, sequence, state, segment_base, position, &header) {
                     self.record_in_place(state, segment_base, &header, None);
                 }
             }
@@ -127,9 +127,9 @@ impl Replay<'_> {
                 let snapshot = snapshot.map(|producers| self.decode_producers(producers, log, sequence, end));
                 // If frames are missing, the segment may not be the one that was truncated.
                 let is_certain = !self.missing.any();
-                let location =
+                let (end, position) =
                     if is_certain { (end, position) } else { self.find_truncation_point(log, state, end)? };
-                self.truncate(log, state, location, snapshot)?;
+                self.truncate(log, state, end, position, snapshot)?;
             }
             FrameBody::LogStart { start, .. } => {
                 state.raise_start(start);
@@ -152,10 +152,11 @@ impl Replay<'_> {
         log: LogId,
         sequence: u64,
         state: &LogState,
-        location: (Offset, u64),
+        segment_base: Offset,
+        position: u64,
         header: &BatchHeader,
     ) -> bool {
-        let Some(problem) = discontinuity(state, location, header) else { return true };
+        let Some(problem) = discontinuity(state, segment_base, position, header) else { return true };
         // After a skipped truncation no batch fits, and none is retained. The same holds below a later log start.
         if !self.removals.is_undone(log, sequence, Offset(header.base_offset))
             && !self.removals.is_below_start(log, Offset(header.next_offset()))
@@ -287,12 +288,13 @@ impl Replay<'_> {
         }
     }
 
-    /// Truncates the log. `known` is the producer state at the new end, if it cannot be derived from the batches.
+    /// Truncates the log. `snapshot` is the producer state at the new end, if it cannot be derived from the batches.
     pub(crate) fn truncate(
         &mut self,
         log: LogId,
         state: &mut LogState,
-        (end, position): (Offset, u64),
+        end: Offset,
+        position: u64,
         snapshot: Option<Producers>,
     ) -> DiskResult<()> {
         for open in state.lower_end(end, position).iter().filter_map(|segment| segment.open.upgrade()) {
@@ -333,7 +335,8 @@ pub(crate) fn rebuild_at_startup(
 /// Returns the reason why a batch does not continue its log, if it does not.
 fn discontinuity(
     state: &LogState,
-    (segment_base, position): (Offset, u64),
+    segment_base: Offset,
+    position: u64,
     header: &BatchHeader,
 ) -> Option<String> {
     let base = Offset(header.base_offset);

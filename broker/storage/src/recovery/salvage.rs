@@ -90,8 +90,8 @@ impl Replay<'_> {
         self.missing.confirm(log);
         if target.base < state.end && target.base >= state.start {
             // The log was truncated here: only a truncation lowers the end.
-            let truncation_point = self.find_truncation_point(log, state, target.base)?;
-            self.truncate(log, state, truncation_point, None)?;
+            let (offset, position) = self.find_truncation_point(log, state, target.base)?;
+            self.truncate(log, state, offset, position, None)?;
         }
         self.extend_to(log, state, target)
     }

@@ -117,7 +117,13 @@ impl Segment {
     ///
     /// # Errors
     /// An I/O operation failed. Lack of space is retryable and changes nothing.
-    pub(crate) fn allocate(&mut self, steps: (u64, u64), open: &OpenSegment, bytes: u64) -> DiskResult<()> {
+    pub(crate) fn allocate(
+        &mut self,
+        step_min: u64,
+        step_max: u64,
+        open: &OpenSegment,
+        bytes: u64,
+    ) -> DiskResult<()> {
         if self.trim_due {
             // No journal frame records anything after the published end.
             if open.file.len()? > self.bytes {
@@ -125,7 +131,7 @@ impl Segment {
             }
             self.trim_due = false;
         }
-        self.extend(steps, open, bytes)
+        self.extend(step_min, step_max, open, bytes)
     }
 
     /// Like [`Segment::allocate`], for rewriting batches during replay. The space was allocated before, so the file is
@@ -140,7 +146,8 @@ impl Segment {
         open: &OpenSegment,
         bytes: u64,
     ) -> DiskResult<()> {
-        match self.extend(files.allocate_bytes, open, bytes) {
+        let (step_min, step_max) = files.allocate_bytes;
+        match self.extend(step_min, step_max, open, bytes) {
             Err(error) if error.kind == DiskErrorKind::NoSpace => {
                 let end = self.bytes.saturating_add(bytes);
                 open.file.allocate(self.allocated, end - self.allocated)?;
@@ -156,7 +163,7 @@ impl Segment {
         self.is_on_reserve || self.allocated == 0 || self.bytes.saturating_add(bytes) > self.allocated
     }
 
-    fn extend(&mut self, steps: (u64, u64), open: &OpenSegment, bytes: u64) -> DiskResult<()> {
+    fn extend(&mut self, step_min: u64, step_max: u64, open: &OpenSegment, bytes: u64) -> DiskResult<()> {
         if self.allocated == 0 {
             self.allocated = open.file.len()?;
         }
@@ -164,7 +171,7 @@ impl Segment {
         if end <= self.allocated {
             return Ok(());
         }
-        let step = self.allocated.clamp(steps.0, steps.1);
+        let step = self.allocated.clamp(step_min, step_max);
         let wanted = (end - self.allocated).div_ceil(step).saturating_mul(step);
         open.file.allocate(self.allocated, wanted)?;
         self.allocated += wanted;

@@ -25,7 +25,7 @@ impl RecentBatches {
     }
 
     /// Returns the last known batch that begins at or before `offset`, in the file with this generation and length.
-    pub(crate) fn lookup(&self, (generation, bytes): (u32, u64), offset: Offset) -> Option<(Offset, u64)> {
+    pub(crate) fn lookup(&self, generation: u32, bytes: u64, offset: Offset) -> Option<(Offset, u64)> {
         let found = self
             .entries
             .iter()
@@ -43,13 +43,13 @@ mod tests {
     fn only_positions_of_the_current_file_are_returned() {
         let mut recent = RecentBatches::default();
         (0..20).for_each(|number| recent.record(1, Offset(2 * number), 100 * number.unsigned_abs()));
-        assert_eq!(recent.lookup((1, 2000), Offset(31)), Some((Offset(30), 1500)));
-        assert_eq!(recent.lookup((1, 2000), Offset(23)), None, "too old");
-        assert_eq!(recent.lookup((2, 2000), Offset(31)), None, "another file");
-        assert_eq!(recent.lookup((1, 1500), Offset(31)), Some((Offset(28), 1400)), "truncated");
+        assert_eq!(recent.lookup(1, 2000, Offset(31)), Some((Offset(30), 1500)));
+        assert_eq!(recent.lookup(1, 2000, Offset(23)), None, "too old");
+        assert_eq!(recent.lookup(2, 2000, Offset(31)), None, "another file");
+        assert_eq!(recent.lookup(1, 1500, Offset(31)), Some((Offset(28), 1400)), "truncated");
         recent.record(1, Offset(30), 1500);
         assert_eq!(
-            recent.lookup((1, 9000), Offset(39)),
+            recent.lookup(1, 9000, Offset(39)),
             Some((Offset(30), 1500)),
             "appended after the truncation"
         );

@@ -26,14 +26,14 @@ pub(crate) fn find_next_readable<P: Pages + ?Sized>(
         return resume_at;
     }
     let mut position = bad.position;
-    let boundary = loop {
+    let (end, limit) = loop {
         let Some((offset, indexed)) = next_indexed(position) else { break (segment.end, segment.limit) };
         if finder.probe(indexed).1 {
             break (offset, indexed);
         }
         position = indexed;
     };
-    finder.search(bad.position, boundary).unwrap_or(boundary)
+    finder.search(bad.position, end, limit).unwrap_or((end, limit))
 }
 
 struct BatchFinder<'a, P: ?Sized> {
@@ -83,23 +83,26 @@ impl<P: Pages + ?Sized> BatchFinder<'_, P> {
         None
     }
 
-    /// Scans for the first of a chain of intact batches that ends exactly at the next known batch boundary.
-    fn search(&self, from: u64, boundary: (Offset, u64)) -> Option<(Offset, u64)> {
-        let length = usize::try_from(boundary.1.checked_sub(from)?.min(SEARCH_BYTES_MAX)).ok()?;
+    /// Scans for the first of a chain of intact batches that ends exactly at the next known batch boundary, which has
+    /// the offset `end` and the position `limit`.
+    fn search(&self, from: u64, end: Offset, limit: u64) -> Option<(Offset, u64)> {
+        let length = usize::try_from(limit.checked_sub(from)?.min(SEARCH_BYTES_MAX)).ok()?;
         self.file.prefault(from, length).ok()?;
         let bytes = self.file.slice(from, length).ok()?;
         let is_candidate = |at: &usize| {
             let base = bytes.get(*at..*at + 8).and_then(|base| base.try_into().ok()).map(i64::from_be_bytes);
             bytes.get(at + MAGIC.0) == Some(&MAGIC.1)
-                && base.is_some_and(|base| base > self.byte_range.offset.get() && base < boundary.0.get())
+                && base.is_some_and(|base| base > self.byte_range.offset.get() && base < end.get())
         };
         let candidates = (1..length.saturating_sub(HEADER_BYTES)).filter(is_candidate);
         let positions = candidates.map(|at| from + at as u64);
-        positions.filter_map(|position| Some((self.chain_to_boundary(position, boundary)?, position))).next()
+        positions
+            .filter_map(|position| Some((self.chain_to_boundary(position, end, limit)?, position)))
+            .next()
     }
 
     /// Returns the base offset of the batch at `position` if intact batches lead from it to the known boundary.
-    fn chain_to_boundary(&self, position: u64, (end, limit): (Offset, u64)) -> Option<Offset> {
+    fn chain_to_boundary(&self, position: u64, end: Offset, limit: u64) -> Option<Offset> {
         let first = Offset(self.probe(position).0?.base_offset);
         let mut walk =
             Walk::new(self.file, ByteRange { position, offset: first, limit, end, ..self.byte_range });

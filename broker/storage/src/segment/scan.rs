@@ -225,7 +225,7 @@ impl<'a, P: Pages + ?Sized> Walk<'a, P> {
     }
 
     /// Jumps forward to the batch with this offset and position.
-    pub(crate) fn resume_at(&mut self, (offset, position): (Offset, u64)) {
+    pub(crate) fn resume_at(&mut self, offset: Offset, position: u64) {
         self.offset = offset;
         self.position = position;
         self.byte_range.offset = offset;

@@ -23,7 +23,8 @@ pub(super) async fn run(context: &Context) {
     loop {
         host.sleep(options.poll_interval).await;
         if !host.is_controller() {
-            (topics, list_at) = Default::default();
+            topics.clear();
+            list_at = Monotonic::default();
             context.status.lock().unknown_prefixes.clear();
             continue;
         }

@@ -123,14 +123,18 @@ pub(super) struct Cache<K, V> {
 
 impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub(super) fn new(options: ReadOptions, clock: SharedClock) -> Self {
-        let (by_key, order, bytes, memory, queue, waiting) = Default::default();
         Self {
             options,
             clock,
-            memory,
-            slots: Mutex::new(Slots { by_key, order, bytes, insertions: 0 }),
-            queue,
-            waiting,
+            memory: Arc::default(),
+            slots: Mutex::new(Slots {
+                by_key: BTreeMap::new(),
+                order: BTreeMap::new(),
+                bytes: BTreeMap::new(),
+                insertions: 0,
+            }),
+            queue: tokio::sync::Mutex::default(),
+            waiting: AtomicUsize::new(0),
         }
     }
 

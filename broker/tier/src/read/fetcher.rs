@@ -56,16 +56,15 @@ pub(super) struct Fetcher {
 impl Fetcher {
     pub(super) fn new(loader: Loader) -> Arc<Self> {
         let (jobs, queued) = mpsc::unbounded_channel();
-        let (misses, hit_count, miss_count) = Default::default();
         let job_slots = Arc::new(Semaphore::new(loader.options.jobs_max));
         Arc::new(Self {
             loader,
-            misses,
+            misses: Mutex::default(),
             jobs,
             queued: Mutex::new(Some(queued)),
             job_slots,
-            hit_count,
-            miss_count,
+            hit_count: AtomicU64::new(0),
+            miss_count: AtomicU64::new(0),
         })
     }
 
@@ -172,7 +171,7 @@ impl Fetcher {
         self.record_read(prefix, &chunk, next_offset);
         let Some(run) = run else {
             // The client repeats this offset until it gets records, and must not need this chunk again.
-            self.record_result((prefix.source, request.offset), Ok(next_offset));
+            self.record_result(prefix.source, request.offset, Ok(next_offset));
             return Ok(Read { next_offset, ..bounds });
         };
         let aborted = match request.isolation {
@@ -203,17 +202,17 @@ impl Fetcher {
         }
     }
 
-    fn record_result(&self, position: (Source, Offset), result: Result<Offset>) {
+    fn record_result(&self, source: Source, offset: Offset, result: Result<Offset>) {
         let results = &mut self.misses.lock().results;
         if results.len() >= self.loader.options.jobs_max {
             results.clear();
         }
-        results.insert(position, (result, self.loader.clock.now()));
+        results.insert((source, offset), (result, self.loader.clock.now()));
     }
 
     async fn serve_miss(&self, prefix: Prefix, offset: Offset) {
         if let Some(result) = self.load_for_read(&prefix, offset).await.transpose() {
-            self.record_result((prefix.source, offset), result);
+            self.record_result(prefix.source, offset, result);
         }
         let waiters = self.misses.lock().loading.remove(&(prefix.source, offset));
         for (waker, token) in waiters.unwrap_or_default() {

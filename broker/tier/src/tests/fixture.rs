@@ -254,13 +254,12 @@ impl Node {
     }
 
     pub(super) fn alter(&self, settings: &[(&str, &str)]) {
-        let (assignment, partitions, reset) = Default::default();
         self.apply(Command::AlterTopic {
             topic: topic_id(1),
             set: map(settings),
-            assignment,
-            partitions,
-            reset,
+            assignment: Vec::new(),
+            partitions: None,
+            reset: Vec::new(),
         });
     }
 

@@ -15,8 +15,16 @@ pub(super) struct Head {
 
 impl Head {
     pub(super) fn empty(partition: TopicPartition, id: ObjectId, is_backup: bool, start: Offset) -> Self {
-        let (epochs, pages, objects) = Default::default();
-        let manifest = Manifest { partition, id, is_backup, start, end: start, epochs, pages, objects };
+        let manifest = Manifest {
+            partition,
+            id,
+            is_backup,
+            start,
+            end: start,
+            epochs: Vec::new(),
+            pages: Vec::new(),
+            objects: Vec::new(),
+        };
         Self { manifest, first_page: Vec::new() }
     }
 

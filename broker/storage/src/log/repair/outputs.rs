@@ -77,7 +77,8 @@ impl Outputs {
     fn end_file(&mut self) -> DiskResult<()> {
         let Some(output) = self.writing.take() else { return Ok(()) };
         let id = output.id();
-        match output.finish(&self.engine, self.replaced.appended_ms) {
+        let (first_ms, last_ms) = self.replaced.appended_ms;
+        match output.finish(&self.engine, first_ms, last_ms) {
             Ok(segment) => {
                 self.finished.push(segment);
                 Ok(())

@@ -115,7 +115,8 @@ impl Output {
     pub(crate) fn finish(
         mut self,
         engine: &Engine,
-        (first_append_ms, append_ms): (i64, i64),
+        first_append_ms: i64,
+        append_ms: i64,
     ) -> DiskResult<Segment> {
         // On failure the caller unlinks the file. Its space is freed only once no handle is open.
         self.write_rest(engine, append_ms).inspect_err(|_| engine.files.evict(&self.open))?;

@@ -18,7 +18,7 @@ pub(super) fn copy_prefix(source: &dyn DiskFile, target: &dyn DiskFile, bytes: u
         let length = usize::try_from((bytes - done).min(COPY_BYTES)).unwrap_or(usize::MAX);
         match source.prefault(done, length) {
             Ok(()) => target.write_at(done, &[&source.slice(done, length)?])?,
-            Err(_) => copy_pages(source, target, (done, length))?,
+            Err(_) => copy_pages(source, target, done, length)?,
         }
         done += length as u64;
     }
@@ -26,7 +26,7 @@ pub(super) fn copy_prefix(source: &dyn DiskFile, target: &dyn DiskFile, bytes: u
 }
 
 /// Copies with one read call per page, because mapping can fail for reasons other than an unreadable page.
-fn copy_pages(source: &dyn DiskFile, target: &dyn DiskFile, (from, length): (u64, usize)) -> DiskResult<()> {
+fn copy_pages(source: &dyn DiskFile, target: &dyn DiskFile, from: u64, length: usize) -> DiskResult<()> {
     let mut buffer = [0; PAGE_BYTES];
     for at in (0..length).step_by(PAGE_BYTES) {
         let position = from + at as u64;

@@ -61,13 +61,14 @@ pub(super) fn decide(state: &LogState, cleaning: Cleaning, now_ms: Option<i64>) 
         })
         .collect();
     let compacted_to = state.compacted_to.max(state.round_to);
-    let range = (compacted_to, state.producers.transactions.decided_below(state.high_watermark));
-    let by_records = decide_by_ratio_and_lag(&infos, range, options, now_ms);
+    let bound = state.producers.transactions.decided_below(state.high_watermark);
+    let by_records = decide_by_ratio_and_lag(&infos, compacted_to, bound, options, now_ms);
     if matches!(by_records, Decision::Due(_)) {
         return by_records;
     }
-    let ready_to =
-        eligible_segments(&infos, range, options, now_ms).last().map_or(Offset::ZERO, |last| last.end);
+    let ready_to = eligible_segments(&infos, compacted_to, bound, options, now_ms)
+        .last()
+        .map_or(Offset::ZERO, |last| last.end);
     let tombstones = state.cleaning.tombstones.as_ref();
     let expired = tombstones.and_then(|tombstones| tombstones.first_expired(now_ms));
     let can_drop = expired.is_some_and(|first| first < drop_limit(state, cleaning).min(ready_to));
@@ -103,7 +104,8 @@ fn is_older(append_ms: i64, than_ms: i64, now_ms: Option<i64>) -> bool {
 /// Returns the first segments that a round may compact now. The arguments are those of [`decide_by_ratio_and_lag`].
 fn eligible_segments<'a>(
     closed: &'a [SegmentInfo],
-    (compacted_to, bound): (Offset, Offset),
+    compacted_to: Offset,
+    bound: Offset,
     options: &CompactionOptions,
     now_ms: Option<i64>,
 ) -> &'a [SegmentInfo] {
@@ -118,11 +120,12 @@ fn eligible_segments<'a>(
 /// the offset that the last round reached, and `bound` is the end of the committed records.
 fn decide_by_ratio_and_lag(
     closed: &[SegmentInfo],
-    (compacted_to, bound): (Offset, Offset),
+    compacted_to: Offset,
+    bound: Offset,
     options: &CompactionOptions,
     now_ms: Option<i64>,
 ) -> Decision {
-    let ready = eligible_segments(closed, (compacted_to, bound), options, now_ms);
+    let ready = eligible_segments(closed, compacted_to, bound, options, now_ms);
     let is_blocked = ready.len() < closed.len();
     let (clean, dirty) = ready.split_at(ready.partition_point(|info| info.end <= compacted_to));
     let bytes = |facts: &[SegmentInfo]| facts.iter().map(|facts| u128::from(facts.bytes)).sum::<u128>();
@@ -145,8 +148,10 @@ fn decide_by_ratio_and_lag(
 /// Returns whether a segment can be merged into the current output: the size and the offset span must fit in one
 /// segment even if all of its records are kept.
 pub(super) fn can_merge(
-    (first_base, output_bytes): (Offset, u64),
-    (end, bytes): (Offset, u64),
+    first_base: Offset,
+    output_bytes: u64,
+    end: Offset,
+    bytes: u64,
     segment_bytes_max: u64,
 ) -> bool {
     let span = end.get().saturating_sub(first_base.get());

@@ -286,7 +286,8 @@ impl Job {
     fn belongs_to_group(&self, at: usize, source: &Source) -> bool {
         let Some(output) = &self.rewriting.output else { return !self.skipped_sources.contains(&at) };
         let is_begun = self.reader.is_some();
-        let fits = can_merge(output.base_and_size(), (source.end, source.bytes), self.segment_bytes_max);
+        let (base, output_bytes) = output.base_and_size();
+        let fits = can_merge(base, output_bytes, source.end, source.bytes, self.segment_bytes_max);
         let may_join =
             || fits && !self.skipped_sources.contains(&at) && !self.follows_lost_offsets(at, source);
         is_begun || at == self.rewriting.from || may_join()
@@ -367,7 +368,7 @@ impl Job {
         let id = output.id();
         let first_append_ms = members.iter().map(|source| source.first_append_ms).min().unwrap_or(0);
         // Sync before the swap: the next checkpoint lists the new file without syncing it, and removes the old ones.
-        let finished = output.finish(engine, (first_append_ms, append_ms));
+        let finished = output.finish(engine, first_append_ms, append_ms);
         let installed = finished.map(|segment| {
             let after = segment.bytes;
             engine.install_segment(&self.core, members, segment).then_some(after)

@@ -12,7 +12,7 @@ fn producer(index: i64) -> i64 {
     ProducerId(index).for_transactions(PartitionIndex(3)).get()
 }
 
-fn record(state: &mut Transactions, offset: i64, (producer_id, commits): Entry) {
+fn record(state: &mut Transactions, offset: i64, producer_id: i64, commits: Option<bool>) {
     let marker = commits.map(|commits| Marker { commits, coordinator_epoch: 0, number: offset + 1 });
     let template = Marker { commits: true, coordinator_epoch: 0, number: 0 }.to_batch(producer_id, 0, 0);
     let attributes = if marker.is_some() { 0b11_0000 } else { 0b1_0000 };
@@ -21,7 +21,9 @@ fn record(state: &mut Transactions, offset: i64, (producer_id, commits): Entry) 
 
 fn state_of(log: &[Entry]) -> Transactions {
     let mut state = Transactions::default();
-    (0..).zip(log).for_each(|(offset, entry)| record(&mut state, offset, *entry));
+    (0..)
+        .zip(log)
+        .for_each(|(offset, &(producer_id, commits))| record(&mut state, offset, producer_id, commits));
     state
 }
 
@@ -102,7 +104,7 @@ fn new_replica_knows_the_numbers_of_markers_below_its_start() {
 
     let snapshot = leader.for_replica_starting_at(start, 10).encode_snapshot(start);
     let mut replica = Producers::decode_snapshot(&snapshot, start).expect("a valid snapshot");
-    record(&mut replica.transactions, 2, (early, None));
+    record(&mut replica.transactions, 2, early, None);
     assert_eq!([early, late].map(|id| replica.transactions.marked(id)), [2, 0]);
     assert_eq!(replica.transactions.open(early), leader.transactions.open(early));
 

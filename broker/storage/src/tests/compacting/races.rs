@@ -85,7 +85,7 @@ fn race(path: &Path, options: &StoreOptions, step: usize, change: &Change) -> (S
 }
 
 /// Checks that the log starts at `start`, and has version 1 of the records from `rewritten_from` on.
-fn check(log: &Log, (start, rewritten_from): (i64, i64), step: usize) {
+fn check(log: &Log, start: i64, rewritten_from: i64, step: usize) {
     assert_eq!(
         (log.start(), log.end(), log.first_damaged()),
         (Offset(start), Offset(RECORDS), None),
@@ -100,19 +100,20 @@ fn check(log: &Log, (start, rewritten_from): (i64, i64), step: usize) {
 
 fn at_each_step(
     options: &StoreOptions,
-    expected: (i64, i64),
+    start: i64,
+    rewritten_from: i64,
     change: impl Fn(&Store, &Log) + Send + Sync + 'static,
 ) {
     let change: Change = Arc::new(change);
     for step in 0.. {
         let directory = tempfile::tempdir().expect("a directory");
         let (store, log, is_within_round) = race(directory.path(), options, step, &change);
-        check(&log, expected, step);
+        check(&log, start, rewritten_from, step);
         drop((log, store));
         let (store, log) = open_log(OsDisk::shared(), directory.path(), options);
-        check(&log, expected, step);
+        check(&log, start, rewritten_from, step);
         compact(&store, &log);
-        check(&log, expected, step);
+        check(&log, start, rewritten_from, step);
         if !is_within_round {
             return;
         }
@@ -126,7 +127,7 @@ fn truncate_and_refill(_: &Store, log: &Log) {
 
 #[test]
 fn truncated_records_do_not_return() {
-    at_each_step(&store_options(), (0, MIDDLE), truncate_and_refill);
+    at_each_step(&store_options(), 0, MIDDLE, truncate_and_refill);
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -134,12 +135,12 @@ fn truncated_records_do_not_return() {
 #[should_panic(expected = "wrong record at 35")]
 fn finds_swap_that_ignores_changed_sources() {
     let planted_bug = Some(crate::options::StoreBug::ChangedSourcesReplaced);
-    at_each_step(&StoreOptions { planted_bug, ..store_options() }, (0, MIDDLE), truncate_and_refill);
+    at_each_step(&StoreOptions { planted_bug, ..store_options() }, 0, MIDDLE, truncate_and_refill);
 }
 
 #[test]
 fn new_segments_with_the_sources_names_are_kept() {
-    at_each_step(&store_options(), (0, 0), |_, log| {
+    at_each_step(&store_options(), 0, 0, |_, log| {
         log.truncate(Offset::ZERO).expect("truncated");
         write_rest(log, 1);
     });
@@ -147,14 +148,14 @@ fn new_segments_with_the_sources_names_are_kept() {
 
 #[test]
 fn deleted_records_do_not_return() {
-    at_each_step(&store_options(), (MIDDLE, RECORDS), |_, log| {
+    at_each_step(&store_options(), MIDDLE, RECORDS, |_, log| {
         log.advance_start(Offset(MIDDLE), DeletionCause::DeleteRecords).expect("deleted");
     });
 }
 
 #[test]
 fn reset_log_keeps_only_its_new_records() {
-    at_each_step(&store_options(), (MIDDLE, MIDDLE), |_, log| {
+    at_each_step(&store_options(), MIDDLE, MIDDLE, |_, log| {
         let producers = crate::state::producers::Producers::default().encode_snapshot(Offset(MIDDLE));
         log.reset(Offset(MIDDLE), DeletionCause::Retention, producers.into()).expect("reset");
         write_rest(log, 1);
@@ -166,7 +167,7 @@ fn repaired_segment_stays_intact() {
     let directory = tempfile::tempdir().expect("a directory");
     let (_other_store, replica) = start(directory.path());
     write_rest(&replica, 0);
-    at_each_step(&store_options(), (0, RECORDS), move |store, log| {
+    at_each_step(&store_options(), 0, RECORDS, move |store, log| {
         let core = Arc::clone(&store.engine().logs.read()[&LOG]);
         let mut state = core.state.lock();
         // Reads trust the bytes that this process wrote.

@@ -170,8 +170,11 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(cache_bytes: usize) -> Self {
-        let (objects, requests, corruptions) = Default::default();
-        let world = Arc::new(World { objects, requests, corruptions });
+        let world = Arc::new(World {
+            objects: MemoryStore::default(),
+            requests: AtomicUsize::new(0),
+            corruptions: AtomicUsize::new(0),
+        });
         let started = sleep(Duration::ZERO).deadline();
         let clock = Arc::new(PausedClock(move || started.elapsed()));
         let options = ReadOptions { cache_bytes, ..ReadOptions::default() };
